@@ -1,7 +1,7 @@
 """Which modules are compiled, and whether this process runs them compiled.
 
-Owns: the lists that the build reads (as text: they must stay literals) and the answer to "which mode?".
-Invariant: an install has all hot modules compiled or none, so one of them speaks for all.
+Owns: the module lists that the build reads (as text, so they must stay literals) and the build mode check.
+Invariant: an install has either all hot modules compiled or none, so checking one is enough.
 """
 
 from importlib.machinery import EXTENSION_SUFFIXES
@@ -9,8 +9,8 @@ from typing import Final
 
 from gossamer.base import limits
 
-# A name that ends in .* stands for every module of a package, its folders included.
-# A package is hot when commands run through it.
+# A name ending in .* selects every module of a package, including subpackages. A package is hot if commands run
+# through it.
 HOT_MODULES: Final = (
     "gossamer.base.*",
     "gossamer.resp.*",
@@ -72,8 +72,8 @@ HOT_MODULES: Final = (
     "gossamer.modules.timeseries.writes",
 )
 
-# Modules of those packages that stay interpreted: they run at start-up or for an administrator only, and are
-# mostly literals, which cost the C compiler much and gain nothing.
+# Modules of those packages that stay interpreted: they run only at startup or for an administrator, and are mostly
+# literals, which are slow to compile and gain nothing.
 COLD_MODULES: Final = (
     "gossamer.base.intrinsics",  # compiled callers use intrinsics.h
     "gossamer.engine.observation.command_docs",
@@ -92,8 +92,8 @@ COLD_MODULES: Final = (
     "gossamer.server.process.title",
 )
 
-# What the commands of a busy server run through, optimised in full; the other compiled modules less, because that
-# takes three times as long to compile and nobody would notice.
+# The modules on a busy server's command path, compiled with full optimization. The others are optimized less,
+# because full optimization triples their compile time for no noticeable gain.
 FAST_MODULES: Final = (
     "gossamer.base.*",
     "gossamer.resp.*",

@@ -1,6 +1,6 @@
-"""Time as a parameter: the one clock type below the server layer, and the clock of tests and simulations.
+"""The injectable clock used below the server layer, and the manual clock for tests and simulations.
 
-A wait is a parameter too, for the few directives that slow a server down on purpose.
+Sleeping is injected too, for the few directives that deliberately slow a server down.
 """
 
 from typing import final
@@ -10,10 +10,10 @@ from mypy_extensions import i64, mypyc_attr
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Clock:
-    """Time in microseconds, for whatever lasts or is due: it starts as Unix time and never steps.
+    """Monotonic time in microseconds, for durations and deadlines. It starts at Unix time and never jumps.
 
-    Where somebody sets the wall clock, `steps_us` tells by how much that has moved since: unix_us() is for what expires
-    and for what people read. The server layer extends it with the real one.
+    `steps_us` is the total adjustment of the wall clock since then; use unix_us() for expiry and display. The
+    server layer subclasses this with the real clock.
     """
 
     steps_us: i64 = 0
@@ -22,28 +22,28 @@ class Clock:
         raise NotImplementedError
 
     def wake_us(self) -> i64:
-        """now_us(), after a look whether the wall clock was set: once a turn, and before a time that is to be kept."""
+        """now_us(), after checking for wall clock adjustments. Call once per iteration, and before storing a time."""
         return self.now_us()
 
     def monotonic_us(self) -> i64:
-        """For leases: no setting of the wall clock affects it, however small. Its origin is arbitrary."""
+        """For leases: unaffected by any wall clock adjustment, however small. Its origin is arbitrary."""
         return self.now_us()
 
     def unix_us(self) -> i64:
-        """What the wall clock says."""
+        """The wall-clock time."""
         return self.now_us() + self.steps_us
 
 
 def no_delay(delay_us: i64) -> None:
-    """Where a directive slows the server down: wait so long; a negative number: a moment, once in that many times.
+    """Sleep for a directive that slows the server down. A negative -n means a brief sleep in one of n calls.
 
-    Here no time passes.
+    This default does not sleep.
     """
 
 
 @final
 class ManualClock(Clock):
-    """A clock that moves only when told."""
+    """A clock that moves only when advanced explicitly."""
 
     def __init__(self, start_us: i64 = 1_700_000_000_000_000) -> None:
         self.current_us: i64 = start_us
@@ -55,5 +55,5 @@ class ManualClock(Clock):
         self.current_us += ms * 1000
 
     def set_wall_clock(self, ms: i64) -> None:
-        """Somebody moves the wall clock by so much, back where it is negative."""
+        """Simulate a wall clock adjustment of `ms`, which may be negative."""
         self.steps_us += ms * 1000

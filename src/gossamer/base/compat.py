@@ -4,8 +4,8 @@ A row is a behaviour and a column is a release. Code asks for the behaviour (`co
 compares versions: Redis and Valkey forked after 7.2, so their releases have no common order. `since_72` stands for the
 many small differences of Redis 7.0 from all later releases, and `is_valkey` only chooses the product's name.
 
-The tables of commands, directives and INFO fields mark their entries with the names of rows: "since_74 redis" needs
-both, "redis_88|valkey" either, "!valkey_91" the opposite, and "" is every release.
+The tables of commands, directives and INFO fields mark their entries with row names: "since_74 redis" requires
+both, "redis_88|valkey" either, "!valkey_91" negates, and "" matches every release.
 """
 
 from typing import Final, final
@@ -38,8 +38,8 @@ def series_of(version: str) -> list[int]:
 class Compat:
     """One emulated release.
 
-    Valkey can pose as Redis in turn (extended-redis-compatibility): HELLO, INFO's redis_mode and the name in error
-    texts are those of Redis then, and everything else stays.
+    Valkey can itself pose as Redis (extended-redis-compatibility): HELLO, INFO's redis_mode and the name in error
+    messages are then Redis's, and nothing else changes.
     """
 
     def __init__(self, name: str, poses_as_redis: bool = False) -> None:
@@ -51,7 +51,7 @@ class Compat:
         self.reports_valkey: bool = self.server == b"valkey" and not poses_as_redis
         # fmt: off
 
-        # Release ranges: the marks of commands, directives and INFO fields.
+        # Release ranges, used to mark commands, directives and INFO fields.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.redis: bool =                      row("x   x   x   x   x   .   .", at)
         self.valkey: bool =                     row(".   .   .   .   .   x   x", at)
@@ -219,15 +219,15 @@ class Compat:
         return series_of(version) <= series_of(self.version.decode())
 
     def posing(self, as_redis: bool) -> "Compat":
-        """The same version, which says that it is Redis or who it is."""
+        """The same release, identifying itself as Redis or by its own name."""
         return Compat(self.name, as_redis)
 
     def signed(self, text: bytes) -> bytes:
-        """A text for clients, which is written with the name Redis, with the name that this server says."""
+        """Replace the name Redis in a client-facing message with the name that this server reports."""
         return text.replace(b"Redis", b"Valkey") if self.reports_valkey else text
 
     def redis_version(self) -> bytes:
-        """The version of Redis that it says it is equal to."""
+        """The Redis version that it reports."""
         return b"7.2.4" if self.is_valkey else self.version
 
 
@@ -242,7 +242,7 @@ COMPATS: Final = (REDIS_70, REDIS_72, REDIS_74, REDIS_80, VALKEY_80, REDIS_88, V
 
 
 def compat_for(product: str, version: str) -> Compat:
-    """The oldest emulated release that has everything of a real server, or else the newest of its product.
+    """The oldest emulated release that has all features of a real server, or else the newest of its product.
 
     Any product but "valkey" counts as Redis. Raises ValueError if `version` does not begin with numbers.
     """

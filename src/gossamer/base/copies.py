@@ -1,7 +1,7 @@
 """The rule by which one copy of a data set may replace, delete or be chosen over another.
 
-Owns: the decision, from replication history and key counts. The server and the tools all ask here.
-Must not know: clocks, roles or file names. "Newest" and "primary" say nothing about which copy is better.
+Owns: the decision, based on replication history and key counts; the server and all tools use it. Must not know:
+clocks, roles or file names. Being "newest" or "primary" does not make a copy better.
 """
 
 from __future__ import annotations
@@ -25,8 +25,7 @@ class Copy:
     """What is known about one copy. An empty `replication_id` means that its history is unknown.
 
     `offset` is the last byte of the replication stream that it contains. After a promotion, it shares the history
-    `previous_id` up to `previous_offset`. A server with `safe-start-guard` knows more than that, and sets the other
-    attributes.
+    `previous_id` up to `previous_offset`. The other attributes are set only with `safe-start-guard`.
     """
 
     def __init__(
@@ -43,7 +42,7 @@ class Copy:
         self.previous_id: str = previous_id
         self.previous_offset: i64 = previous_offset
         self.ancestors: dict[str, i64] = {}  # earlier histories, oldest first, and its last offset in each
-        self.restarts: list[str] = []  # those of them that a restart ended, and not a failover
+        self.restarts: list[str] = []  # the ancestors that ended in a restart rather than a failover
         self.rivals: list[str] = []  # histories that were found to conflict with this one
         self.began_empty: bool = False  # it has no history but its own and `ancestors`
 
@@ -96,10 +95,10 @@ def has_collapsed(keys_before: i64, keys_after: i64) -> bool:
 
 
 def objection(candidate: Copy, existing: Copy) -> str:
-    """Why `candidate` must not take the place of `existing` without an operator's consent; empty if it may.
+    """Why `candidate` must not replace `existing` without an operator's consent; empty if it may.
 
-    A continued history may have any content, because its deletions were commanded. A failover may drop the last
-    writes, but a restart may not. A conflict that was found once stays one. Otherwise the content decides.
+    A continuation of the history may have any content, because its deletions came from commands. A failover may
+    drop the last writes, but a restart may not. A detected conflict is permanent. Otherwise the content decides.
     """
     how = relation(candidate, existing)
     if how == CONTINUES:

@@ -1,7 +1,7 @@
 """The hash slot of a key: CRC16 (XMODEM: polynomial 0x1021, start 0) of its hash tag, modulo 16384.
 
-A hash tag is what stands between the first `{` and the first `}` after it, unless that is empty; keys with
-equal tags share a slot. A key without a tag counts as a whole.
+A hash tag is the text between the first `{` and the first `}` after it, unless that is empty; keys with equal tags
+share a slot. A key without a tag is hashed in full.
 """
 
 from binascii import crc_hqx
@@ -21,7 +21,7 @@ _BRACE_CLOSE: Final = 125
 _COMPILED: Final = build.compiled()
 _ONES: Final = 0x0101010101010101  # in every byte of a word
 
-# What each byte of a word adds to the checksum at its end: two bytes for every value of the first, of the second ...
+# Slicing-by-8 table: for each byte position of a word, the two-byte checksum contribution of every byte value.
 _TABLE: Final = b"".join(
     [
         crc_hqx(bytes([value]) + bytes(7 - place), 0).to_bytes(2, "little")
@@ -50,13 +50,14 @@ def hash_tag(key: bytes) -> bytes:
 
 def key_slot(key: bytes) -> i64:
     """The hash slot of `key`, 0 to 16383."""
-    if not _COMPILED:  # then the call costs less than what follows
+    if not _COMPILED:  # interpreted, the library call is faster
         return i64(crc_hqx(hash_tag(key), 0)) & _SLOT_MASK
     size: i64 = len(key)
     position: i64 = size & 7
     crc: i64 = 0
     if position > 0:
-        # The bytes that fill no word come first, behind zeros: those leave a checksum of zero as it is.
+        # The bytes that do not fill a word come first, padded with leading zeros, which leave a zero checksum
+        # unchanged.
         word: i64 = 0
         i: i64 = 0
         while i < position:
@@ -75,14 +76,14 @@ def key_slot(key: bytes) -> i64:
 
 
 def may_have_brace(word: i64) -> bool:
-    """Whether one of eight bytes opens a brace; rarely True where none does."""
-    ones: i64 = _ONES  # what is made of it would be an object to compiled code if it were a constant
-    others: i64 = word ^ (ones * _BRACE_OPEN)  # zero where a brace stands
+    """Whether one of eight bytes is `{`; may rarely give a false positive."""
+    ones: i64 = _ONES  # a variable: mypyc would box constants derived from it
+    others: i64 = word ^ (ones * _BRACE_OPEN)  # zero bytes mark braces
     return (others - ones) & ~others & (ones << 7) != 0
 
 
 def checksum_behind(crc: i64, word: i64) -> i64:
-    """The checksum of what had `crc`, with eight bytes more."""
+    """Extend the checksum `crc` by eight bytes."""
     word ^= (crc >> 8) | ((crc & 0xFF) << 8)
     crc = i64(read_i16_le(_TABLE, 2 * (word & 0xFF)))
     crc ^= i64(read_i16_le(_TABLE, 0x200 + 2 * ((word >> 8) & 0xFF)))

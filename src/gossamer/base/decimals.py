@@ -1,6 +1,6 @@
 """Plain decimals such as -19.99, read and written in 64-bit arithmetic.
 
-Nearly every number that a client sends is one. What is not, or has too many digits, is left to `numbers.py`.
+Nearly every number that a client sends has this form. Others, and those with too many digits, are left to `numbers.py`.
 """
 
 import math
@@ -15,8 +15,8 @@ from gossamer.base.murmur import wrapped
 
 MAX_DIGITS: Final = 18
 ZEROS: Final = 0x3030303030303030  # "0" in every byte of a word
-NOT_PLAIN: Final = math.nan  # nothing equals it
-FRACTION_MASK: Final = (1 << 52) - 1  # of the bits of a double
+NOT_PLAIN: Final = math.nan  # NaN: unequal to everything
+FRACTION_MASK: Final = (1 << 52) - 1  # the fraction bits of a double
 HIDDEN_BIT: Final = 1 << 52
 _EXACT_LIMIT: Final = 1 << 53  # every integer up to here is a double
 _TENS: Final = struct.pack("<19q", *[10**power for power in range(MAX_DIGITS + 1)])
@@ -31,10 +31,10 @@ def ten_to(power: i64) -> i64:
 
 
 def scan_decimal(data: bytes, start: i64, stop: i64) -> tuple[i64, i64, i64, i64]:
-    """What a range begins with: the numbers before and behind the point, the places behind it, and their end.
+    """Parse a decimal at the start of a range. Returns (integer part, fraction, decimal places, end).
 
-    That is a minus, which is skipped, digits, a point and digits, up to MAX_DIGITS on each side. Only the first
-    digits must be there; otherwise the end is -1.
+    The form is an optional minus (skipped), digits, a point and digits, up to MAX_DIGITS on each side. Only the
+    first digits are required; without them the end is -1.
     """
     if start < stop and data[start] == 45:
         start += 1
@@ -48,7 +48,7 @@ def scan_decimal(data: bytes, start: i64, stop: i64) -> tuple[i64, i64, i64, i64
 
 
 def _scan_digits(data: bytes, at: i64, stop: i64) -> tuple[i64, i64]:
-    """The number that up to MAX_DIGITS digits spell, and where they end."""
+    """Parse up to MAX_DIGITS digits; returns their value and their end."""
     stop = min(stop, at + MAX_DIGITS)
     value: i64 = 0
     while at < stop:
@@ -69,7 +69,7 @@ def _scan_exponent(data: bytes, at: i64, stop: i64) -> tuple[bool, i64]:
 
 
 def plain_double(data: bytes, start: i64, stop: i64) -> float:
-    """The double nearest to the decimal in a range; NOT_PLAIN where the general method must decide.
+    """The double nearest to the decimal in a range; NOT_PLAIN if the general parser is needed.
 
     It may have a small exponent: a listpack holds a time in seconds as 1.7667000001234567e+9.
     """
@@ -84,13 +84,13 @@ def plain_double(data: bytes, start: i64, stop: i64) -> float:
             return NOT_PLAIN
     value = float(digits)
     if places > 0:
-        # A quotient of two exact doubles is rounded once, and so correctly.
+        # Dividing two exact doubles rounds only once, so the result is correct.
         value = value / float(ten_to(places)) if digits <= _EXACT_LIMIT else _nearest_quotient(digits, places)
     return -value if data[start] == 45 else value
 
 
 def _nearest_quotient(digits: i64, places: i64) -> float:
-    """digits / 10**places, or NOT_PLAIN: an estimate, moved by its exact remainder.
+    """digits / 10**places, or NOT_PLAIN: an estimate, corrected by its exact remainder.
 
     The divisor is taken as 5**places, which is odd: no quotient lies halfway between two doubles.
     """
@@ -98,7 +98,8 @@ def _nearest_quotient(digits: i64, places: i64) -> float:
     bits = double_bits(float(digits) / float(divisor))
     shift: i64 = 1075 - (bits >> 52)
     fraction: i64 = bits & FRACTION_MASK
-    if shift < 0 or fraction < 4 or fraction > FRACTION_MASK - 4:  # near a power of two the steps change
+    # The spacing of doubles changes near a power of two.
+    if shift < 0 or fraction < 4 or fraction > FRACTION_MASK - 4:
         return NOT_PLAIN
     remainder = wrapped((digits << shift) - (fraction | HIDDEN_BIT) * divisor)  # small, unlike its terms
     while 2 * remainder > divisor:
@@ -116,7 +117,7 @@ def _nearest_quotient(digits: i64, places: i64) -> float:
 def eight_digits(value: i64) -> i64:
     """One decimal digit in each byte, the last one in the highest.
 
-    The number is halved three times, all its parts at once. A product and a shift do each division.
+    The digits are split in half three times, all parts in parallel. Each division is a multiplication and a shift.
     """
     high: i64 = value // 10000
     word: i64 = high | (value - high * 10000) << 32
@@ -127,7 +128,7 @@ def eight_digits(value: i64) -> i64:
 
 
 def digit_count(value: i64) -> i64:
-    """How many digits a number has that is not negative."""
+    """The number of digits of a non-negative number."""
     count: i64 = 9 if value >= 100000000 else 1
     while count <= MAX_DIGITS and value >= ten_to(count):
         count += 1

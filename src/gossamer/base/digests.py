@@ -1,11 +1,11 @@
-"""SHA-1 and SHA-256, for scripts' names, passwords and DEBUG DIGEST.
+"""SHA-1 and SHA-256, for script IDs, passwords and DEBUG DIGEST.
 
-Owns: when hashlib is imported. It brings OpenSSL with it, 3 MB of memory that most servers never need.
+hashlib is imported lazily: it loads OpenSSL, 3 MB of memory that most servers never need.
 """
 
 
 def sha1(data: bytes) -> bytes:
-    """Twenty bytes that name the data; no protection against those who want two texts with one name."""
+    """The 20-byte SHA-1, as an identifier only: it is not collision-resistant."""
     import hashlib
 
     return hashlib.sha1(data, usedforsecurity=False).digest()
@@ -24,17 +24,17 @@ class Digest:
         self.state = bytes(20)
 
     def combine(self, data: bytes) -> None:
-        """Add data in a way that forgets the order."""
+        """Add data order-independently."""
         digest = sha1(data)
         self.state = bytes([a ^ b for a, b in zip(self.state, digest, strict=True)])
 
     def mix(self, data: bytes) -> None:
-        """Add data in a way that remembers the order."""
+        """Add data order-dependently."""
         self.combine(data)
         self.state = sha1(self.state)
 
     def combine_pairs(self, flat: list[bytes]) -> None:
-        """Add name, value, name, value ... in a way that forgets the order of the pairs."""
+        """Add name, value, name, value ... independently of the order of the pairs."""
         for i in range(0, len(flat), 2):
             pair = Digest()
             pair.mix(flat[i])

@@ -1,8 +1,8 @@
-"""Files, as every layer below the server sees them. The server layer and the tests implement these classes.
+"""The file system interface used below the server layer. The server layer and the tests implement it.
 
-Names of files are relative to the server's working directory (the directive `dir`); "/" separates a directory.
-Every method may raise OSError; what it did until then stays done: a write that raised may have left any prefix of
-its bytes, and after a sync that raised nobody knows what is on the disk.
+File names are relative to the server's working directory (the directive `dir`), with "/" as separator. Every method
+may raise OSError without undoing its partial work: a failed write may have left any prefix of its bytes, and after
+a failed sync the content on disk is unknown.
 """
 
 from mypy_extensions import i64, mypyc_attr
@@ -10,18 +10,18 @@ from mypy_extensions import i64, mypyc_attr
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class OutputFile:
-    """A file that is being written, each write behind the last."""
+    """A file that is written sequentially."""
 
     def write(self, data: bytes) -> None:
         """Write all of it."""
         raise NotImplementedError
 
     def size_bytes(self) -> i64:
-        """How long the file is now."""
+        """The file's current size."""
         raise NotImplementedError
 
     def truncate(self, size: i64) -> None:
-        """Cut the file; the next write stands there."""
+        """Truncate the file; the next write starts at the new end."""
         raise NotImplementedError
 
     def sync(self) -> None:
@@ -40,11 +40,11 @@ class InputFile:
         raise NotImplementedError
 
     def is_there(self) -> bool:
-        """Whether the whole file exists already, so that its size is known and not only announced."""
+        """Whether the whole file already exists, so that its size is known rather than just declared."""
         return True
 
     def read(self, size: int) -> bytes:
-        """Up to `size` bytes, none at the end."""
+        """Up to `size` bytes; empty at the end."""
         raise NotImplementedError
 
     def close(self) -> None:
@@ -56,34 +56,34 @@ class Disk:
     """The working directory."""
 
     def create(self, name: str) -> OutputFile:
-        """An empty file, in place of one of that name."""
+        """Create an empty file, replacing any of that name."""
         raise NotImplementedError
 
     def append(self, name: str) -> OutputFile:
-        """A file to be written on behind what it holds; an empty one where there was none."""
+        """Open a file for appending, creating it if necessary."""
         raise NotImplementedError
 
     def open(self, name: str) -> InputFile | None:
-        """None where there is no such file."""
+        """Open a file for reading; None if it does not exist."""
         raise NotImplementedError
 
     def make_directory(self, name: str) -> None:
-        """Nothing where it is there already."""
+        """Create a directory unless it exists."""
         raise NotImplementedError
 
     def is_directory(self, name: str) -> bool:
         raise NotImplementedError
 
     def rename(self, name: str, new_name: str) -> None:
-        """At once, in place of a file of the new name."""
+        """Rename atomically, replacing any file of the new name."""
         raise NotImplementedError
 
     def remove(self, name: str) -> None:
-        """Nothing where there is no such file."""
+        """Remove a file if it exists."""
         raise NotImplementedError
 
     def lock(self, name: str) -> bool:
-        """Lock this file, in place of the one locked before; False if another server has locked it."""
+        """Lock this file, releasing any earlier lock; False if another server has locked it."""
         return True
 
     def unlock(self) -> None:

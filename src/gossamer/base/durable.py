@@ -1,7 +1,7 @@
-"""Replacing a small file so that a crash at any moment leaves the old content or the new, whole.
+"""Atomic replacement of a small file: a crash at any moment leaves either the old or the new content intact.
 
-The order is: temporary file, its bytes on the disk, rename, the directory on the disk. Before the last step a crash
-may bring back the old content; after it the new one stays.
+The steps are: write a temporary file, fsync it, rename it, fsync the directory. Before the last step a crash may
+bring back the old content; after it the new content is durable.
 """
 
 from gossamer.base.disk import Disk
@@ -16,10 +16,10 @@ def directory_of(name: str) -> str:
 
 
 def replace_file(disk: Disk, name: str, temporary: str, content: bytes) -> None:
-    """Give `name` a new content by way of `temporary`, a name in the same directory.
+    """Replace the content of `name` via `temporary`, a name in the same directory.
 
-    Raises OSError, and then leaves no temporary file as far as it can be removed. An error of the last step leaves
-    the new content in place, which may not outlive a crash.
+    Raises OSError, after removing the temporary file if possible. If the last step fails, the new content is in
+    place but may not survive a crash.
     """
     try:
         file = disk.create(temporary)

@@ -1,6 +1,6 @@
-"""What is raised on purpose: the peer's fault (a reply), damaged input (an offset and a reason), and the server's end.
+"""Expected exceptions: a peer's error (a reply), corrupt input (an offset and a reason), and a deliberate server exit.
 
-Anything else that is raised is a bug of ours: it costs one client its reply and is logged.
+Any other exception is a bug: it is logged, and one client gets an error instead of its reply.
 """
 
 from typing import Final
@@ -23,7 +23,7 @@ class GossamerError(Exception):
 
 
 class CommandError(GossamerError):
-    """A command cannot be carried out; `message` is the whole error reply without the leading '-'."""
+    """A command failed; `message` is the complete error reply without the leading '-'."""
 
     def __init__(self, message: bytes) -> None:
         super().__init__(message)
@@ -35,7 +35,7 @@ class MissingExtra(CommandError):
 
 
 class ProtocolError(GossamerError):
-    """The client broke the protocol: the reply is `-ERR Protocol error: <reason>`, then a close."""
+    """The client violated the protocol: it gets `-ERR Protocol error: <reason>` and is disconnected."""
 
     def __init__(self, reason: bytes) -> None:
         super().__init__(reason)
@@ -43,7 +43,7 @@ class ProtocolError(GossamerError):
 
 
 class CorruptError(GossamerError):
-    """Bytes of a file or a payload are damaged: where (offset in bytes) and why."""
+    """A file or payload is corrupt: where (a byte offset) and why."""
 
     def __init__(self, reason: str, offset: int = -1) -> None:
         super().__init__(f"{reason} at offset {offset}" if offset >= 0 else reason)
@@ -51,7 +51,7 @@ class CorruptError(GossamerError):
         self.offset = offset
 
     def describe(self) -> str:
-        """What to tell a user after the name of the file."""
+        """The message to show after the file's name."""
         return f"damaged: {self}"
 
 
@@ -75,7 +75,7 @@ class TlsConfigError(ConfigError):
 
 
 class ServerEnds(GossamerError):
-    """The server cannot go on, for the reason in the text.
+    """The server cannot continue, for the reason in the message.
 
-    Any other exception that reaches the end of a request or of a timer is a bug, which costs one client its connection.
+    Any other exception that escapes a request or a timer is a bug, which closes one client's connection.
     """

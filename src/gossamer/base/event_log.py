@@ -1,24 +1,24 @@
-"""The log of a server, as every layer below `server/` sees it. `server/log.py` writes it."""
+"""The logging interface used below `server/`; `server/log.py` implements it."""
 
 from typing import Final
 
 from mypy_extensions import i64, mypyc_attr
 
-LOG_DEBUG: Final = 0  # helps to find a fault
-LOG_VERBOSE: Final = 1  # is often of no interest
-LOG_NOTICE: Final = 2  # an operator likes to know of it
-LOG_WARNING: Final = 3  # an operator must know of it
+LOG_DEBUG: Final = 0  # for debugging
+LOG_VERBOSE: Final = 1  # rarely of interest
+LOG_NOTICE: Final = 2  # of interest to an operator
+LOG_WARNING: Final = 3  # needs an operator's attention
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class EventLog:
-    """Drops every line. A log that keeps lines has a `write` of its own, and a `bug` where it says more of bugs."""
+    """Discards every line. A real log overrides `write`, and `bug` to add detail."""
 
     def write(self, level: i64, text: str) -> None:
-        """A line of one of the levels above."""
+        """Log a line at one of the levels above."""
 
     def bug(self, what: str, error: BaseException) -> None:
-        """A bug of ours, and the work in which it appeared."""
+        """Log an unexpected exception and the activity in which it occurred."""
         self.warning(f"A bug in {what}: {error!r}")
 
     def debug(self, text: str) -> None:

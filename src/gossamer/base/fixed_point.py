@@ -1,7 +1,8 @@
-"""Long doubles of ordinary size, and texts with seventeen places, without integers beyond 64 bits.
+"""Fast path for long doubles of ordinary size and their 17-place decimal form, using only 64-bit integers.
 
-A number is a pair (high, low) that stands for (high * 2**60 + low) / 2**82, with 0 <= low < 2**60. That holds every
-long double from 2**-17 to 2**40 exactly. Beyond those, functions answer None, and `numbers.py` does the work.
+A number is a pair (high, low) that represents (high * 2**60 + low) / 2**82, with 0 <= low < 2**60. That holds every
+long double from 2**-17 to 2**40 exactly. Outside that range the functions return None, and `numbers.py` does the
+work.
 """
 
 from typing import Final
@@ -16,7 +17,7 @@ _FIVES: Final = 762939453125  # 5**17, which has 40 bits: times 20 bits it fits 
 _ONE: Final = 100000000000000000  # in units of the last place
 _STEP_MASK: Final = (1 << 20) - 1
 _LOW_MASK: Final = (1 << 60) - 1
-_POINT: Final = 22  # bits of `high` behind the point
+_POINT: Final = 22  # fractional bits of `high`
 _POINT_MASK: Final = (1 << _POINT) - 1
 _WHOLE_LIMIT: Final = 1 << 38  # the sum of two such numbers still fits
 _LEAST_HIGH: Final = 32  # from here on, a long double ends at least two bits before `low` does
@@ -73,7 +74,7 @@ def _read(data: bytes) -> tuple[bool, i64, i64]:
         quotient = rest // _FIVES
         low = low << 20 | quotient
     if rest != quotient * _FIVES:
-        low |= 1  # a little more than a tie is none
+        low |= 1  # sticky bit: slightly more than a tie is not a tie
     high, low = _rounded(high, low)
     if data[0] == 45:
         high, low = _negated(high, low)
@@ -85,8 +86,8 @@ def _negated(high: i64, low: i64) -> tuple[i64, i64]:
 
 
 def _rounded(high: i64, low: i64) -> tuple[i64, i64]:
-    """A number that is not negative, to 64 significant bits; ties go to the even one."""
-    excess: i64 = high >> 4  # becomes the mask of the bits that are too many
+    """Round a non-negative number to 64 significant bits, ties to even."""
+    excess: i64 = high >> 4  # becomes the mask of the excess bits
     if excess == 0:
         return high, low
     excess |= excess >> 1
@@ -102,7 +103,7 @@ def _rounded(high: i64, low: i64) -> tuple[i64, i64]:
 
 
 def _text(negative: bool, high: i64, low: i64) -> bytes:
-    """A sign and a magnitude in up to seventeen places; ties go to the even digit, and zero has no sign."""
+    """Format a sign and magnitude with up to 17 decimal places, ties to even; zero has no sign."""
     # Long multiplication: fraction * 10**17 / 2**82 is fraction * 5**17 / 2**60 / 2**5.
     product: i64 = 0
     dropped: i64 = 0

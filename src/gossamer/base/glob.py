@@ -1,16 +1,16 @@
 """Glob patterns as KEYS, SCAN, PSUBSCRIBE, ACL and CONFIG GET match them.
 
-    *        any bytes, also none
+    *        any bytes, or none
     ?        one byte
     [ab-d]   one byte of a class; [^...] one byte outside it; a backslash inside escapes the next byte
     \\x       the byte x
 
-Odd forms are matched as Redis matches them: a class without its closing bracket runs to the end of the
-pattern, a backslash at the end stands for itself, bytes above 127 are negative in a range, and an empty text
-matches nothing but an empty pattern (not even `*`).
+Odd forms are matched as Redis matches them: a class without its closing bracket runs to the end of the pattern, a
+backslash at the end is literal, bytes above 127 are negative in a range, and an empty text matches nothing but an
+empty pattern (not even `*`).
 
-Invariant: every element but `*` takes exactly one byte, so after a mismatch only the last `*` is worth
-another try; the work is bounded by len(pattern) * len(data), whatever the pattern.
+Invariant: every element but `*` matches exactly one byte, so after a mismatch only the last `*` needs to be
+retried; the work is bounded by len(pattern) * len(data) for any pattern.
 """
 
 from typing import Final
@@ -34,8 +34,8 @@ def match(pattern: bytes, data: bytes, nocase: bool) -> bool:
     size: i64 = len(data)
     at: i64 = 0
     position: i64 = 0
-    star_at: i64 = -1  # where the pattern goes on after the last star
-    star_position: i64 = 0  # where in the data that rest was last tried
+    star_at: i64 = -1  # pattern position after the last star
+    star_position: i64 = 0  # data position where the rest was last tried
     if size == 0:
         return pattern_size == 0
     while position < size:
@@ -77,7 +77,7 @@ def _lower(code: i64) -> i64:
 
 
 def _after_element(pattern: bytes, at: i64, code: i64, nocase: bool) -> i64:
-    """Where the pattern goes on when the element at `at` takes the byte `code`; -1 when it does not."""
+    """The pattern position after the element at `at` if it matches the byte `code`; otherwise -1."""
     element: i64 = pattern[at]
     if element == _QUESTION:
         return at + 1

@@ -145,7 +145,7 @@ INTRINSIC char intrinsic_copy_span(PyObject *target, int64_t at, PyObject *data,
     return 1;
 }
 
-/* Bytes from malloc, to be filled. Short ones are of a subclass, which differs only in how it is freed. */
+/* Allocate uninitialized bytes with malloc. Short ones use a subclass that differs only in how it is freed. */
 static inline PyObject *new_in_heap(Py_ssize_t size) {
     static PyTypeObject type = {PyVarObject_HEAD_INIT(NULL, 0).tp_name = "gossamer.heap_bytes", .tp_free = PyMem_RawFree,
                                 .tp_base = &PyBytes_Type, .tp_flags = Py_TPFLAGS_DISALLOW_INSTANTIATION};
@@ -264,7 +264,7 @@ INTRINSIC char intrinsic_prefetch_span(PyObject *data, int64_t start, int64_t en
     return 1;
 }
 
-/* The socket does not block, so the interpreter's lock stays held. */
+/* The socket is non-blocking, so the GIL stays held. */
 static inline PyObject *intrinsic_receive(PyObject *sock, int64_t descriptor, int64_t size) {
     static CPyThreadLocal char buffer[COPIED_MAX_BYTES];
     if (descriptor < 0 || size < 0 || size > COPIED_MAX_BYTES)

@@ -3,9 +3,9 @@
 The body of each function here is its definition, and is what runs in interpreted mode. In compiled modules setup.py
 replaces each call by the function of the same name in intrinsics.h. None of them knows a format or makes a decision.
 
-Rules for callers: pass arguments by position, and let none of them change a container that an earlier one is read from
-(compiled code borrows them, so that reading `items[i]` writes no reference count). Every range must exist: compiled
-code raises IndexError where one does not. Numbers are unsigned, little-endian and 1 to 8 bytes wide.
+Rules for callers: pass arguments by position, and never let one modify a container that an earlier argument was
+read from (compiled code borrows arguments, so that reading `items[i]` writes no reference count). Every range must
+be in bounds: compiled code raises IndexError otherwise. Numbers are unsigned, little-endian and 1 to 8 bytes wide.
 """
 
 import struct
@@ -25,12 +25,13 @@ def is_interpreted() -> bool:
 
 
 def lent(data: bytes) -> bytes:
-    """A list item or attribute without a new reference, as the direct argument of a call that does not replace it."""
+    """Borrow a list item or attribute without a new reference. Use only as a direct argument of a call that does
+    not replace it."""
     return data
 
 
 def detached(data: bytes) -> bytes:
-    """The same content, to keep: compiled code copies up to 64 KiB in place of taking a reference."""
+    """An equal value that may be kept: compiled code copies up to 64 KiB instead of taking a reference."""
     return data
 
 
@@ -55,12 +56,12 @@ def find_byte(data: bytes, byte: i64) -> i64:
 
 
 def hash_of(data: bytes) -> i64:
-    """hash(), for which mypyc would allocate an integer every other time."""
+    """hash(), without the integer that mypyc would allocate for half of all results."""
     return hash(data)
 
 
 def upper(word: bytes) -> bytes:
-    """bytes.upper(); compiled code makes no call and no copy of a word in capitals."""
+    """bytes.upper(); compiled code avoids the call and the copy if the word is already upper case."""
     return word.upper()
 
 
@@ -93,30 +94,30 @@ def copy_span(target: bytearray, at: i64, data: bytes | bytearray, start: i64, e
 
 
 def spliced(data: bytes, start: i64, end: i64, piece: bytes | BytesWriter, width: i64, head: i64) -> bytes:
-    """A copy with `piece` in place of a range, and the number `head` in its first `width` bytes (0 to `start`)."""
+    """A copy with a range replaced by `piece`, and the number `head` in its first `width` bytes (at most `start`)."""
     middle = piece if isinstance(piece, bytes) else piece.getvalue()
     return b"".join((int.to_bytes(head, width, "little"), data[width:start], middle, data[end:]))
 
 
 def heap_copy(data: bytes) -> bytes:
-    """A new copy, to be stored. Compiled code takes it from `malloc` however short it is.
+    """A new copy for long-term storage. Compiled code always allocates it with `malloc`, however short.
 
-    CPython's own allocator keeps an arena of 1 MiB for as long as one object in it lives, and would mix the data with
-    objects whose reference counts change.
+    CPython's allocator keeps a 1 MiB arena while any object in it lives, and would mix the data with objects whose
+    reference counts change.
     """
     return bytes(memoryview(data))
 
 
 def address_of(data: bytes | bytearray | BytesWriter) -> i64:
-    """Where the content is in memory; interpreted code knows only where the object is."""
+    """The content's memory address; interpreted, the object's address."""
     return id(data)
 
 
 def splice_item(items: list[bytes], index: i64, start: i64, end: i64, piece: bytes | BytesWriter) -> None:
-    """Put `piece` in place of a range of a list item.
+    """Replace a range of a list item with `piece`.
 
-    Compiled code overwrites the item if the size stays and the list has the only reference, so no holder sees a change.
-    Otherwise the new item is allocated as by heap_copy().
+    Compiled code overwrites the item in place if its size is unchanged and the list has the only reference, so
+    nobody can observe the mutation. Otherwise the new item is allocated as by heap_copy().
     """
     data = items[index]
     items[index] = data[:start] + (piece if isinstance(piece, bytes) else piece.getvalue()) + data[end:]
@@ -129,7 +130,7 @@ def store_in_item(items: list[bytes], index: i64, at: i64, width: i64, value: i6
 
 
 def list_with_room(count: i64) -> list[bytes]:
-    """An empty list that takes `count` items without growing."""
+    """An empty list with capacity for `count` items."""
     return []
 
 
@@ -185,7 +186,7 @@ def receive(sock: Any, descriptor: i64, size: i64) -> bytes:
 
 
 def transmit(sock: Any, descriptor: i64, data: bytes | BytesWriter) -> i64:
-    """Send to a socket with that descriptor; returns how many bytes it took."""
+    """Send to a socket with that descriptor; returns how many bytes were sent."""
     sent: i64 = sock.send(data if isinstance(data, bytes) else data.getvalue())
     return sent
 

@@ -1,4 +1,4 @@
-"""Objects that are imported at first use, so that a server pays only for the built-in modules that it uses."""
+"""Objects imported on first use, so that a server pays only for the built-in modules that it uses."""
 
 from importlib import import_module
 from typing import Any, final
@@ -15,7 +15,7 @@ class Lazy:
         self.package: str = package
         self.extra: str = ""
         self.loaded: Any = None
-        self.missing: str = ""  # a library; a failed import is too slow to repeat for every key of a file
+        self.missing: str = ""  # the missing library; retrying the import for every key would be too slow
 
     def get(self) -> Any:
         """Raises MissingExtra."""

@@ -9,7 +9,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, Compat
 
-# maxmemory-policy: bits of what is chosen from and how.
+# maxmemory-policy bits: which keys are eligible, and how they are chosen.
 POLICY_VOLATILE: Final = 1 << 0  # only keys with an expire time
 POLICY_LRU: Final = 1 << 1
 POLICY_LFU: Final = 1 << 2
@@ -30,10 +30,10 @@ POLICIES: Final[dict[bytes, int]] = {
     b"noeviction": POLICY_NOEVICTION,
 }
 
-# Stands for `proto-max-bulk-len` where another server, or an earlier run, has accepted a write under its own limit.
+# Replaces `proto-max-bulk-len` for writes that another server or an earlier run has already accepted.
 REPLAYED_BULK_BYTES: Final = 1 << 40
 
-# Whom `sanitize-dump-payload` does not trust.
+# Values of `sanitize-dump-payload`.
 SANITIZE_NOBODY: Final = 0
 SANITIZE_ALWAYS: Final = 1
 SANITIZE_CLIENTS: Final = 2
@@ -41,7 +41,7 @@ SANITIZE_CLIENTS: Final = 2
 
 @final
 class Limits:
-    """Encoding thresholds and limits; a size of listpack lists is negative for a class of bytes (-1: 4 KiB ...)."""
+    """Encoding thresholds and limits. A negative list-max-listpack-size selects a byte size (-1: 4 KiB ...)."""
 
     def __init__(self) -> None:
         self.compat: Compat = REDIS_72
@@ -54,7 +54,7 @@ class Limits:
         self.zset_max_listpack_value: i64 = 64
         self.list_max_listpack_size: i64 = -2
         self.list_compress_depth: i64 = 0
-        self.list_packed_threshold_bytes: i64 = 0  # DEBUG's; 0: no element is large but by the size of a node
+        self.list_packed_threshold_bytes: i64 = 0  # set by DEBUG; 0: only the node size applies
         self.stream_node_max_bytes: i64 = 4096
         self.stream_node_max_entries: i64 = 100
         self.array_slice_size: i64 = 4096
@@ -75,8 +75,8 @@ class Limits:
         self.sanitize_dump_payload: i64 = SANITIZE_ALWAYS
         self.rdb_key_save_delay_us: i64 = 0
         self.key_load_delay_us: i64 = 0
-        self.skip_checksum_validation: i64 = 0  # DEBUG's, of RESTORE
-        # Whether replicas hear UNLINK or DEL; nothing here waits for memory.
+        self.skip_checksum_validation: i64 = 0  # set by DEBUG, for RESTORE
+        # These only choose between propagating UNLINK and DEL; freeing never blocks here.
         self.lazyfree_lazy_eviction: i64 = 0
         self.lazyfree_lazy_expire: i64 = 0
         self.lazyfree_lazy_server_del: i64 = 0

@@ -15,9 +15,8 @@ _SIGN32: Final = 1 << 31
 
 def wrapped(value: i64) -> i64:
     """The low 64 bits of a sum, product or shift, as a signed number."""
-    # Compiled, the value has only those 64 bits, and the C compiler sees that the next lines change
-    # nothing. Interpreted, it has more. A comparison in place of the exclusive or with the sign would hide
-    # that from the compiler.
+    # Compiled, the value has only 64 bits and the C compiler removes the next lines; interpreted, it has more.
+    # Using a comparison instead of the XOR with the sign bit would prevent that optimization.
     upper: i64 = (((value >> 32) & _MASK32) ^ _SIGN32) - _SIGN32
     return (upper << 32) | (value & _MASK32)
 

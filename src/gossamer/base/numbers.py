@@ -1,10 +1,10 @@
 """Numbers as Redis reads and writes them: 64-bit integers, doubles, and the x87 long doubles of INCRBYFLOAT.
 
-Owns the language of each kind (what is a number at all) and its exact text. Knows nothing of replies: a text
-that is no number raises `NotANumber`, and the caller words the error.
+Owns each kind's syntax and exact formatting. It knows nothing of replies: invalid text raises `NotANumber`, and the
+caller chooses the error message.
 
-Python's own `int()` and `float()` accept more (blanks, underscores, other scripts' digits), so every text is
-checked byte by byte before one of them sees it.
+Python's `int()` and `float()` accept more (whitespace, underscores, non-ASCII digits), so all text is checked byte
+by byte first.
 """
 
 from typing import Final
@@ -54,16 +54,16 @@ __all__: Final = [
 ]
 
 INT64_MAX: Final = 9223372036854775807
-I64_MAX: Final = i64(INT64_MAX)  # for the data path: compiled code makes an object of so large a literal
+I64_MAX: Final = i64(INT64_MAX)  # for the data path: mypyc would box such a large literal
 INT64_MIN: Final = -9223372036854775808
-LONG_DOUBLE_TEXT_BYTES: Final = 5 * 1024  # a text this long or longer is no long double
+LONG_DOUBLE_TEXT_BYTES: Final = 5 * 1024  # text of this length or more is rejected
 _SMALL_INTS: Final = 10000
-# Texts of numbers, each made when it is first asked for: all of them would take a megabyte of every server.
+# Cache of formatted small integers, filled on demand: filling it all would cost every server a megabyte.
 _SMALL: Final[list[bytes | None]] = [None] * _SMALL_INTS
 _HALF_WORD_LIMIT: Final = 100000000  # eight digits fill a 64-bit word
 _WORD_LIMIT: Final = 10000000000000000  # sixteen fill two
 _INT64_MAX_TENTH: Final = 922337203685477580
-# Integers up to here are printed with all their digits by servers that print the shortest ones otherwise.
+# Integers up to here are printed in full, even by releases that otherwise print the shortest form.
 _INTEGRAL_LIMIT: Final = 4611686018427387904.0
 _INFINITY: Final = float("inf")
 
@@ -83,19 +83,19 @@ class NotAnInteger(NotANumber):
 
 
 class NotFinite(GossamerError):
-    """A sum is infinite or no number."""
+    """A sum is infinite or NaN."""
 
 
-# Integers: an optional minus, then digits without a leading zero. "-0", "+1" and " 1" are no integers.
+# Integers: an optional minus, then digits without a leading zero. "-0", "+1" and " 1" are rejected.
 
 
 def parse_int64(data: bytes) -> tuple[bool, i64]:
-    """Whether `data` is exactly what printing some signed 64-bit integer gives, and that integer (or 0)."""
+    """Whether `data` is the canonical form of a signed 64-bit integer, and that integer (or 0)."""
     return parse_int64_within(data, 0, len(data))
 
 
 def parse_int64_within(data: bytes, start: i64, stop: i64) -> tuple[bool, i64]:
-    """parse_int64() of data[start:stop], without an object for that."""
+    """parse_int64() of data[start:stop], without creating the slice."""
     size: i64 = stop - start
     if size == 0 or size > 20:
         return False, 0
@@ -140,7 +140,7 @@ def parse_int64_within(data: bytes, start: i64, stop: i64) -> tuple[bool, i64]:
 
 
 def is_int64(data: bytes) -> bool:
-    """The question alone of parse_int64(), which takes it half the time."""
+    """Like parse_int64() without the value, in half the time."""
     size: i64 = len(data)
     if size == 0 or size > 20:
         return False
@@ -176,7 +176,7 @@ def is_int64(data: bytes) -> bool:
 
 
 def to_int64(data: bytes) -> i64:
-    """The signed 64-bit integer that `data` spells; raises NotAnInteger."""
+    """Parse a signed 64-bit integer; raises NotAnInteger."""
     found, value = parse_int64(data)
     if not found:
         raise NotAnInteger
@@ -197,7 +197,7 @@ def format_int(value: i64) -> bytes:
 
 
 def format_int_with(scratch: BytesWriter, value: i64) -> bytes:
-    """format_int() for a caller that has a writer to spare: a new one costs more than the digits."""
+    """format_int() with a scratch writer, because creating one costs more than formatting."""
     if 0 <= value < _SMALL_INTS:
         return format_int(value)
     scratch.truncate(0)
@@ -221,7 +221,7 @@ def decimal_bytes(value: i64) -> i64:
 
 
 def write_decimal(out: BytesWriter, value: i64) -> None:
-    """Append the decimal text of `value`, without an object for it."""
+    """Append the decimal text of `value`, without a temporary object."""
     if value <= -_WORD_LIMIT or value >= _WORD_LIMIT:
         out.write(format_int(value))
         return
@@ -237,7 +237,7 @@ def write_decimal(out: BytesWriter, value: i64) -> None:
 
 
 def _write_digits(out: BytesWriter, value: i64) -> None:
-    """Up to eight digits in one store; what is too much is cut off."""
+    """Write up to eight digits in one store, then truncate the excess."""
     word: i64 = eight_digits(value)
     unused: i64 = 0
     while unused < 7 and word & 0xFF == 0:
@@ -247,11 +247,11 @@ def _write_digits(out: BytesWriter, value: i64) -> None:
     out.truncate(len(out) - unused)
 
 
-# Doubles: what strtod takes as a whole (decimal, hexadecimal, infinity), without blanks before it.
+# Doubles: text that strtod consumes entirely (decimal, hexadecimal, infinity), without leading whitespace.
 
 
 def parse_double(data: bytes) -> float:
-    """The double that `data` spells, nearest even; raises NotANumber (also beyond range, and for nan)."""
+    """Parse a double, rounding to nearest even; raises NotANumber (also if out of range, and for nan)."""
     value = plain_double(data, 0, len(data))
     if value == value:
         return value
@@ -275,7 +275,7 @@ _INFINITE: Final = 3
 
 
 def _number_shape(data: bytes) -> i64:
-    """Which language of strtod the whole of `data` belongs to."""
+    """Which of strtod's syntaxes the whole of `data` matches."""
     size: i64 = len(data)
     index: i64 = 0
     if size > 0 and (data[0] == 43 or data[0] == 45):
@@ -283,7 +283,7 @@ def _number_shape(data: bytes) -> i64:
     if index >= size:
         return _NO_NUMBER
     if data[index] | 32 == 105:
-        if size - index == 3:  # the usual bound of a range, without an object
+        if size - index == 3:  # "inf", the usual range bound: check without allocating
             return _INFINITE if data[index + 1] | 32 == 110 and data[index + 2] | 32 == 102 else _NO_NUMBER
         return _INFINITE if data[index:].lower() == b"infinity" else _NO_NUMBER
     hexadecimal = index + 1 < size and data[index] == 48 and data[index + 1] | 32 == 120
@@ -318,7 +318,7 @@ def _number_shape(data: bytes) -> i64:
 
 
 def _has_significand(data: bytes) -> bool:
-    """Whether a decimal has a digit above zero before its exponent."""
+    """Whether a decimal has a non-zero digit before its exponent."""
     for code in data:
         if 49 <= code <= 57:
             return True
@@ -345,12 +345,12 @@ def is_integral_double(value: float) -> bool:
 
 
 def format_double_17(value: float) -> bytes:
-    """Seventeen significant digits, trailing zeros dropped (C's "%.17g"): how Redis 7.0 replies a double."""
+    """Seventeen significant digits, trailing zeros dropped (C's "%.17g"): Redis 7.0's format for doubles."""
     return b"%.17g" % value
 
 
 def format_double(value: float, compat: Compat) -> bytes:
-    """A double as the server of that `compat` replies it: 7.0 in 17 digits, later ones in shortest digits."""
+    """A double in the emulated release's format: 17 digits for 7.0, the shortest form for later ones."""
     if value == 0.0:
         return b"-0" if double_bits(value) < 0 else b"0"
     if not compat.since_72:
@@ -363,7 +363,7 @@ def format_double(value: float, compat: Compat) -> bytes:
 
 
 def format_double_shortest(value: float) -> bytes:
-    """A double in its shortest digits, with an exponent where that is shorter, whole numbers too."""
+    """A double's shortest form, with an exponent if that is shorter, even for whole numbers."""
     if value - value != 0.0:
         if value != value:
             return b"nan"
@@ -396,7 +396,7 @@ def _write_with_point(out: BytesWriter, negative: bool, digits: i64, places: i64
 
 
 def is_infinite_long_double(data: bytes) -> bool:
-    """Whether `data` spells an infinity; raises NotANumber when it is no long double at all."""
+    """Whether `data` is an infinity; raises NotANumber if it is not a long double at all."""
     if is_plain_long_double(data):
         return False
     if len(data) < LONG_DOUBLE_TEXT_BYTES and _number_shape(data) == _INFINITE:
@@ -408,7 +408,7 @@ def is_infinite_long_double(data: bytes) -> bool:
 def add_long_double(left: bytes, right: bytes) -> bytes:
     """The text of the sum of two long doubles: seventeen places after the point, trailing zeros dropped.
 
-    Raises NotANumber when either is no long double, NotFinite when the sum is not finite.
+    Raises NotANumber if either is not a long double, NotFinite if the sum is not finite.
     """
     text = plain_sum(left, right)
     if text is not None:
@@ -449,7 +449,7 @@ def _parse_long_double(data: bytes) -> tuple[int, int]:
     base, significand, scale = _rational(data)
     if significand == 0:
         return 0, 0
-    # Far outside the range the power would only cost time; one bit more or less decides nothing there.
+    # Far outside the range, skip computing the power; a rough magnitude is enough there.
     magnitude = scale + (len(data) if base == 10 else significand.bit_length())
     if scale > 40000 or magnitude < -40000:
         raise NotANumber
@@ -480,7 +480,7 @@ def _rational(data: bytes) -> tuple[int, int, int]:
     whole, _, fraction = digits.partition(".")
     exponent = 0
     if power:
-        # Twenty digits decide as well as twenty thousand.
+        # Twenty exponent digits are already far out of range, so ignore the rest.
         magnitude = power.lstrip("+-").lstrip("0")[:20] or "0"
         exponent = -int(magnitude) if power.startswith("-") else int(magnitude)
     if hexadecimal:
@@ -501,7 +501,7 @@ def _long_int(digits: str) -> int:
 
 
 def _round_significand(significand: int, exponent: int, below: int) -> tuple[int, int]:
-    """The nearest long double (ties to even); `below` tells that the exact number is a little larger."""
+    """The nearest long double (ties to even); `below` means that the exact number is a little larger."""
     magnitude = abs(significand)
     excess = max(magnitude.bit_length() - _MANTISSA_BITS, _LEAST_EXPONENT - exponent)
     if excess <= 0:
@@ -547,7 +547,7 @@ def _long_text(value: int) -> str:
 
 
 def leading_integer(word: bytes) -> i64:
-    """The number that a word begins with, as the C library's atoi reads it."""
+    """Parse a leading integer as C's atoi does."""
     sign: i64 = -1 if word[:1] == b"-" else 1
     value: i64 = 0
     for c in word[1 if word[:1] in (b"-", b"+") else 0 :]:

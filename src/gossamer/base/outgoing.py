@@ -1,14 +1,14 @@
-"""The user of a connection to another server. The server layer makes the connection and calls these methods."""
+"""Callbacks for a connection to another server. The server layer makes the connection and calls them."""
 
 
 class OutgoingHandler:
-    """Hears of one connection."""
+    """Receives one connection's events."""
 
     def on_connected(self) -> None:
-        """The connection is made; if it is encrypted, the TLS handshake is over."""
+        """The connection is established, including any TLS handshake."""
 
     def on_data(self, data: bytes) -> None:
-        """Bytes arrived; never none."""
+        """Bytes arrived; `data` is never empty."""
 
     def on_lost(self, reason: str) -> None:
         """The connection could not be made, or it is lost."""

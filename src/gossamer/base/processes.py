@@ -1,6 +1,6 @@
-"""Work beside the server: child processes, and another thread, as every layer below the server sees them.
+"""The interfaces for child processes and the background thread, as used below the server layer.
 
-The server layer implements these classes. The classes of tests do the work at once, or let it fail.
+The server layer implements these classes. Test implementations run the work inline, or make it fail.
 """
 
 from collections.abc import Callable
@@ -18,18 +18,18 @@ class Job:
         self.run: Callable[[], i64] = run
 
 
-CALLED_OFF: Final = -10  # SIGUSR1, by its number on Linux: an operator ended the child, and nothing is wrong
+CALLED_OFF: Final = -10  # Linux's SIGUSR1: an operator stopped the child, which is not an error
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Processes:
-    """Child processes that share the memory of the moment in which they began."""
+    """Forked child processes, which see memory as of the fork."""
 
     def own_id(self) -> i64:
         raise NotImplementedError
 
     def fork(self, job: Job) -> i64:
-        """Let a child run the job and end; the child's process id."""
+        """Fork a child that runs the job and exits; returns its process id."""
         raise NotImplementedError
 
     def exit_status(self, process_id: i64) -> i64 | None:
@@ -37,19 +37,19 @@ class Processes:
         raise NotImplementedError
 
     def record_written(self, keys: i64) -> None:
-        """In a child: so many keys are written. INFO of the parent shows it."""
+        """In a child: report the number of keys written, for the parent's INFO."""
 
     def copied_bytes(self) -> i64:
-        """How much memory the child that ended last shared with nobody any more (copy on write); 0 if unknown."""
+        """The copy-on-write size of the last child that exited; 0 if unknown."""
         return 0
 
     def kill(self, process_id: i64) -> None:
-        """End a child and wait for it."""
+        """Kill a child and wait for it."""
         raise NotImplementedError
 
 
 class BackgroundTask:
-    """A slow call to the system (a sync, a removal) that another thread makes. It touches nothing but its file."""
+    """A slow system call (a sync, an unlink) for the background thread. It touches nothing but its file."""
 
     def __init__(self) -> None:
         self.done: bool = False
@@ -62,10 +62,10 @@ class BackgroundTask:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Background:
-    """Another thread, which runs tasks in the order in which they were given."""
+    """A background thread that runs tasks in submission order."""
 
     def submit(self, task: BackgroundTask) -> None:
-        """Have it run soon; `task.done` tells when it has."""
+        """Queue a task; `task.done` is set once it has run."""
         raise NotImplementedError
 
     def drain(self) -> None:
@@ -78,19 +78,19 @@ class ChildPipe:
     """Carries bytes from a child to its parent. It is made before the fork; then each process has one end."""
 
     def write(self, data: bytes) -> None:
-        """In the child: all of it, however slowly the parent reads."""
+        """In the child: write all of `data`, however slowly the parent reads."""
         raise NotImplementedError
 
     def begin_reading(self) -> None:
-        """In the parent, after the fork: from now on the bytes end when the child does."""
+        """In the parent, after the fork: close the write end, so that the child's exit gives EOF."""
         raise NotImplementedError
 
     def read(self, size: int) -> bytes | None:
-        """In the parent: up to `size` bytes; None where there are none yet, b"" at the end."""
+        """In the parent: up to `size` bytes; None if there are none yet, b"" at EOF."""
         raise NotImplementedError
 
     def watch(self, call: Callable[[], None] | None) -> None:
-        """In the parent: run `call` whenever bytes have come; None: no longer. A pipe in memory need not do it."""
+        """In the parent: call `call` whenever data is available; None stops that. An in-memory pipe may ignore it."""
 
     def close(self) -> None:
         """In the parent: close its end."""

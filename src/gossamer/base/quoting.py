@@ -1,8 +1,8 @@
-"""Quoted text: how Redis shows bytes in MONITOR, logs and configuration files, and reads lines.
+"""Quoting: how Redis escapes bytes in MONITOR, logs and configuration files, and how it splits lines.
 
 Inside double quotes \\n \\r \\t \\b \\a stand for control bytes, \\xHH for any byte, and a backslash before
-anything else for that byte; inside single quotes only \\' is special. A quoted part may begin amid a word
-(`a"b c"` is one argument) but must end it.
+anything else for that byte; inside single quotes only \\' is special. A quoted part may begin in the middle of a
+word (`a"b c"` is one argument) but must end it.
 """
 
 from typing import Final
@@ -29,7 +29,7 @@ _PRINTED: Final[list[bytes]] = [
     _ESCAPES.get(code, bytes([code]) if 32 <= code < 127 else b"\\x%02x" % code) for code in range(256)
 ]
 _PLAIN: Final[bytes] = bytes([code for code in range(32, 127) if code not in _ESCAPES])
-_PIECE_BYTES: Final = 1 << 16  # a value of many megabytes is not to become a list of as many parts
+_PIECE_BYTES: Final = 1 << 16  # keeps a huge value from becoming a list of millions of parts
 _CONTROLS: Final[dict[int, int]] = {110: 10, 114: 13, 116: 9, 98: 8, 97: 7}
 
 
@@ -93,7 +93,7 @@ def _read_argument(line: bytes, position: i64, argument: bytearray, concatenates
 
 
 def _read_double_quoted(line: bytes, position: i64, argument: bytearray) -> i64:
-    """Append what stands before the closing quote; returns the position after it, or -1."""
+    """Append the bytes before the closing quote; returns the position after it, or -1."""
     size: i64 = len(line)
     while position < size:
         code: i64 = line[position]

@@ -10,7 +10,7 @@ PATTERN_MAX_BYTES: Final = 2048
 _NOT_INSTALLED: Final = (
     b"ERR regular expressions need the Python package google-re2 (Gossamer's extra 'regex')"
 )
-# RE2's reasons in the words that clients of Redis see.
+# RE2's error messages, mapped to those that Redis clients see.
 _REASONS: Final = {
     b"missing )": b"Missing ')'",
     b"missing ]": b"Missing ']'",
@@ -63,7 +63,8 @@ def _compile(pattern: bytes, nocase: bool, posix: bool) -> Callable[[bytes], obj
 
 
 def _translated(pattern: bytes) -> bytes:
-    """POSIX extended syntax as RE2's: a backslash in brackets is literal, and the word anchors become boundaries."""
+    """Translate POSIX extended syntax to RE2: a backslash in brackets is literal, and word anchors become
+    boundaries."""
     import re
 
     parts: list[bytes] = []

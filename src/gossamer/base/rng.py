@@ -26,10 +26,10 @@ class Random64:
         self.seed(seed)
 
     def seed(self, seed: int) -> None:
-        """Begin the sequence of `seed` anew."""
+        """Restart the sequence from `seed`."""
         state = seed & 0xFFFFFFFFFFFFFFFF
         words: list[int] = []
-        # SplitMix64 spreads near seeds far apart and never leaves all words zero.
+        # SplitMix64 spreads similar seeds far apart and never leaves all words zero.
         for _ in range(2):
             state = (state + 0x9E3779B97F4A7C15) & 0xFFFFFFFFFFFFFFFF
             mixed = ((state ^ (state >> 30)) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
@@ -59,7 +59,7 @@ class Random64:
         """Uniform over 0 to limit - 1, without bias; `limit` is above zero."""
         assert limit > 0
         if limit <= 0x7FFFFFFF:
-            # The upper half of the product is uniform once the lower halves that occur too often are refused.
+            # The product's upper half is uniform once the over-represented lower halves are rejected.
             product: i64 = self.next_u32() * limit
             low: i64 = product & _MASK32
             if low < limit:
@@ -76,7 +76,7 @@ class Random64:
                 return drawn % limit
 
     def distinct_below(self, limit: i64, count: i64) -> list[int]:
-        """So many different numbers from 0 to limit - 1, every choice and order equally likely."""
+        """`count` distinct numbers from 0 to limit - 1, with every choice and order equally likely."""
         assert count <= limit
         drawn: list[int] = []
         if count * 3 < limit:
@@ -102,7 +102,7 @@ class Random64:
         return float(high * 0x4000000 + low) * (1.0 / 9007199254740992.0)
 
     def hex_digits(self, count: i64) -> bytes:
-        """So many lowercase hexadecimal digits, as run and node identifiers have them."""
+        """`count` lowercase hex digits, as used in run and node IDs."""
         digits = bytearray()
         index: i64 = 0
         while index < count:

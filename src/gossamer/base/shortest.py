@@ -1,16 +1,16 @@
 """The decimal digits of a double, as the Grisu2 method of Loitsch (2010) finds them.
 
-Redis 7.2 and Valkey print doubles with Grisu2, whose digits always read back as the same double but are,
-about once in seven hundred times, one digit longer or another neighbour than the shortest that `repr` gives.
-Replies are compared to the byte, so the method is followed here and not its ideal.
+Redis 7.2 and Valkey print doubles with Grisu2. Its digits always round-trip, but about once in 700 times they are
+one digit longer than `repr`'s shortest form, or a different neighbor. Replies must match byte for byte, so this
+module implements Grisu2 rather than the ideal.
 
 A positive double is f * 2**e with a 64-bit f. It is multiplied by a cached power of ten so that the product's
 exponent lies in [-60, -32]; the digits are then cut off the upper boundary of the rounding interval until
 what is left lies within it.
 
-Compiled, a number from 2**63 on stands in an i64 as a negative one; `wrapped` makes it so when interpreted, too.
+Compiled, numbers from 2**63 up are negative in an i64; `wrapped` gives the same result when interpreted.
 
-Knows nothing of signs, zero, infinities and layout: those are `numbers.format_double`'s.
+Signs, zero, infinities and layout are left to `numbers.format_double`.
 """
 
 import struct
@@ -114,13 +114,13 @@ def shortest_digits(value: float) -> tuple[i64, i64]:
 def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64, i64]:
     """Digits of a number within `delta` below `upper`, as near to `distance` below it as the last digit allows.
 
-    All are fixed-point numbers with `point` fractional bits. Also answers the last digit's power of ten.
+    All are fixed-point numbers with `point` fractional bits. Also returns the last digit's power of ten.
     """
     unit = read_i64_le(_TWOS, 8 * point)
     digits: i64 = (upper >> 32 & _MASK32) >> (point - 32)
     rest: i64 = upper & (unit - 1)
     place: i64 = 0
-    if rest <= delta:  # the whole part is enough: drop what else the interval allows
+    if rest <= delta:  # the integer part suffices: drop the digits that the interval allows
         slack: i64 = (delta - rest) >> point
         dropped: i64 = 0
         scale: i64 = 1

@@ -13,5 +13,5 @@ def plain_text(content: bytes) -> bytes:
     if content.startswith((b"\xff\xfe", b"\xfe\xff")):
         content = content.decode("utf-16", "replace").encode()
     content = content.removeprefix(UTF8_MARK)
-    # In a file that has line feeds a carriage return is a blank, as it is for Redis.
+    # In a file that has line feeds, a carriage return is whitespace, as in Redis.
     return content if b"\n" in content.rstrip() else content.replace(b"\r\n", b"\n").replace(b"\r", b"\n")

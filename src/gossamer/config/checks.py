@@ -1,4 +1,4 @@
-"""Checks of single values of directives. Each takes the value and the emulated release, and raises ConfigError."""
+"""Validators for directive values. Each takes the value and the emulated release, and raises ConfigError."""
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
@@ -6,7 +6,7 @@ from gossamer.config.kinds import Check
 
 
 def check_file_name(name: str, needed_in: str = "") -> Check:
-    """No path, just the name of a file in `dir`; it may be empty in other versions than those `needed_in`."""
+    """Require a plain file name in `dir`, not a path. It may be empty except in the releases `needed_in`."""
 
     def check(word: bytes, compat: Compat) -> None:
         if not word and compat.has(needed_in):
@@ -37,7 +37,7 @@ def check_host_name(word: bytes, compat: Compat) -> None:
 
 
 def check_node_name(word: bytes, compat: Compat) -> None:
-    """cluster-announce-human-nodename: nothing that the format of nodes.conf gives a meaning."""
+    """cluster-announce-human-nodename: no characters that are special in nodes.conf."""
     for code in word:
         if code in b"!#$%&()*+;<>?@[]^{|}~" or (
             compat.checks_announced_names and (code <= 32 or code in b"\"',:=\\\x7f")
@@ -46,7 +46,7 @@ def check_node_name(word: bytes, compat: Compat) -> None:
 
 
 def check_voters(word: bytes, compat: Compat) -> None:
-    """cluster-voters: ids of nodes. One or two would decide alone, or not without each other."""
+    """cluster-voters: node ids. With only one or two, no failure could be tolerated."""
     names = word.split(b",") if word else []
     for name in names:
         if len(name) != 40 or name.strip(b"0123456789abcdefghijklmnopqrstuvwxyz"):

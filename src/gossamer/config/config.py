@@ -1,11 +1,11 @@
-"""The configuration of one server: the value of every directive, its changes, and the listeners that hear of them.
+"""One server's configuration: the value of every directive, changes to them, and change listeners.
 
-Owns: the values, CONFIG GET and CONFIG SET as plain calls, the listeners, and the fields of Settings and Limits, which
-follow the directives. Directives and their kinds stand in directives.py and kinds.py, files in file.py. Must not know:
-sockets, the engine; the file system only through a ConfigBackend.
+Owns: the values, CONFIG GET and CONFIG SET as plain calls, the listeners, and the fields of Settings and Limits,
+which mirror the directives. Directives and their kinds are in directives.py and kinds.py, files in file.py. Must
+not know: sockets, the engine; the file system only through a ConfigBackend.
 
-Invariants: every directive of the version always has a value of its kind; a SET that fails, in parsing or
-in a listener, leaves every value as it was.
+Invariants: every directive of the emulated release always has a value of its kind; a SET that fails, in parsing or
+in a listener, leaves every value unchanged.
 """
 
 from __future__ import annotations
@@ -42,12 +42,13 @@ Listener = Callable[[], None]
 NORMAL: Final = 0  # the classes of client-output-buffer-limit
 REPLICA: Final = 1
 PUBSUB: Final = 2
-MOST: Final = 1 << 62  # as good as no limit, and a time or a size can be added to it within 64 bits
+MOST: Final = 1 << 62  # effectively unlimited, yet safe to add to within 64 bits
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ConfigBackend:
-    """The configuration's way to the file system. This class knows no files; the server has one that does."""
+    """The configuration's interface to the file system. This default has no files; the server provides one that
+    does."""
 
     def current_directory(self) -> bytes:
         return b"/"
@@ -63,7 +64,7 @@ class ConfigBackend:
         return b""
 
     def directory_defaults(self, config: Config) -> bytes:
-        """Lines that the data directory of this configuration brings along; all other lines override them."""
+        """Default lines stored in this configuration's data directory; all other lines override them."""
         return b""
 
     def expand(self, pattern: bytes) -> list[bytes]:
@@ -83,20 +84,20 @@ class SentinelLines:
     """The `sentinel` lines of a configuration file. Only a Sentinel understands them."""
 
     def apply_line(self, number: int, line: bytes, words: list[bytes]) -> None:
-        """A line while a file is read; raises ConfigError."""
+        """Apply a line read from a file; raises ConfigError."""
         raise NotImplementedError
 
     def key(self, words: list[bytes]) -> bytes:
-        """The subject of a line in the old file. Rows with the same key replace the line."""
+        """The key that identifies a line in the old file. Rows with the same key replace the line."""
         raise NotImplementedError
 
     def rows(self) -> list[tuple[bytes, bytes]]:
-        """Key and line of everything that a rewritten file is to say, in order."""
+        """The key and text of every line for a rewritten file, in order."""
         raise NotImplementedError
 
 
 class SetError(ConfigError):
-    """CONFIG SET refuses; `reply` is the whole error without the leading '-'."""
+    """CONFIG SET failed; `reply` is the complete error without the leading '-'."""
 
     def __init__(self, reply: bytes) -> None:
         super().__init__(reply.decode("utf-8", "replace"))
@@ -104,11 +105,10 @@ class SetError(ConfigError):
 
 
 class Config:
-    """The values of all directives that the version `compat` knows.
+    """The values of all directives that the emulated release knows.
 
-    `config_file` is the absolute path that CONFIG REWRITE writes, empty without one. `users`,
-    `renamed_commands` and `modules` hold the words of the directives that are lists of their own, with the
-    line they stand in.
+    `config_file` is the absolute path that CONFIG REWRITE writes, or empty. `users`, `renamed_commands` and
+    `modules` hold the arguments of these repeatable directives, each with its source line.
     """
 
     def __init__(self, compat: Compat = REDIS_72, backend: ConfigBackend | None = None) -> None:
@@ -125,8 +125,8 @@ class Config:
         self.renamed_commands: list[tuple[int, bytes, list[bytes]]] = []
         self.modules: list[tuple[int, bytes, list[bytes]]] = []
         self.user_lines: Callable[[], list[bytes]] | None = None  # the ACL's users, for CONFIG REWRITE
-        self.sentinel_lines: SentinelLines | None = None  # of a Sentinel only
-        for directive in DIRECTIVES:  # those that this version does not know have their defaults
+        self.sentinel_lines: SentinelLines | None = None  # set only in a Sentinel
+        for directive in DIRECTIVES:  # those unknown to this release keep their defaults
             self.write_setting(directive, directive.default_for(compat))
         for directive in self.directives:
             learn(self, directive)
@@ -136,7 +136,7 @@ class Config:
     # -- reading ------------------------------------------------------------------------------------------
 
     def find(self, name: bytes) -> Directive | None:
-        """The directive of a name or an alias in any case of letters."""
+        """The directive with this name or alias (case-insensitive)."""
         return self.names.get(name.decode("latin-1").lower())
 
     def value(self, name: str) -> object:
@@ -144,19 +144,19 @@ class Config:
         return self.values[self.names[name].name]
 
     def number(self, name: str) -> int:
-        """The value of a number, where the name is known only at run time; otherwise read `settings`."""
+        """A numeric value, for a name known only at run time; otherwise read `settings`."""
         value = self.value(name)
         assert isinstance(value, int)
         return value
 
     def text(self, name: str) -> bytes:
-        """The value of a text, where the name is known only at run time; otherwise read `settings`."""
+        """A string value, for a name known only at run time; otherwise read `settings`."""
         value = self.value(name)
         assert isinstance(value, bytes)
         return value
 
     def choice(self, name: str) -> bytes:
-        """The word that was chosen, where the name is known only at run time; otherwise read `settings`."""
+        """A choice's selected word, for a name known only at run time; otherwise read `settings`."""
         return self.names[name].spell(self.value(name))
 
     def save_points(self) -> list[tuple[int, int]]:
@@ -166,7 +166,7 @@ class Config:
         return [(int(point[0]), int(point[1])) for point in value]
 
     def output_buffer_limit(self, client_class: int) -> tuple[int, int, int]:
-        """Hard limit in bytes, soft limit in bytes and in seconds, of NORMAL, REPLICA or PUBSUB; none beyond MOST."""
+        """(hard bytes, soft bytes, soft seconds) for NORMAL, REPLICA or PUBSUB, each capped at MOST."""
         value = self.value("client-output-buffer-limit")
         assert isinstance(value, tuple)
         at = client_class * 3
@@ -191,7 +191,7 @@ class Config:
         return (bytes(value[0]), int(value[1])) if value else None
 
     def get(self, patterns: list[bytes]) -> list[tuple[bytes, bytes]]:
-        """Names and values for CONFIG GET: each directive once, whatever number of patterns matches it.
+        """Names and values for CONFIG GET: each directive once, however many patterns match it.
 
         A name without wildcards is returned as it was spelled, hidden directives included.
         """
@@ -216,7 +216,7 @@ class Config:
     # -- changing -----------------------------------------------------------------------------------------
 
     def attach(self, limits: Limits) -> None:
-        """Let the fields of `limits` follow the directives from now on."""
+        """Keep the fields of `limits` in sync with the directives from now on."""
         self.limits = limits
         limits.compat = self.compat
         for directive in self.directives:
@@ -231,7 +231,7 @@ class Config:
         """Call `listener` after CONFIG SET changed the directive; it may raise ConfigError to refuse the
         change.
 
-        One listener of several directives that change together is called once.
+        A listener for several directives is called once if they change together.
         """
         directive = self.names.get(name) or find_in_any_version(name.encode())
         assert directive is not None, name
@@ -243,7 +243,7 @@ class Config:
         self.keep(directive, value)
 
     def set(self, pairs: list[tuple[bytes, bytes]], protected: bool = True, loading: bool = False) -> None:
-        """CONFIG SET: all of the changes or, with SetError, none.
+        """CONFIG SET: apply all changes, or raise SetError and apply none.
 
         `protected`: whether this client may change protected directives. `loading`: the data set is being
         loaded.
@@ -307,7 +307,7 @@ class Config:
                     self.call_again(called)
                     if isinstance(error, ConfigError):
                         raise set_error(shown, str(error)) from None
-                    raise  # a bug, which must not leave a value that the next start refuses
+                    raise  # a bug: never keep a value that the next start might reject
 
     def call_again(self, listeners: list[Listener]) -> None:
         """Call these listeners once more, now that the old values are back."""
@@ -315,10 +315,10 @@ class Config:
             try:
                 listener()
             except Exception:
-                continue  # it refused the new values, and now it cannot take the old ones either
+                continue  # it rejected the new values, and now fails on the old ones too
 
     def store(self, directive: Directive, value: object) -> None:
-        """Give a directive its value; only `dir` can fail here (ConfigError)."""
+        """Set a directive's value; only `dir` can fail here (ConfigError)."""
         if isinstance(directive, Directory):
             assert isinstance(value, bytes)
             try:
@@ -326,7 +326,7 @@ class Config:
             except OSError as error:
                 raise ConfigError(error.strerror or str(error)) from None
             except ValueError:
-                raise ConfigError("No such file or directory") from None  # a NUL in it
+                raise ConfigError("No such file or directory") from None  # the path contains a NUL
             value = self.backend.current_directory()
         self.keep(directive, value)
 
@@ -364,13 +364,13 @@ class Config:
         return positions
 
     def allows(self, name: str, is_local: bool) -> bool:
-        """Whether a protected action (enable-debug-command ...) is open to this client."""
+        """Whether a protected action (enable-debug-command ...) is allowed for this client."""
         word = self.choice(name)
         return word == b"yes" or (word == b"local" and is_local)
 
 
 def learn(config: Config, directive: Directive) -> None:
-    """Give a directive its default, and make it known by its names."""
+    """Register a directive under its names, with its default value."""
     config.keep(directive, directive.default_for(config.compat))
     config.names[directive.name] = directive
     if directive.alias:
@@ -395,7 +395,7 @@ def pairs_of(argv: list[bytes]) -> list[tuple[bytes, bytes]]:
 
 
 def split_words(word: bytes) -> list[bytes]:
-    """The words of a value in one string: split at single blanks, so that two of them make an empty word."""
+    """Split a value at single spaces, so that two in a row give an empty word."""
     return word.split(b" ") if word else []
 
 
@@ -413,7 +413,7 @@ def find_in_any_version(name: bytes) -> Directive | None:
 
 
 def compat_named(word: bytes) -> Compat:
-    """The server that a value of `compat` names; raises ConfigError."""
+    """The release that a `compat` value names; raises ConfigError."""
     directive = find_in_any_version(b"compat")
     assert isinstance(directive, Choice)
     value = directive.parse([word], 0, REDIS_72)

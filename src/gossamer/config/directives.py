@@ -5,8 +5,8 @@ Must not know: where values are kept or used.
 Invariants: no two directives that one version knows share a name or an alias; `limit` names a field of
 Limits.
 
-Directives without meaning here (jemalloc-bg-thread ...) are accepted, kept and reported all
-the same; ignored.py logs them.
+Directives that have no effect here (jemalloc-bg-thread ...) are still accepted, stored and reported; ignored.py
+logs them.
 """
 
 from typing import Final
@@ -70,7 +70,7 @@ GB: Final = 1 << 30
 
 
 def numbered(words: str) -> tuple[tuple[bytes, int], ...]:
-    """Choices whose numbers are their places."""
+    """Choices numbered by their position."""
     return tuple([(word.encode(), number) for number, word in enumerate(words.split())])
 
 
@@ -91,7 +91,7 @@ COMPAT_CHOICES: Final = tuple([(compat.name.encode(), at) for at, compat in enum
 _FACILITIES: Final = numbered("user local0 local1 local2 local3 local4 local5 local6 local7")
 
 
-# Words for the table.
+# Helpers for the table.
 
 
 def yes_no(name: str, default: bool, flags: int = 0) -> YesNo:
@@ -119,44 +119,44 @@ def text(name: str, default: bytes = b"", flags: int = 0, check: Check | None = 
 
 
 def limited(directive: Directive, limit: str) -> Directive:
-    """The field of Limits that follows it."""
+    """Set the field of Limits that mirrors the directive."""
     directive.limit = limit
     return directive
 
 
 def clamped(directive: Number, low: int, high: int) -> Number:
-    """Values that are accepted but taken as the nearest sensible one."""
+    """Accept out-of-range values, but clamp them to these bounds."""
     directive.clamp_low = low
     directive.clamp_high = high
     return directive
 
 
 def also(directive: Directive, alias: str) -> Directive:
-    """The older name."""
+    """Add the directive's older name as an alias."""
     directive.alias = alias
     return directive
 
 
 def only(directive: Directive, versions: str) -> Directive:
-    """The versions that know it, in a word of base/compat.py."""
+    """Restrict the directive to some releases, given as marks of base/compat.py."""
     directive.only = versions
     return directive
 
 
 def valkey(directive: Directive, default: object) -> Directive:
-    """Another default in Valkey."""
+    """Set a different default for Valkey."""
     directive.valkey_default = default
     return directive
 
 
 def words_only(directive: Choice, versions: dict[bytes, str]) -> Choice:
-    """The versions that know single words of a choice."""
+    """Restrict individual words of a choice to some releases."""
     directive.only_in = versions
     return directive
 
 
 DIRECTIVES: Final[tuple[Directive, ...]] = (
-    # Ours.
+    # Gossamer's own.
     choice("compat", COMPATS.index(REDIS_72), COMPAT_CHOICES, IMMUTABLE),
     limited(yes_no("builtin-modules", True, IMMUTABLE), "builtin_modules"),
     limited(yes_no("search-split-lines", False), "search_split_lines"),

@@ -1,4 +1,4 @@
-"""The likely cause of a refused line in a configuration or ACL file, printed beneath Redis's own message."""
+"""The likely cause of a rejected line in a configuration or ACL file, printed beneath Redis's own message."""
 
 import re
 
@@ -19,7 +19,7 @@ STATEMENTS = {
 
 
 def unknown_name(name: str, known: list[str]) -> str:
-    """Says that a name is unknown, and which one was probably meant."""
+    """The hint that a name is unknown, with the likely intended one."""
     from difflib import get_close_matches
 
     similar = get_close_matches(name, known, 1, 0.7)
@@ -27,7 +27,7 @@ def unknown_name(name: str, known: list[str]) -> str:
 
 
 def spelling_hints(line: bytes) -> list[str]:
-    """Habits from other file formats and word processors. No hint repeats the line: it may hold a secret."""
+    """Hints for syntax from other file formats and word processors. No hint repeats the line: it may hold a secret."""
     text = re.sub(r'"(\\.|[^"\\])*"', '""', line.decode("utf-8", "replace"))
     checks = (
         (r"\s(#(?![0-9a-fA-F]{16})|;\s|//\s)", "A comment cannot follow a directive; put it on its own line."),

@@ -1,8 +1,7 @@
-"""The kinds of configuration directives: how the words of each become a value, and a value becomes text
-again.
+"""The kinds of configuration directives: how each parses its arguments and formats its value.
 
-Owns: parsing, ranges, the texts of refusals (Redis's), the spelling in CONFIG GET and in a rewritten file.
-Must not know: single directives, the use of their values, files.
+Owns: parsing, ranges, error messages (Redis's), and formatting for CONFIG GET and CONFIG REWRITE. Must not know:
+individual directives, how their values are used, files.
 
 A value is an int (numbers, sizes in bytes, bit masks, the number of a choice), a bool, bytes or a tuple.
 Parsing never changes anything: a directive holds no value, the Config does.
@@ -24,8 +23,8 @@ SENSITIVE: Final = 2  # its value is not shown in logs
 HIDDEN: Final = 4  # CONFIG GET shows it under its full name only
 PROTECTED: Final = 8  # CONFIG SET needs enable-protected-configs
 MULTIPLE: Final = 16  # takes several words
-VOLATILE: Final = 32  # setting it to the value that it has is a change too (a file whose content may differ)
-DENY_LOADING: Final = 64  # CONFIG SET cannot change it while the data set is loaded
+VOLATILE: Final = 32  # setting the same value counts as a change (a file whose content may differ)
+DENY_LOADING: Final = 64  # CONFIG SET cannot change it during loading
 
 INT_MAX: Final = 2**31 - 1
 INT_MIN: Final = -(2**31)
@@ -52,7 +51,7 @@ Check = Callable[[bytes, Compat], None]  # the word and the version; raises Conf
 
 
 def parse_memory(text: bytes) -> int:
-    """Bytes from `1gb`, `500k`, `12`; raises ValueError. No digits at all are 0, as in Redis."""
+    """Parse `1gb`, `500k` or `12` into bytes; raises ValueError. As in Redis, no digits means 0."""
     digits = len(text) - len(text.lstrip(b"0123456789"))
     unit = _UNITS.get(text[digits:].lower())
     if unit is None or digits > 20:
@@ -80,9 +79,9 @@ def parse_integer(text: bytes) -> int:
 
 
 class Directive:
-    """One directive. `only` names the versions that know it, in a word of base/compat.py ("" is all).
+    """One directive. `only` lists the releases that know it, as marks of base/compat.py ("" is all).
 
-    `limit` names the field of Limits that follows the value. `valkey_default` is there where Valkey's differs.
+    `limit` names the field of Limits that mirrors the value. `valkey_default` is set if Valkey's default differs.
     """
 
     def __init__(self, name: str, default: object, flags: int = 0) -> None:
@@ -95,7 +94,7 @@ class Directive:
         self.limit: str = ""
 
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
-        """The value that the words mean, given the value now; raises ConfigError."""
+        """Parse the arguments into a value, given the current one; raises ConfigError."""
         if len(words) != 1:
             raise ConfigError("wrong number of arguments")
         return self.parse_word(words[0], compat)
@@ -108,7 +107,7 @@ class Directive:
         raise NotImplementedError
 
     def rows(self, value: object, compat: Compat) -> list[bytes]:
-        """The text behind the name, for each line of a rewritten file."""
+        """The text after the name, for each line of a rewritten file."""
         return [self.spell(value)]
 
     def setting(self, value: object) -> object:
@@ -119,7 +118,7 @@ class Directive:
         return self.valkey_default if compat.valkey_config_defaults else self.default
 
     def is_forced(self, value: object, compat: Compat) -> bool:
-        """Whether a rewritten file must name the directive even if the old file does not."""
+        """Whether a rewritten file must contain the directive even if the old file does not."""
         return value != self.default_for(compat)
 
 
@@ -262,7 +261,7 @@ class Choice(Directive):
     ) -> None:
         super().__init__(name, default, flags)
         self.choices: tuple[tuple[bytes, int], ...] = choices
-        self.only_in: dict[bytes, str] = {}  # versions of single words
+        self.only_in: dict[bytes, str] = {}  # the releases that know individual words
 
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         if len(words) != 1 and not self.flags & MULTIPLE:
@@ -311,7 +310,7 @@ class ShutdownOptions(Choice):
 
 
 class Text(Directive):
-    """Any string. An empty one that is the default too is unset: it leaves no line in a rewritten file."""
+    """Any string. If it is empty and that is also the default, it is unset and gets no line in a rewritten file."""
 
     def __init__(self, name: str, default: bytes, flags: int = 0, check: Check | None = None) -> None:
         super().__init__(name, default, flags)
@@ -334,7 +333,7 @@ class Text(Directive):
 
 
 class Directory(Text):
-    """The working directory: always named in a rewritten file, since the next start may be elsewhere."""
+    """The working directory: always written to a rewritten file, since the next start may be elsewhere."""
 
     def is_forced(self, value: object, compat: Compat) -> bool:
         return True
@@ -475,7 +474,7 @@ class EventClasses(Directive):
         if mask is None:
             raise ConfigError(f"Invalid event class character. Use 'Ag$lshzxeKEtmdn{newer}'.")
         if not compat.lists_arrays and mask | NOTIFY_ARRAY == mask | NOTIFY_ALL:
-            return mask | NOTIFY_ARRAY  # every class of that release is "A"
+            return mask | NOTIFY_ARRAY  # "A" means every class of that release
         return mask
 
     def spell(self, value: object) -> bytes:

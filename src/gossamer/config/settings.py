@@ -1,4 +1,4 @@
-"""The present values of the directives, as typed attributes for the code that reads them.
+"""The current values of the directives, as typed attributes for the code that reads them.
 
 Owns: which directives the server's code reads, and their types. Config fills the attributes, and changes them with
 every CONFIG SET.

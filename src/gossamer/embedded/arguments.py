@@ -10,7 +10,7 @@ from collections.abc import Container, Mapping
 from gossamer.config.config import find_in_any_version
 from gossamer.server.embedded_directory import AOF_DIRECTORY, EmbeddedDirectory
 
-# The directory decides where the server and its files are.
+# Arguments that cannot be set: the directory determines where the server and its files are.
 FIXED = frozenset(
     """host port unix_socket_path connection_pool ssl tls_port bind unixsocket dir dbfilename appendonly
     appendfilename appenddirname daemonize logfile replicaof slaveof cluster_enabled""".split()
@@ -30,7 +30,7 @@ ADDRESS = re.compile(r"[a-z][a-z+]*://.*|file:.*|(localhost|\d+(\.\d+){3})(:\d+)
 
 
 def directory_path(path: str | os.PathLike[str]) -> str:
-    """The absolute path of a store. Raises ValueError or NotADirectoryError for what cannot be meant as one."""
+    """The absolute path of a store. Raises ValueError or NotADirectoryError for a path that cannot be one."""
     name = os.fsdecode(path)
     if not name:
         raise ValueError("the path is empty")

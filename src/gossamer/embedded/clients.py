@@ -34,7 +34,7 @@ USED_DIRECTORIES: set[str] = set()
 
 
 class SocketPath(str):
-    """Carries the opener to a pool's connections. Libraries such as RQ copy a pool's arguments as plain values."""
+    """A socket path that carries the Opener to a pool's connections: libraries such as RQ copy a pool's arguments."""
 
     opener: Opener
 
@@ -124,14 +124,14 @@ class EmbeddedRedis(Redis):
         return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
 
     def close(self) -> None:
-        """Close the connections. If this was the last client, wait until the server has ended."""
+        """Close the connections. If this was the last client, wait until the server has exited."""
         super().close()
         if self.opener is not None:
             self.connection_pool.disconnect()
             self.opener.leave()
 
     def __del__(self) -> None:
-        """A pipeline or a subscription may still use the pool, whose end releases the directory."""
+        """A pipeline or subscription may still use the pool; the directory is released when the pool is freed."""
         with suppress(Exception):
             super().close()
 
@@ -166,7 +166,7 @@ class AsyncEmbeddedRedis(AsyncRedis):
         return await super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
-        """Close the connections. If this was the last client, wait until the server has ended."""
+        """Close the connections. If this was the last client, wait until the server has exited."""
         await getattr(AsyncRedis, "aclose", AsyncRedis.close)(self, close_connection_pool)
         if self.opener is not None:
             await self.connection_pool.disconnect()
@@ -176,18 +176,19 @@ class AsyncEmbeddedRedis(AsyncRedis):
 
 
 def needs_new_server(client: Redis | AsyncRedis, error: ResponseError) -> bool:
-    """Whether only another server can run the command. A single connection may have state, such as a WATCH."""
+    """Whether the command needs a new server. Not for a single-connection client, which may have state such as a
+    WATCH."""
     return str(error).startswith(NOT_RUN) and client.connection is None
 
 
 @atexit.register
 def close_at_exit() -> None:
-    """Leave the directories at rest when the process ends, unless a daemon thread may still use a client."""
+    """Close all clients at process exit and wait for their servers, unless a daemon thread may still use a client."""
     if threading.active_count() == 1:
         for client in list(OPEN_CLIENTS):
             with suppress(OSError):
                 client.close()
-        for path in USED_DIRECTORIES:  # of clients that were dropped
+        for path in USED_DIRECTORIES:  # including those of garbage-collected clients
             with suppress(OSError):
                 EmbeddedDirectory(path).wait_for_end(ENDS_WITHIN_S)
 
@@ -226,12 +227,13 @@ def open_async(
 
 
 def check_password(opener: Opener, arguments: dict[str, Any]) -> None:
-    """A server without a password accepts any, so the caller would believe that the store is protected."""
+    """Reject a password that the server does not require: the caller would wrongly believe the store to be
+    protected."""
     if not arguments.get("password") or arguments.get("username"):
         return
     with opener.directory.short_socket_path() as path, socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(PROBE_TIMEOUT_S)
-        with suppress(OSError):  # a server that is busy or ending; the first command will show it
+        with suppress(OSError):  # the server is busy or stopping; the first command will report it
             probe.connect(path)
             probe.sendall(b"PING\r\n")
             if probe.recv(64).startswith(b"+PONG"):
@@ -241,7 +243,7 @@ def check_password(opener: Opener, arguments: dict[str, Any]) -> None:
 
 
 def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str, Any]) -> dict[str, Any]:
-    """Give the directives to the directory; return the client's arguments."""
+    """Store the directives in the directory, and return the client's arguments."""
     of_client = inspect.signature(kind.__init__).parameters
     options = {name.lower().replace("-", "_"): value for name, value in options.items()}
     check_options(options, of_client)

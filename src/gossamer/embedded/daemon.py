@@ -1,7 +1,8 @@
 """The server that `gossamer.open()` starts: `python -m gossamer.embedded.daemon DIRECTORY`.
 
-It belongs to none of its openers, and ends after the last one. The opener that starts it reads its output to the
-end: that comes when the server listens or has ended, and holds the reason if it refused to start.
+It belongs to none of its openers (the client processes), and exits after the last one. The opener that starts it
+reads its output until EOF, which comes when the server listens or has exited; the output holds the reason if it
+refused to start.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from gossamer.server.process.file_lock import FileLock
 
 LOOKS_FOR_USERS_MS = 50
 LOG_MAX_BYTES = 1 << 20  # a larger log is rotated at the next start
-HERE = EmbeddedDirectory(".")  # the working directory, also after it was renamed or deleted
+HERE = EmbeddedDirectory(".")  # the working directory, even after it is renamed or deleted
 LOG = Path(HERE.place("server.log"))
 RESTART = Path(HERE.place("restart"))
 
@@ -57,7 +58,7 @@ class EmbeddedHost(Host):
         add_timer(LOOKS_FOR_USERS_MS, lambda: self.look_for_users(stop))
 
     def look_for_users(self, stop: Callable[[], None]) -> int:
-        """Once the lock is ours, new openers wait until this process has ended."""
+        """Stop once no opener is left. While we hold the lock, new openers wait until this process has exited."""
         if self.is_ending or not HERE.exists():  # the shutdown has failed, or the directory was deleted
             stop()
             return -1
@@ -73,20 +74,20 @@ class EmbeddedHost(Host):
         return int(ENDS_WITHIN_S * 1000)
 
     def is_saving(self) -> bool:
-        """Whether a rewrite or a snapshot is under way, which a shutdown would cancel. Starts one that is due."""
+        """Whether a rewrite or a snapshot is in progress, which a shutdown would cancel. Starts one that is due."""
         persistence = self.persistence
         persistence.on_cron(0)
         rewrites = persistence.rewrites
         return rewrites.in_progress() or bool(rewrites.removing) or persistence.snapshots.in_background()
 
     def give_up(self, text: str) -> None:
-        """The clients only see their connections close, so leave them the reason."""
+        """Record the reason before exiting, because clients only see their connections close."""
         aof = self.persistence.aof
         if aof.write_error and aof.file is not None:
-            with suppress(OSError):  # else the next start cuts off the incomplete command
+            with suppress(OSError):  # otherwise the next start truncates the incomplete command
                 aof.file.truncate(aof.written_bytes)
         HERE.record_write_error(aof.write_error_text() or text)
-        with suppress(OSError):  # so that no client connects again to this process
+        with suppress(OSError):  # so that no client reconnects to this process
             os.unlink(HERE.socket_path)
         super().give_up(text)
 
@@ -118,7 +119,7 @@ def main(path: str) -> None:
         print(reason_for_refusal())
     sys.stdout.flush()
     sys.stderr.flush()
-    os._exit(status)  # the locks last until here
+    os._exit(status)  # the locks are held until here
 
 
 if __name__ == "__main__":

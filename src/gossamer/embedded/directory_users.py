@@ -1,6 +1,6 @@
 """Finds a server that already runs in a directory which `gossamer.open()` is about to adopt.
 
-Such a server knows nothing of the adoption: all that it writes afterwards would be lost, or damage the AOF.
+Such a server is unaware of the adoption: its later writes would be lost, or corrupt the AOF.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ TITLE = re.compile(rb"(\S*/)?((redis|valkey)-server\b|gossamer(-server)? (\S*:\d
 
 
 def server_using(path: str) -> str:
-    """A description of that server, or nothing. Without Linux's /proc, only one with a locked AOF is found."""
+    """A description of that server, or empty. Without Linux's /proc, only one with a locked AOF is found."""
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # it has ended, or belongs to another user
+        with suppress(OSError):  # it has exited, or belongs to another user
             if os.readlink(process / "cwd") == path and TITLE.match((process / "cmdline").read_bytes()):
                 return f"the server with process id {process.name}"
     lock = os.path.join(path, lock_name(AOF_DIRECTORY, AOF_PREFIX))

@@ -14,12 +14,12 @@ from gossamer.persistence.persistence import MISCONF_AOF, Persistence
 
 NEARLY_FULL_BYTES = 256 << 20  # with more room than this, no write is checked
 RESERVE_BYTES = 64 << 10  # for deletions, and for the rewrite that frees their space
-FRAMING_BYTES = 16  # of an argument in the AOF, at most
+FRAMING_BYTES = 16  # most AOF overhead per argument
 NO_SPACE = MISCONF_AOF + os.strerror(errno.ENOSPC).encode()
 
 
 def free_bytes() -> int | None:
-    """What this process may still write in its directory; None if the file system does not report it."""
+    """The space available to this process in its directory; None if the file system does not report it."""
     try:
         status = os.statvfs(".")
     except OSError:

@@ -1,4 +1,5 @@
-"""One opener of an embedded directory: stores its settings, keeps its server alive, and starts one if none runs.
+"""Opener: one client process's handle on an embedded directory. It stores the settings, keeps the server alive, and
+starts one if none is running.
 
 Must not know: redis-py. server/embedded_directory.py describes the files and the locks.
 """
@@ -24,11 +25,11 @@ from gossamer.server.process.file_lock import FileLock, poll
 from gossamer.server.process.system import IS_POSIX
 from gossamer.server.storage import SystemDisk
 
-STARTS_MAX = 10  # of servers that are killed before they listen
+STARTS_MAX = 10  # attempts, if servers are killed before they listen
 
 
 class Text(ConfigBackend):
-    """Lines that are read as a configuration, only to check them."""
+    """Presents lines as a configuration file, only to validate them."""
 
     def __init__(self, text: bytes) -> None:
         self.text = text
@@ -51,9 +52,10 @@ class Opener:
         self.wanted: Mapping[str, object] = {}  # directives, until a server runs with them
 
     def prepare(self, directives: Mapping[str, object]) -> None:
-        """Create the directory, and note the directives for join().
+        """Create the directory, and record the directives for join().
 
-        Raises ValueError if they are wrong or come too late, OSError if another kind of server runs there.
+        Raises ValueError if they are invalid or the server already runs with others, OSError if another kind of
+        server runs there.
         """
         directory = self.directory
         if directory.exists():
@@ -61,7 +63,7 @@ class Opener:
         is_stored = self.is_stored(self.merged(directives))  # checked before anything is created
         if not directory.exists():
             occupant = server_using(directory.path) if os.path.isdir(directory.path) else ""
-            if occupant and not directory.exists():  # else another opener has just started it
+            if occupant and not directory.exists():  # otherwise another opener has just started it
                 raise OSError(f"{directory.path} is in use by {occupant}: stop it first")
             create_durably(os.path.dirname(directory.socket_path))
             directory.make_private()
@@ -72,7 +74,7 @@ class Opener:
                 self.is_served_as_wanted()
 
     def is_served_as_wanted(self) -> bool:
-        """Whether a server listens. Raises ValueError if it has other settings than those that are wanted."""
+        """Whether a server is listening. Raises ValueError if its settings differ from the requested ones."""
         if not self.directory.is_served():
             return False
         wanted = self.wanted
@@ -93,7 +95,7 @@ class Opener:
         return sorted(text.splitlines()) == sorted(self.directory.settings().splitlines())
 
     def merged(self, directives: Mapping[str, object]) -> bytes:
-        """The stored settings, with these in place of those of the same names. Raises ValueError."""
+        """The stored settings, overridden by these directives. Raises ValueError."""
         names = {name.replace("_", "-").encode() for name in directives}
         kept = [
             line for line in self.directory.settings().splitlines() if line.partition(b" ")[0] not in names
@@ -111,7 +113,7 @@ class Opener:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """One opener at a time."""
+        """Hold the lock that serializes openers."""
         lock = self.acquire("spawn.lock", False)
         try:
             yield
@@ -138,7 +140,7 @@ class Opener:
             return False
 
     def join(self) -> None:
-        """Count as a user, and return when a server listens. Raises OSError, or ValueError as prepare() does."""
+        """Register as a user, and return once a server listens. Raises OSError, or ValueError as prepare() does."""
         if not self.is_counted():
             if not self.directory.exists():
                 raise FileNotFoundError(errno.ENOENT, "The directory was deleted or moved")
@@ -154,13 +156,13 @@ class Opener:
                     break
                 self.store(self.merged(self.wanted))
                 refusal = self.start_server()
-            self.store(before)  # the directives may be the reason, and must not stop later openers
+            self.store(before)  # the directives may be the cause, and must not block later openers
         raise OSError(
             f"the server of {self.directory.path} does not start: {refusal or 'it keeps being killed'}"
         )
 
     def start_server(self) -> str:
-        """Wait until a new server listens or has ended; what it has printed."""
+        """Start a server and wait until it listens or exits; returns its output."""
         if not is_installed():
             return "the installation of Gossamer that this process imported has been removed: restart the process"
         try:
@@ -180,14 +182,14 @@ class Opener:
             raise self.too_slow() from None
 
     def leave(self) -> None:
-        """Count no longer. The last opener waits for the server's end, so that the files are at rest."""
+        """Unregister. The last opener waits for the server to exit, so that the files no longer change."""
         use, self.use = self.use, None
         if use is not None:
             use.release()
             self.directory.wait_for_end(max(self.timeout_s, ENDS_WITHIN_S))
 
     def replace_server(self) -> bool:
-        """End a server whose installation is gone, if this process can start another; whether it has ended."""
+        """Stop a server whose installation is gone, if this process can start another; returns whether it exited."""
         if not is_installed():
             return False
         request = self.directory.place("restart")

@@ -1,10 +1,10 @@
-"""The newest bytes of the stream, kept for replicas that lag or come back.
+"""The replication backlog: the newest bytes of the stream, kept for replicas that lag or reconnect.
 
 Owns the bytes and their offsets. Must not know what the bytes mean, nor which replicas read them.
 
-Invariants: offsets count from 1 and never fall; `first` is the offset of the oldest byte held, `end` that of the
-newest, and `end == first - 1` where there is none; at least the last `size_bytes` are held once they were written,
-and after a trim at most one block more.
+Invariants: offsets start at 1 and never decrease; `first` is the offset of the oldest byte held and `end` that of
+the newest, with `end == first - 1` if empty; at least the last `size_bytes` written are held, and after a trim at
+most one block more.
 """
 
 from typing import Final, final
@@ -12,27 +12,27 @@ from typing import Final, final
 from mypy_extensions import i64
 
 BLOCK_BYTES: Final = 16384
-BLOCKS_AT_LEAST: Final = 16  # in a full backlog: so much more than its size is held at most, as a part of it
-SPARE_BLOCKS: Final = 64  # dropped ones that stay at the head of the list before it is shortened
+BLOCKS_AT_LEAST: Final = 16  # blocks in a full backlog, which bounds its overshoot
+SPARE_BLOCKS: Final = 64  # dropped blocks left at the list's head before it is compacted
 
 
 @final
 class Backlog:
-    """A list of blocks, shortened at its head in whole blocks."""
+    """A list of blocks, trimmed from the head in whole blocks."""
 
     def __init__(self, size_bytes: i64, end: i64) -> None:
         self.size_bytes: i64 = size_bytes
         self.end: i64 = end
         self.first: i64 = end + 1
         self.blocks: list[bytes] = []
-        self.ends: list[i64] = []  # offset of the last byte of each
+        self.ends: list[i64] = []  # offset of each block's last byte
         self.head: i64 = 0  # the first block that is held
 
     def length(self) -> i64:
         return self.end - self.first + 1
 
     def holds(self, offset: i64) -> bool:
-        """Whether a replica can go on from the byte at this offset."""
+        """Whether a partial resync can start at this offset."""
         return self.first <= offset <= self.end + 1
 
     def append(self, data: bytes) -> None:
@@ -58,7 +58,7 @@ class Backlog:
             self.ends.append(self.end)
 
     def trim(self, needed: i64) -> None:
-        """Drop what is beyond the size, but nothing from the offset `needed` on."""
+        """Drop the blocks beyond the configured size, but nothing from offset `needed` on."""
         n: i64 = len(self.blocks)
         while self.head < n:
             block_end: i64 = self.ends[self.head]
@@ -84,7 +84,7 @@ class Backlog:
         return block[start : start + most]
 
     def _block_of(self, offset: i64) -> i64:
-        """The block that has the byte. The search begins at the end, where most replicas read."""
+        """The block that contains the offset. The search starts at the end, where most replicas read."""
         low: i64 = self.head
         high: i64 = i64(len(self.ends)) - 1
         if high > low and self.ends[high - 1] < offset:

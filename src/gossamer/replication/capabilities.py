@@ -40,10 +40,10 @@ class Capabilities:
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine
         self.environment: ReplicationEnvironment | None = None
-        self.in_data: dict[bytes, i64] = {}  # what a recent snapshot required, and until when that counts
+        self.in_data: dict[bytes, i64] = {}  # requirements of a recent snapshot, and when each expires
 
     def probe(self, replica: Replica, then: Callable[[Replica], None]) -> bool:
-        """Start asking a replica, if that is due. If so, `then` is called afterwards, between commands."""
+        """Start probing a replica if that is due. If so, `then` is called afterwards, between commands."""
         environment = self.environment
         if environment is None or not replica.skips_errors() or replica.is_identified:
             return False
@@ -104,7 +104,7 @@ def explanation(replica: Replica, requirement: bytes) -> bytes:
 
 @final
 class ProbeAttempt:
-    """The connection and the deadline of a probe, and what follows from its result."""
+    """A probe's connection and deadline, and the handling of its result."""
 
     def __init__(
         self, engine: Engine, replica: Replica, probe: Probe, then: Callable[[Replica], None]
@@ -120,7 +120,7 @@ class ProbeAttempt:
     def start(self, environment: ReplicationEnvironment) -> None:
         replica = self.replica
         replica.is_being_probed = True
-        # Not the address that it announces: a client must not be able to direct this server to another host.
+        # Use the peer address, not the announced one: a client must not be able to direct this server to another host.
         host = replica.client.address.rpartition(b":")[0].strip(b"[]")
         if not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0"):
             self.probe.on_lost("it has no TCP port")

@@ -34,7 +34,7 @@ def replicas_of(client: Caller) -> Replicas:
 
 
 def role_of(client: Caller) -> Role:
-    """What changes this server's role."""
+    """This server's Role."""
     role = client.engine.backends.role
     if not isinstance(role, Role):
         raise CommandError(NO_REPLICATION)
@@ -180,7 +180,7 @@ def acknowledge(replicas: Replicas, client: Caller, argv: list[bytes], at: i64) 
 
 
 def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> None:
-    """One property that a replica states before it asks for the stream."""
+    """Apply one REPLCONF option that a replica sends before PSYNC."""
     if name == b"listening-port":
         if not is_int64(value):
             raise CommandError(NOT_INTEGER)
@@ -216,7 +216,7 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
         replica.reports_valkey = True
         replica.back_lengths = form_of_release(True, value)
         replica.valkey_version = int(parts[0]) if parts[0].isdigit() and len(parts[0]) < 4 else 0
-        if not client.limits.compat.replconf_version:  # Redis answers so; a replica goes on all the same
+        if not client.limits.compat.replconf_version:  # Redis replies with this error; replicas ignore it
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + name)
         if len(parts) != 3 or not all([part.isdigit() for part in parts]):
             raise CommandError(b"ERR Unrecognized version format: " + value)
@@ -225,7 +225,7 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
 
 
 def parse_filter(value: bytes) -> i64:
-    """The parts that a snapshot leaves out if it is to hold only the named parts."""
+    """Parse rdb-filter-only into the mask of parts to leave out of the snapshot."""
     left_out: i64 = WITHOUT_DATA | WITHOUT_FUNCTIONS
     for word in value.split():
         if word.lower() != b"functions":

@@ -49,7 +49,7 @@ def has_ambiguous_stream(content: SnapshotContent) -> bool:
 
 
 def first_module(content: SnapshotContent, lacking: dict[bytes, bytes]) -> bytes:
-    """`lacking` has the requirements by the name of a value type or of auxiliary data."""
+    """`lacking` maps the names of value types and auxiliary data to their requirements."""
     modules = content.keyspace.modules
     names = [aux_type.name for aux_type in modules.aux()]
     for name in names + [module_type_name(Input(record).unsigned()) for record in modules.opaque_aux]:

@@ -1,11 +1,11 @@
 """FAILOVER: a primary hands its role to one of its replicas, without losing a write.
 
-Owns the states of one handing over. Writes wait (as under CLIENT PAUSE WRITE) until a replica has everything; then
-this server becomes that replica's replica, and asks it with PSYNC ... FAILOVER to take over.
+Owns the states of one failover. Writes are paused (as with CLIENT PAUSE WRITE) until a replica has caught up; then
+this server becomes that replica's replica, and sends PSYNC ... FAILOVER to promote it.
 
-Invariants: a failover holds writes back exactly while its state is not NOTHING. The state is IN_PROGRESS only while
-this server follows the chosen replica, and the replica has not answered yet. Every end releases the writes: they run
-here, or get -READONLY.
+Invariants: a failover pauses writes exactly while its state is not NOTHING. The state is IN_PROGRESS only while
+this server follows the target and the target has not replied. However it ends, the paused writes are released: they
+run here, or get -READONLY.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ STATE_NAMES: Final = (b"no-failover", b"waiting-for-sync", b"failover-in-progres
 
 @final
 class Failover:
-    """The failover of one server, from the command to its end."""
+    """One server's FAILOVER state."""
 
     def __init__(
         self,
@@ -40,16 +40,16 @@ class Failover:
     ) -> None:
         self.replicas: Replicas = replicas
         self.link: PrimaryLink = link
-        self.follow: Callable[[bytes, i64], None] = follow  # change the role of this server
+        self.follow: Callable[[bytes, i64], None] = follow  # callbacks that change this server's role
         self.promote: Callable[[], None] = promote
         self.state: i64 = NOTHING
-        self.host: bytes = b""  # of the chosen replica; empty: the first that is ready
+        self.host: bytes = b""  # of the target; empty: the first replica to catch up
         self.port: i64 = 0
         self.forced: bool = False
-        self.until_us: i64 = 0  # how long it waits for the replica; 0: for ever
+        self.until_us: i64 = 0  # deadline for the replica to catch up; 0: none
 
     def begin(self, host: bytes, port: i64, forced: bool, timeout_ms: i64) -> None:
-        """FAILOVER: hold writes back, and wait for a replica that has everything. Raises CommandError."""
+        """FAILOVER: pause writes, and wait for a replica to catch up. Raises CommandError."""
         replicas = self.replicas
         engine = replicas.engine
         if self.state != NOTHING:
@@ -88,7 +88,7 @@ class Failover:
         return None
 
     def abort(self, why: str) -> None:
-        """Stay the primary, or become it again."""
+        """Abort the failover: stay the primary, or become it again."""
         if self.state == NOTHING:
             return
         replicas = self.replicas
@@ -106,7 +106,8 @@ class Failover:
         self.replicas.engine.pausing.release_writes(BY_FAILOVER)
 
     def advance(self) -> None:
-        """Hand over once a replica has everything. It says so once a second; a request would lengthen the stream."""
+        """Hand over once a replica has caught up. Relies on its ACK every second, since a GETACK would extend the
+        stream."""
         if self.state != WAITS_FOR_SYNC:
             return
         replicas = self.replicas
@@ -134,13 +135,14 @@ class Failover:
 
     def hand_over(self) -> None:
         """Follow the replica, and ask it to take over."""
-        self.replicas.engine.blocking.serve_acknowledged()  # a WAIT that the last acknowledgement has met
+        # Serve any WAIT that the last ACK satisfied before the role changes.
+        self.replicas.engine.blocking.serve_acknowledged()
         self.state = IN_PROGRESS
         self.link.asks_to_take_over = True
         self.follow(self.host, self.port)
 
     def answered(self, well: bool) -> None:
-        """The replica has answered PSYNC ... FAILOVER."""
+        """Handle the target's reply to PSYNC ... FAILOVER."""
         if self.state != IN_PROGRESS:
             return
         if well:

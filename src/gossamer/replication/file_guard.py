@@ -1,7 +1,7 @@
 """`safe-start-guard` for a server's own files: the snapshot and the AOF are two copies, and a save replaces one.
 
 Owns the comparison of the data set with the file that was not loaded, and with the snapshot that a save replaces.
-It reads only the header of a snapshot, and the last increment of an AOF.
+It reads only the header of a snapshot, and the last incremental file of an AOF.
 """
 
 from __future__ import annotations
@@ -77,7 +77,8 @@ class FileGuard:
     def prefers_snapshot(self, loading: AofLoading | None) -> bool:
         """With `appendonly yes`: whether to load the snapshot instead of this AOF, if there is one.
 
-        A primary does not choose, because an operator may have cut the AOF on purpose. Raises LoadingFailed, OSError.
+        A primary does not choose, because an operator may have truncated the AOF on purpose. Raises LoadingFailed,
+        OSError.
         """
         snapshot = self.read_snapshot() if self.is_on() else None
         if snapshot is None or loading is None:
@@ -140,7 +141,7 @@ class FileGuard:
         return copy_in_file(fields)
 
     def keep_better_snapshot(self) -> None:
-        """Before a save replaces the snapshot: rename it if the data set is a poorer copy. Raises OSError.
+        """Before a save replaces the snapshot: rename it if the data set is a worse copy. Raises OSError.
 
         Refusing the save would stop writes, and a second server in the directory would cause that again and again.
         """

@@ -20,11 +20,11 @@ FILE_MAX_BYTES: Final = 4096
 
 @final
 class ReplicaHealth:
-    """Both texts are empty while all is well."""
+    """Both error strings are empty while the replica is healthy."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine
-        self.disk: Disk | None = None  # once the server has started
+        self.disk: Disk | None = None  # set once the server has started
         self.divergence: str = ""  # why a write of the primary is missing here
         self.sync_error: str = ""  # why the last snapshot was not loaded
         self.pause_us: i64 = 0
@@ -51,7 +51,7 @@ class ReplicaHealth:
         return self.engine.config.settings.dbfilename.decode("utf-8", "surrogateescape") + ".diverged"
 
     def load(self, disk: Disk) -> None:
-        """Take over the fault of the previous run. A file that a crash left empty counts too."""
+        """Load the fault recorded by the previous run. A file that a crash left empty also counts as a fault."""
         self.disk = disk
         try:
             file = disk.open(self.file_name())
@@ -111,5 +111,5 @@ class ReplicaHealth:
 
 
 def _info_text(text: str) -> bytes:
-    """Clients split a value of INFO at commas and equals signs."""
+    """Remove commas and equals signs, at which clients split INFO values."""
     return printable(text.encode("ascii", "replace")).replace(",", ";").replace("=", " ").encode()

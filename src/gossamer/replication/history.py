@@ -21,8 +21,8 @@ from gossamer.persistence.aof_loading import HISTORY_FIELD, HISTORY_OFFSET_FIELD
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of, position_of
 from gossamer.replication.stream import ReplicationStream
 
-COPY_OPTION: Final = b"copy"  # of REPLCONF
-REASSIGNED: Final = b" reassigned"  # after the text of a replica that a command pointed to this primary
+COPY_OPTION: Final = b"copy"  # a REPLCONF option
+REASSIGNED: Final = b" reassigned"  # suffix sent by a replica that a command pointed to this primary
 WORDS_MAX: Final = 64
 
 
@@ -69,7 +69,7 @@ def copy_in_file(fields: dict[bytes, bytes]) -> Copy | None:
 
 @final
 class History(WriteFeed):
-    """It is one of the engine's feeds from the start of a primary until the first write."""
+    """This server's replication history. It is a write feed from a primary's start until its first write."""
 
     def __init__(self, engine: Engine, stream: ReplicationStream) -> None:
         self.engine: Engine = engine
@@ -77,7 +77,7 @@ class History(WriteFeed):
         # What a primary loaded, until its first write. PINGs and messages move the offset, but not the data.
         self.unchanged: Copy | None = None
         self.is_shared: bool = False  # a replica may have adopted the id that this server started with
-        self.recorded_past: Copy | None = None  # in the AOF
+        self.recorded_past: Copy | None = None  # as last written to the AOF
         self.recorded_offset: i64 = 0
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
@@ -139,7 +139,8 @@ class History(WriteFeed):
             unchanged.add_rival(replication_id)
 
     def stored(self) -> Copy:
-        """What files record. A start that nobody has seen leaves no trace, so a crash loop displaces no ancestor."""
+        """The copy to record in files. A start that no replica has seen is omitted, so a crash loop evicts no
+        ancestor."""
         return self.offered() if self.is_shared else self.held()
 
     def aux(self) -> list[tuple[bytes, bytes]]:

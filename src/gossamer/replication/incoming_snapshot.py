@@ -1,16 +1,15 @@
-"""The snapshot that a replica gets from its primary: from the connection to the data set.
+"""A replica's side of a full sync: receives the primary's snapshot and loads it.
 
-Drives `primary_link.py`. The snapshot comes by way of a file in `dir`, which then is the server's own snapshot, or
-directly from the connection (`repl-diskless-load`).
+Drives `primary_link.py`. The snapshot is loaded either from a file in `dir`, which then becomes the server's own
+snapshot, or directly from the connection (`repl-diskless-load`).
 
 Invariants:
-- While a command runs, the link hears nothing. (A slow script lets the loop turn.) The primary's bytes are kept until
-  the command is over, so that no data set changes under it.
+- The link receives nothing while a command runs (a slow script runs the event loop). The primary's bytes are
+  buffered until the command ends, so that the data set cannot change under it.
 - A file replaces neither the data set nor the old snapshot before a dry run has loaded all of it.
-- While the data set is being replaced, commands are refused with -LOADING, unless the old data set stays whole beside
-  the new one.
-- A data set that could not be loaded whole is emptied before commands are allowed again. No snapshot and no append only
-  file is written of a part.
+- While the data set is being replaced, commands get -LOADING, unless the old data set is kept intact next to the
+  new one.
+- A partly loaded data set is emptied before commands are allowed again, and is never written to a snapshot or AOF.
 """
 
 from collections.abc import Callable
@@ -35,19 +34,19 @@ from gossamer.replication.primary_link import LOADING, PrimaryLink
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.snapshot_check import SnapshotCheck
 
-SYNC_EVERY_BYTES: Final = 8 << 20  # of a file that arrives, so that the last sync does not take long
-PIECES_MAX_BYTES: Final = 8 << 20  # that wait to be loaded before the connection is read again
+SYNC_EVERY_BYTES: Final = 8 << 20  # sync the incoming file this often, so that the final sync is short
+PIECES_MAX_BYTES: Final = 8 << 20  # most bytes buffered for loading before reads pause
 WAIT_S: Final = 0.05
 APPENDING_ATTEMPTS: Final = 10
 
 
 def pass_over(fields: dict[bytes, bytes]) -> None:
-    """No cluster asks which slots are on their way, as a primary's snapshot says."""
+    """The default handler for a snapshot's slot migration fields: outside a cluster they are ignored."""
 
 
 @final
 class LinkHandler(OutgoingHandler):
-    """The connection's way to the link."""
+    """Forwards the connection's events to the link."""
 
     def __init__(self, sync: "IncomingSnapshot") -> None:
         self.sync: IncomingSnapshot = sync
@@ -73,7 +72,7 @@ class LinkHandler(OutgoingHandler):
 
 @final
 class ArrivingFile(InputFile):
-    """A snapshot that is loaded while it arrives: reading waits, and others are looked after meanwhile."""
+    """A snapshot that is loaded as it arrives. Reads block, while other clients are served."""
 
     def __init__(self, sync: "IncomingSnapshot", size: i64) -> None:
         self.sync: IncomingSnapshot = sync
@@ -113,7 +112,7 @@ class ArrivingFile(InputFile):
 
 @final
 class IncomingSnapshot(LinkBackend):
-    """One server's side as a replica. `link` is the protocol."""
+    """Receives and loads one replica's snapshots. `link` implements the protocol."""
 
     def __init__(
         self,
@@ -128,17 +127,17 @@ class IncomingSnapshot(LinkBackend):
         self.environment: ReplicationEnvironment = environment
         self.log: EventLog = engine.backends.log
         self.link: PrimaryLink = PrimaryLink(engine, replicas, self)
-        self.path: str = ""  # of the file that arrives
-        self.file: OutputFile | None = None  # while it arrives
+        self.path: str = ""  # of the incoming file
+        self.file: OutputFile | None = None  # open while it is being received
         self.unsynced_bytes: i64 = 0
         self.arriving: ArrivingFile | None = None
         self.loading: SnapshotLoading | None = None
         self.check: SnapshotCheck | None = None
         self.beside: Keyspace | None = None  # the new data set while the old one is kept
         self.replaced: bool = False  # the old data set is gone
-        self.stepping: bool = False  # a piece of it is being loaded, perhaps waiting for bytes
-        self.kept: list[bytes] = []  # what the primary said while a command ran
-        self.lost_because: str = ""  # and why the connection ended behind it, if it did
+        self.stepping: bool = False  # a piece is being loaded, perhaps waiting for bytes
+        self.kept: list[bytes] = []  # bytes received from the primary while a command ran
+        self.lost_because: str = ""  # set if the connection was lost after those
         self.inherit_moves: Callable[[dict[bytes, bytes]], None] = pass_over
 
     # -- the connection -----------------------------------------------------------------------------------
@@ -163,14 +162,14 @@ class IncomingSnapshot(LinkBackend):
         self.environment.hold(on)
 
     def keep(self, data: bytes) -> None:
-        """Let the link hear this, and whatever comes after it, once the command that runs is over."""
+        """Buffer these bytes, and all later ones, until the running command ends."""
         if not self.kept:
             self.environment.add_timer(0, self.deliver)
         self.kept.append(data)
         self.hold(True)
 
     def deliver(self) -> int:
-        """Give the link the bytes that were kept, in order. This is a timer: timers run between commands."""
+        """Pass the buffered bytes to the link in order. This is a timer, so it runs between commands."""
         kept = self.kept
         if kept:
             reason = self.lost_because
@@ -180,12 +179,12 @@ class IncomingSnapshot(LinkBackend):
             data = b"".join(kept)
             if data:
                 self.link.receive(data)
-            if reason and not self.environment.has_connection():  # the link may have begun another one
+            if reason and not self.environment.has_connection():  # the link may already have reconnected
                 self.link.lost(reason)
         return -1
 
     def wait_for_bytes(self) -> None:
-        """The loading needs bytes that the primary has not sent yet: let the other connections go on for a moment."""
+        """Loading needs bytes that have not arrived yet: serve the other connections for a moment."""
         timeout_us: i64 = self.config.settings.repl_timeout * 1_000_000
         self.environment.serve_others(WAIT_S)
         self.deliver()
@@ -252,7 +251,7 @@ class IncomingSnapshot(LinkBackend):
             self.environment.add_timer(0, self.step_check)
 
     def step_check(self) -> int:
-        """Check some more of the file that has arrived, and at its end begin to load it (a timer of the loop)."""
+        """Timer callback: check more of the received file, and start loading it once the check is done."""
         if self.file is None or self.link.state != LOADING:
             return -1
         try:
@@ -289,7 +288,7 @@ class IncomingSnapshot(LinkBackend):
             self.link.health.back_off(self.engine.loop_state.now_us)
 
     def keep_file(self) -> InputFile:
-        """Put the file that has arrived in place of this server's own snapshot, and open it. Raises OSError."""
+        """Rename the received file over this server's own snapshot, and open it. Raises OSError."""
         file = self.file
         assert file is not None
         name = self.persistence.snapshots.file_name()
@@ -323,7 +322,7 @@ class IncomingSnapshot(LinkBackend):
     # -- and becomes the data set -------------------------------------------------------------------------
 
     def begin_directly(self, size: i64, keeps_old: bool) -> None:
-        """Load it while it arrives; `keeps_old`: beside the old data set, which stays if this fails."""
+        """Load the snapshot as it arrives. With `keeps_old`, the old data set is kept in case this fails."""
         arriving = ArrivingFile(self, size)
         self.arriving = arriving
         if keeps_old:
@@ -339,7 +338,7 @@ class IncomingSnapshot(LinkBackend):
             self.load_from(arriving, self.engine.keyspace)
 
     def replace(self) -> None:
-        """Here the old data set ends."""
+        """Discard the old data set."""
         self.link.drop_history()
         self.persistence.replacing = True
         self.persistence.suspend_appending()
@@ -356,12 +355,12 @@ class IncomingSnapshot(LinkBackend):
         self.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
         self.loading = SnapshotLoading(file, keyspace, False, self.config.settings.rdbchecksum)
         self.persistence.loading_since_us = self.engine.loop_state.now_us
-        # What is whole and small is loaded before anybody can ask: no client hears of it.
+        # Load the first step now: a small, complete file is then loaded without any client seeing -LOADING.
         if self.arriving is not None or self.step() >= 0:
             self.environment.add_timer(0, self.step)
 
     def step(self) -> int:
-        """Load some more (a timer of the loop)."""
+        """Timer callback: load the next piece."""
         loading = self.loading
         if loading is None:
             return -1
@@ -371,7 +370,7 @@ class IncomingSnapshot(LinkBackend):
         self.stepping = True
         try:
             if self.beside is None and not self.replaced and not loading.is_read:
-                loading.step(0)  # the header: a version that cannot be read costs no data
+                loading.step(0)  # read the header first, so that an unsupported version loses no data
                 if arriving is not None and arriving.broken:
                     raise OSError(104, "the link to the primary was lost")
                 self.replace()
@@ -391,19 +390,19 @@ class IncomingSnapshot(LinkBackend):
         return -1
 
     def finish_arriving(self, arriving: ArrivingFile) -> None:
-        """The data set is read; the mark behind it must come yet."""
+        """The data set has been read: wait for the EOF mark that follows it."""
         while not arriving.whole:
             if arriving.broken or self.environment.is_ending():
                 raise OSError(104, "the link to the primary was lost")
             self.wait_for_bytes()
 
     def adopt(self, loading: SnapshotLoading) -> bool:
-        """The new data set is whole: it takes the place of the old one. False until it is indexed."""
+        """Replace the old data set with the complete new one. False until it is indexed."""
         engine = self.engine
         beside = self.beside
         engine.functions.load_all(
             loading.target.functions
-        )  # may fail: the old data set must still be there then
+        )  # may fail, so the old data set must still exist
         if beside is not None:
             self.link.drop_history()
             self.persistence.suspend_appending()
@@ -436,7 +435,7 @@ class IncomingSnapshot(LinkBackend):
             snapshots.remove_temporary(snapshots.file_name())
 
     def end_loading(self, problem: str) -> None:
-        """The flag opens, on the new data set or on none."""
+        """Clear the loading flags, leaving the new data set or an empty one."""
         loading = self.loading
         self.loading = None
         if loading is not None:
@@ -451,7 +450,7 @@ class IncomingSnapshot(LinkBackend):
             self.log.notice(problem)
             if self.replaced:
                 self.empty()
-                # Else the rewrite that follows would replace the acknowledged writes in the AOF by nothing.
+                # Otherwise the following rewrite would replace the AOF's acknowledged writes with an empty data set.
                 if not self.link.replicas.quorum.restore_data():
                     self.link.health.record_sync_error(self.link.health.sync_error or problem)
         self.engine.server_flags.set(SERVER_LOADING | SERVER_ASYNC_LOADING, False)
@@ -462,7 +461,8 @@ class IncomingSnapshot(LinkBackend):
             self.link.snapshot_loaded(False, 0)
 
     def resume_appending(self) -> None:
-        """The append only file begins anew with the new data set; a server that cannot have it must not go on."""
+        """Restart the AOF from the new data set. If that fails the server must exit, or its writes would not be
+        durable."""
         for _ in range(APPENDING_ATTEMPTS):
             if self.persistence.resume_appending():
                 return
@@ -471,10 +471,10 @@ class IncomingSnapshot(LinkBackend):
         )
 
     def drop_snapshot(self) -> None:
-        """The link is lost, or this server is to follow somebody else."""
+        """Abandon the snapshot: the link was lost, or this server is switching to another primary."""
         arriving = self.arriving
         if self.stepping and arriving is not None:
-            arriving.broken = True  # who waits for its bytes finds out
+            arriving.broken = True  # the loader that waits for its bytes will notice
         elif self.loading is not None:
             self.end_loading("The synchronization was given up")
         self.close_file()
@@ -485,6 +485,6 @@ class IncomingSnapshot(LinkBackend):
         self.environment.role_changed()
 
     def close(self) -> None:
-        """The server ends."""
+        """Release everything at shutdown."""
         self.disconnect()
         self.close_file()

@@ -1,11 +1,11 @@
-"""The stream of writes that a replica receives: run in order, and passed on as it came.
+"""The replication stream on a replica: applied in order, and forwarded unchanged to its own replicas.
 
-Owns the client in whose name the stream runs, how far it is run and passed on, and which offset the append only file
-has on the disk. Must not know how the stream arrives: `primary_link.py` calls apply() and end().
+Owns the client that runs the stream, the applied and forwarded offsets, and the offset that is durable in the AOF.
+Must not know how the stream arrives: `primary_link.py` calls apply() and end().
 
-Invariants: what has been run enters the backlog byte for byte, in whole commands and whole transactions; `offset()`
-is never inside one, nor behind a write that failed; a stream that ends leaves nothing half done, and `database` where
-the next one goes on.
+Invariants: what was applied enters the backlog byte for byte, in whole commands and transactions; `offset()` is
+never inside one, nor past a write that failed; a stream that ends leaves nothing half applied, and `database` is
+the one that the next stream continues in.
 """
 
 from collections.abc import Callable
@@ -29,11 +29,11 @@ DISK_WARNING_PERIOD_US: Final = 10_000_000
 
 
 class WriteFailed(GossamerError):
-    """A write of the primary cannot be applied. The text holds no user data."""
+    """A write from the primary cannot be applied. The message contains no user data."""
 
 
 def stream_parser(engine: Engine) -> RequestParser:
-    """A parser that takes what the primary has accepted, whatever `proto-max-bulk-len` says here."""
+    """A parser that accepts whatever the primary accepted, regardless of the local `proto-max-bulk-len`."""
     limits = Limits()
     limits.compat = engine.limits.compat
     limits.proto_max_bulk_len_bytes = REPLAYED_BULK_BYTES
@@ -42,30 +42,30 @@ def stream_parser(engine: Engine) -> RequestParser:
 
 @final
 class IncomingStream:
-    """What one server receives from its primary, over all its links."""
+    """One replica's incoming stream, across reconnections."""
 
     def __init__(self, engine: Engine, stream: ReplicationStream) -> None:
         self.engine: Engine = engine
-        self.stream: ReplicationStream = stream  # of this server, for its own replicas
-        self.client: Client | None = None  # in whose name it runs, while it does
-        self.database: i64 = 0  # that was selected when the last link ended
+        self.stream: ReplicationStream = stream  # this server's own, for its replicas
+        self.client: Client | None = None  # runs the stream while the link is up
+        self.database: i64 = 0  # selected when the last link ended
         self.parser: RequestParser = stream_parser(engine)
-        self.raw: list[bytes] = []  # of the stream, since `forwarded`
-        self.fed_bytes: i64 = 0  # to the parser, since the stream began
-        self.forwarded: i64 = 0  # so many of fed_bytes are in the backlog
-        self.applied: i64 = 0  # so many of fed_bytes are run, transactions only as a whole
-        self.durable_pairs: list[tuple[i64, i64]] = []  # bytes fed to the AOF, and the offset that they mean
+        self.raw: list[bytes] = []  # stream bytes since `forwarded`
+        self.fed_bytes: i64 = 0  # bytes fed to the parser since the stream began
+        self.forwarded: i64 = 0  # how many of fed_bytes are in the backlog
+        self.applied: i64 = 0  # how many of fed_bytes are applied, in whole transactions
+        self.durable_pairs: list[tuple[i64, i64]] = []  # (AOF offset, replication offset)
         self.durable_offset: i64 = -1
-        self.on_marker: Callable[[bytes], None] | None = None  # see Stream.feed_marker()
+        self.on_marker: Callable[[bytes], None] | None = None  # see ReplicationStream.feed_marker()
         self.next_disk_warning_us: i64 = 0
 
     def start_over(self, database: i64, offset: i64) -> None:
-        """The data set is that of a snapshot at this offset, and the next append only file begins with it."""
+        """A snapshot at this offset was loaded, and the next AOF starts from it."""
         self.database = database
         self.durable_offset = offset
 
     def begin(self, address: bytes, backend: ClientTransport) -> None:
-        """A link is about to bring the stream from this server's offset on."""
+        """Prepare for a link that will deliver the stream from this server's offset."""
         engine = self.engine
         client = engine.new_client()
         client.brings_own_data = True
@@ -97,20 +97,20 @@ class IncomingStream:
         self.raw = []
 
     def selected(self) -> i64:
-        """The database that the stream has selected at the present offset."""
+        """The database that the stream has selected at the current offset."""
         client = self.client
         return self.database if client is None else client.db.index
 
     def offset(self) -> i64:
-        """How far the stream has been run."""
+        """The applied offset."""
         return self.stream.offset() + self.applied - self.forwarded
 
     def read_offset(self) -> i64:
-        """How far the stream has been read."""
+        """The received offset."""
         return self.stream.offset() - self.forwarded + self.fed_bytes
 
     def apply(self, data: bytes) -> None:
-        """Run what is complete, in order, and pass it on to our own replicas as it came.
+        """Apply the complete commands in order, and forward them unchanged to our own replicas.
 
         Raises ProtocolError, WriteFailed and ServerEnds.
         """
@@ -127,7 +127,8 @@ class IncomingStream:
         out = client.reply.out
         hid: bool = state.hides_expired
         try:
-            while not client.close_after_reply:  # else nothing is run any more, so nothing may count
+            # A closing client runs nothing, so the offset must not advance.
+            while not client.close_after_reply:
                 argv = parser.next()
                 if argv is None:
                     break
@@ -154,7 +155,7 @@ class IncomingStream:
         self.forward()
 
     def forward(self) -> None:
-        """Put into the backlog what has been run."""
+        """Append the applied bytes to the backlog."""
         left: i64 = self.applied - self.forwarded
         if left <= 0:
             return
@@ -177,13 +178,13 @@ class IncomingStream:
         self.record_fed()
 
     def record_fed(self) -> None:
-        """Remember which position of the append only file belongs to which offset, for FACK."""
+        """Record which AOF offset corresponds to the current replication offset, for FACK."""
         backend = self.engine.backends.durability
         if backend.is_on() and len(self.durable_pairs) < OLDEST_PAIRS:
             self.durable_pairs.append((backend.fed_bytes(), self.stream.offset()))
 
     def find_durable_offset(self) -> i64:
-        """The offset up to which the append only file on the disk has the stream; -1 without such a file."""
+        """The replication offset that is durable in the AOF; -1 without an AOF."""
         backend = self.engine.backends.durability
         durable: i64 = backend.durable_bytes()
         if not backend.is_on() or durable < 0:
@@ -194,7 +195,7 @@ class IncomingStream:
         return self.durable_offset
 
     def check_disk(self, argv: list[bytes]) -> None:
-        """Persistence is failing: a write ends the server, unless `replica-ignore-disk-write-errors` is set."""
+        """Persistence is failing: a write stops the server, unless `replica-ignore-disk-write-errors` is set."""
         engine = self.engine
         command = engine.commands.find(argv)
         if command is None or not command.flags & WRITE:

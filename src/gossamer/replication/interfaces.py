@@ -1,4 +1,4 @@
-"""What replication asks of the server around it: a connection to the primary, timers, and a pipe from a child."""
+"""Replication's interface to the server: a connection to the primary, timers, and a pipe from a child."""
 
 from collections.abc import Callable
 
@@ -15,7 +15,7 @@ class ReplicationEnvironment:
     # -- the connection to the primary --------------------------------------------------------------------
 
     def connect(self, host: bytes, port: i64, handler: OutgoingHandler) -> None:
-        """Begin to connect; the handler hears the result. Raises OSError where that fails at once."""
+        """Start connecting; the handler gets the result. Raises OSError on immediate failure."""
         raise NotImplementedError
 
     def has_connection(self) -> bool:
@@ -23,14 +23,14 @@ class ReplicationEnvironment:
         raise NotImplementedError
 
     def send(self, data: bytes) -> None:
-        """To the primary, now or as soon as it takes it."""
+        """Send to the primary, now or as soon as the socket is writable."""
         raise NotImplementedError
 
     def hold(self, on: bool) -> None:
-        """Read nothing more from the connection for now, or go on."""
+        """Suspend or resume reading from the connection."""
 
     def disconnect(self) -> None:
-        """Close the connection, if there is one; its handler hears no more."""
+        """Close the connection, if any, without notifying its handler."""
         raise NotImplementedError
 
     # -- the rest -----------------------------------------------------------------------------------------
@@ -38,7 +38,7 @@ class ReplicationEnvironment:
     def connect_to_replica(
         self, host: bytes, port: i64, handler: OutgoingHandler
     ) -> tuple[Callable[[bytes], None], Callable[[], None]]:
-        """Begin a further connection; returns the functions that send and close. Raises OSError."""
+        """Open an additional connection; returns its send and close functions. Raises OSError."""
         raise NotImplementedError
 
     def open_pipe(self) -> ChildPipe:
@@ -46,7 +46,7 @@ class ReplicationEnvironment:
         raise NotImplementedError
 
     def add_timer(self, delay_ms: i64, call: Callable[[], int]) -> None:
-        """Run `call` between commands. It returns the ms until its next iteration, or a negative number to end."""
+        """Run `call` between commands. It returns the ms until its next run, or a negative number to stop."""
         raise NotImplementedError
 
     def serve_others(self, wait_s: float) -> None:
@@ -54,7 +54,7 @@ class ReplicationEnvironment:
         raise NotImplementedError
 
     def is_ending(self) -> bool:
-        """Whether the server is ending."""
+        """Whether the server is shutting down."""
         return False
 
     def role_changed(self) -> None:
@@ -63,29 +63,29 @@ class ReplicationEnvironment:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LinkBackend:
-    """The server around a link: its connection, and what it does with a snapshot."""
+    """The link's interface to the server: its connection, and the handling of a snapshot."""
 
     def connect(self, host: bytes, port: i64) -> None:
-        """Begin to connect; `PrimaryLink.connected()` or `lost()` follows."""
+        """Start connecting; `PrimaryLink.connected()` or `lost()` follows."""
         raise NotImplementedError
 
     def send(self, data: bytes) -> None:
-        """To the primary, now or as soon as it takes it."""
+        """Send to the primary, now or as soon as the socket is writable."""
         raise NotImplementedError
 
     def disconnect(self) -> None:
-        """Close the connection, if the link has one. The link hears no more of it."""
+        """Close the connection, if any, without notifying the link."""
         raise NotImplementedError
 
     def hold(self, on: bool) -> None:
-        """Take no further bytes from the connection for now, or take them again."""
+        """Suspend or resume reading from the connection."""
 
     def begin_snapshot(self, size: i64) -> None:
-        """A snapshot of so many bytes comes, or one of unknown size (-1)."""
+        """A snapshot of `size` bytes follows (-1: unknown size)."""
         raise NotImplementedError
 
     def on_snapshot_bytes(self, data: bytes) -> None:
-        """Bytes of it."""
+        """Receive part of the snapshot."""
         raise NotImplementedError
 
     def complete_snapshot(self) -> None:
@@ -93,7 +93,7 @@ class LinkBackend:
         raise NotImplementedError
 
     def drop_snapshot(self) -> None:
-        """The rest of the snapshot does not come. If it was being loaded, leave the data set empty."""
+        """The rest of the snapshot will not arrive. If it was being loaded, leave the data set empty."""
         raise NotImplementedError
 
     def role_changed(self) -> None:

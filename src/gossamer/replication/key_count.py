@@ -1,5 +1,6 @@
-"""Asks a replica without `safe-start-guard` how many keys it has, because after a restart from its AOF, PSYNC is the
-same as that of an empty one. Like probe.py it sends no credentials; a replica that does not answer counts as empty.
+"""Asks a replica without `safe-start-guard` how many keys it has, because after a restart from its AOF its PSYNC
+looks like an empty replica's. Like probe.py it sends no credentials; a replica that does not answer counts as
+empty.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class KeyCountRequest(OutgoingHandler):
         replica = self.replica
         replica.is_being_probed = True
         replica.keys = 0
-        # Not the address that it announces: a client must not be able to direct this server to another host.
+        # Use the peer address, not the announced one: a client must not be able to direct this server to another host.
         host = replica.client.address.rpartition(b":")[0].strip(b"[]")
         self.is_over = not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0")
         if not self.is_over:
@@ -74,7 +75,7 @@ class KeyCountRequest(OutgoingHandler):
             return
         self.is_over = True
         lines = reply.split(b"\r\n") if isinstance(reply, bytes) else []
-        if b"role:slave" in lines:  # else another server answers at its address
+        if b"role:slave" in lines:  # otherwise another server answers at its address
             for line in lines:
                 self.replica.keys = add_keys(self.replica.keys, line)
 

@@ -1,10 +1,10 @@
-"""Snapshots for replicas: the child that makes one, and its way into the replicas' connections.
+"""A primary's side of a full sync: the child that writes a snapshot, and its transfer to the replicas.
 
 A snapshot goes to a file, which each replica is sent once it is complete, or through a pipe to all of them at once
 (diskless).
 
-Invariants: at most one transfer makes its snapshot; the pipe is read only while every replica of the transfer has
-taken all that came before; a file has no name any more once it is complete, and lives as long as a replica reads it.
+Invariants: at most one snapshot is being written; the pipe is read only once every replica of the transfer has
+accepted all earlier bytes; a finished file is unlinked, and exists as long as a replica reads it.
 """
 
 from collections.abc import Callable
@@ -29,13 +29,13 @@ from gossamer.replication.replica import BULK, WAIT_END, WITHOUT_DATA, WITHOUT_F
 from gossamer.replication.replicas import Replicas, TransferBackend
 
 PIECE_BYTES: Final = 65536
-ITERATION_BYTES: Final = 4 << 20  # to one replica, before others are looked after
-STATUS_UNSUPPORTED: Final = 64  # a child's exit status, plus an index of DATA_REQUIREMENTS
+ITERATION_BYTES: Final = 4 << 20  # per replica, before the others are served
+STATUS_UNSUPPORTED: Final = 64  # a child's exit status is this plus an index into DATA_REQUIREMENTS
 
 
 @final
 class TransferWork:
-    """The work of the child: it writes the whole snapshot, between two marks if the transfer is diskless."""
+    """The child's job: write the snapshot, between two EOF marks if the transfer is diskless."""
 
     def __init__(self, source: SnapshotContent, replica: Replica, write: Callable[[bytes], None]) -> None:
         """`replica`: any replica of this transfer, as all of them want the same content and version."""
@@ -102,7 +102,7 @@ class OutgoingSnapshots(TransferBackend):
         self.find_history: Callable[[], list[tuple[bytes, bytes]]] = no_history
         self.find_moves: Callable[[], list[tuple[bytes, bytes]]] = no_moves
         self.child_id: i64 = -1
-        self.ended: i64 | None = None  # the status of a child whose last bytes are still passed on
+        self.ended: i64 | None = None  # exit status of a child whose last bytes are still being forwarded
         self.pipe: ChildPipe | None = None
         self.path: str = ""  # of the file that the child writes, if it writes one
         self.files: dict[i64, FileToSend] = {}  # by client id
@@ -139,7 +139,7 @@ class OutgoingSnapshots(TransferBackend):
         return True
 
     def start_to_disk(self, replicas: list[Replica]) -> None:
-        """Raises OSError, and then leaves no file."""
+        """On OSError, no file is left behind."""
         name = self.engine.backends.hooks.random_bytes(4).hex()
         path = f"temp-replication-{int(self.persistence.processes.own_id())}-{name}.rdb"
         file = self.persistence.disk.create(path)
@@ -155,7 +155,7 @@ class OutgoingSnapshots(TransferBackend):
         self.log.notice(f"Background saving started by pid {int(self.child_id)}")
 
     def start_diskless(self, replicas: list[Replica]) -> None:
-        """Raises OSError, and then leaves no pipe."""
+        """On OSError, no pipe is left open."""
         pipe = self.environment.open_pipe()
         try:
             self.fork(replicas, pipe.write, self.replicas.new_id())
@@ -184,7 +184,7 @@ class OutgoingSnapshots(TransferBackend):
         self.persistence.watch_children()
 
     def reap(self) -> None:
-        """If the child has ended, give its snapshot to the replicas that wait for it."""
+        """If the child has exited, hand its snapshot to the waiting replicas."""
         if self.child_id == -1:
             return
         if self.ended is None:
@@ -229,7 +229,7 @@ class OutgoingSnapshots(TransferBackend):
             self.cancel()
 
     def cancel(self) -> None:
-        """End the child and drop its snapshot."""
+        """Kill the child and discard its snapshot."""
         if self.child_id != -1:
             if self.ended is None:
                 self.persistence.processes.kill(self.child_id)
@@ -242,7 +242,7 @@ class OutgoingSnapshots(TransferBackend):
     # -- through a pipe -----------------------------------------------------------------------------------
 
     def on_pipe(self) -> None:
-        """Bytes have come from the child. After a bug the replicas are disconnected, and come back."""
+        """Forward the child's output. An unexpected exception disconnects the replicas, which then reconnect."""
         try:
             self.pass_on()
         except ServerEnds:
@@ -252,7 +252,7 @@ class OutgoingSnapshots(TransferBackend):
             self.drop_replicas()
 
     def pass_on(self) -> None:
-        """Pass bytes from the pipe on to all replicas, as long as all of them keep up."""
+        """Forward bytes from the pipe to all replicas, as long as all of them keep up."""
         passed: i64 = 0
         while passed < ITERATION_BYTES:
             pipe = self.pipe
@@ -260,7 +260,7 @@ class OutgoingSnapshots(TransferBackend):
                 return
             receivers = self.receivers()
             if self.record_progress(receivers) or (receivers and self.replicas.is_withheld(receivers[0])):
-                pipe.watch(None)  # the end of each iteration looks again
+                pipe.watch(None)  # checked again at the end of each iteration
                 return
             data = pipe.read(PIECE_BYTES)
             if data is None:
@@ -284,7 +284,7 @@ class OutgoingSnapshots(TransferBackend):
             pipe.watch(self.on_pipe)
 
     def record_progress(self, receivers: list[Replica]) -> bool:
-        """Note when each replica last took something; True if one of them has not taken everything yet."""
+        """Record when each replica last accepted data; True if any still has unsent bytes."""
         waiting = False
         for replica in receivers:
             left = unsent(replica.client)
@@ -327,17 +327,17 @@ class OutgoingSnapshots(TransferBackend):
         replica.client.mark_pending()
 
     def send_file(self, replica: Replica) -> None:
-        """Send a replica as much of the file as its connection takes now."""
+        """Send a replica as much of the file as its connection accepts now."""
         client = replica.client
         unsent_file = self.files[client.client_id]
         sent: i64 = 0
         while unsent_file.left_bytes > 0 and unsent(client) == 0 and not client.closed:
             if sent >= ITERATION_BYTES:
-                client.mark_pending()  # so that the next iteration does not wait
+                client.mark_pending()  # so that the next iteration does not block in poll
                 return
             data = unsent_file.file.read(PIECE_BYTES)
             if not data:
-                client.transport.close()  # the file is shorter than it was
+                client.transport.close()  # the file has shrunk
                 return
             unsent_file.left_bytes -= len(data)
             sent += len(data)
@@ -351,13 +351,13 @@ class OutgoingSnapshots(TransferBackend):
     # -- the end ------------------------------------------------------------------------------------------
 
     def drop_replicas(self) -> None:
-        """Close the connections of all replicas. They come back and ask for what they lack."""
+        """Disconnect all replicas. They will reconnect and resync."""
         for replica in list(self.replicas.by_client.values()):
             replica.client.transport.close()
         self.cancel()
 
     def close(self) -> None:
-        """The server ends."""
+        """Release everything at shutdown."""
         self.cancel()
         for unsent_file in self.files.values():
             unsent_file.file.close()
@@ -365,7 +365,7 @@ class OutgoingSnapshots(TransferBackend):
 
 
 def readers_of(replicas: list[Replica]) -> i64:
-    """The servers whose formats all these replicas understand."""
+    """The READERS_* value whose formats all these replicas understand."""
     if all([replica.reports_valkey for replica in replicas]):
         return READERS_VALKEY
     if any([replica.reports_valkey or replica.rdb_only for replica in replicas]):
@@ -384,5 +384,5 @@ def no_history() -> list[tuple[bytes, bytes]]:
 
 
 def no_moves() -> list[tuple[bytes, bytes]]:
-    """Without a cluster a snapshot has no fields about slots on their way."""
+    """Outside a cluster, a snapshot has no slot migration fields."""
     return []

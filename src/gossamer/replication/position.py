@@ -1,9 +1,9 @@
-"""The position of a server: the id of a history and an offset, as a primary's reply or a snapshot names them.
+"""A replication position (replication ID and offset), as given by a primary's reply or a snapshot.
 
-Owns the check of ids and offsets that come from outside; the rest of the code can rely on them.
+Validates IDs and offsets from outside, so that the rest of the code can rely on them.
 
-Invariants: an id is 40 letters or digits; an offset leaves room for all that a stream can ever add to it; a database
-exists.
+Invariants: an ID is 40 letters or digits; an offset is small enough that the stream can never overflow it; the
+database exists.
 """
 
 from typing import Final, final
@@ -21,27 +21,27 @@ PRIMARY_COMPAT_FIELD: Final = b"repl-primary-compat"
 
 @final
 class Position:
-    """`replication_id` is empty where a snapshot does not say in which history it stands."""
+    """`replication_id` is empty if the snapshot has no replication position."""
 
     def __init__(self, replication_id: bytes, offset: i64, database: i64) -> None:
         self.replication_id: bytes = replication_id
         self.offset: i64 = offset
-        self.database: i64 = database  # that the stream has selected there
+        self.database: i64 = database  # selected by the stream at this offset
 
 
 def is_replication_id(word: bytes) -> bool:
-    """Whether this can be the id of a history."""
+    """Whether this is a valid replication ID."""
     return len(word) == ID_BYTES and word.isalnum()
 
 
 def offset_of(word: bytes) -> i64:
-    """The offset that is spelled, or NO_OFFSET."""
+    """Parse an offset, or return NO_OFFSET."""
     found, value = parse_int64(word)
     return value if found and 0 <= value <= OFFSET_MAX else i64(NO_OFFSET)
 
 
 def primary_compat_of(fields: dict[bytes, bytes]) -> Compat | None:
-    """The release whose writes follow a snapshot: its writer's, unless that is the replica of another release."""
+    """The release whose writes follow a snapshot: its writer's, or that of the writer's primary if it differs."""
     product = b"valkey" if b"valkey-ver" in fields else b"redis"
     name = fields.get(PRIMARY_COMPAT_FIELD, product + b":" + fields.get(product + b"-ver", b""))
     product, _, version = name.partition(b":")
@@ -52,7 +52,7 @@ def primary_compat_of(fields: dict[bytes, bytes]) -> Compat | None:
 
 
 def position_of(fields: dict[bytes, bytes], databases: i64) -> Position:
-    """What the auxiliary fields of a snapshot say, for a server of so many databases."""
+    """The position in a snapshot's auxiliary fields, for a server with `databases` databases."""
     found, database = parse_int64(fields.get(b"repl-stream-db", b""))
     if not found or not 0 <= database < databases:
         database = 0

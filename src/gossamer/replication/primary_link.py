@@ -1,10 +1,10 @@
-"""A replica's side: the link to its primary, from the first PING to the stream of writes.
+"""A replica's link to its primary, from the first PING to the replication stream.
 
 Owns the states of the link (docs/design/replication.md) and its requests and replies; `incoming_stream.py` runs the
-writes that arrive. Must not know sockets or files: LinkBackend connects, sends, and keeps and loads the snapshot.
+writes that arrive. Must not know sockets or files: LinkBackend connects, sends, and stores and loads the snapshot.
 
-Invariants: while `knows_history` this server holds exactly what the history `stream.replication_id` held at
-`stream.offset()`; `engine.is_replica` exactly while there is a primary to follow.
+Invariants: while `knows_history` is set, this server holds exactly the data of `stream.replication_id` at
+`stream.offset()`; `engine.is_replica` is set exactly while there is a primary to follow.
 """
 
 from collections.abc import Callable
@@ -36,10 +36,11 @@ LOADING: Final = 5
 CONNECTED: Final = 6
 STATE_NAMES: Final = (b"none", b"connect", b"connecting", b"handshake", b"sync", b"sync", b"connected")
 
-# What is said of ourselves, whatever we answer as: Valkey 9 sends hashes with expiring fields to nobody older.
+# The version that we announce, whatever we emulate: Valkey 9 does not send hashes with expiring fields to older
+# replicas.
 READS_LIKE: Final = b"9.0.0"
 
-# What an answer of the handshake belongs to, in the order of asking.
+# The handshake requests, in the order sent, for matching replies.
 ASKED_PING: Final = 0
 ASKED_AUTH: Final = 1
 ASKED_PORT: Final = 2
@@ -59,7 +60,7 @@ MARK_BYTES: Final = 40
 
 @final
 class LinkClientTransport(ClientTransport):
-    """The link as a client of the engine: CLIENT KILL ends it."""
+    """The link as an engine client, so that CLIENT KILL can close it."""
 
     def __init__(self, link: "PrimaryLink") -> None:
         self.link: PrimaryLink = link
@@ -68,14 +69,14 @@ class LinkClientTransport(ClientTransport):
         self.link.abort_link("closed by a command")
 
     def flush(self) -> None:
-        """No reply goes to a primary; but the end of the link may have been asked for behind one."""
+        """Replies are never sent to a primary, but a close-after-reply request must still take effect."""
         client = self.link.incoming.client
         if client is not None and client.close_after_reply:
             self.close()
 
 
 def no_failover_handler(well: bool) -> None:
-    """No failover is under way."""
+    """The default callback: no failover is in progress."""
 
 
 @final
@@ -84,7 +85,7 @@ class PrimaryLink:
 
     def __init__(self, engine: Engine, replicas: Replicas, backend: LinkBackend) -> None:
         self.engine: Engine = engine
-        self.replicas: Replicas = replicas  # of this server
+        self.replicas: Replicas = replicas  # this server's own replicas
         self.backend: LinkBackend = backend
         self.log: EventLog = engine.backends.log
         self.state: i64 = NO_PRIMARY
@@ -93,23 +94,23 @@ class PrimaryLink:
         self.is_fetching: bool = (
             False  # this is a quorum candidate, and the link leads to one of its replicas
         )
-        self.knows_history: bool = False  # and may ask to go on from where it stands
+        self.knows_history: bool = False  # a partial resync is possible
         self.incoming: IncomingStream = IncomingStream(engine, replicas.stream)
         self.health: ReplicaHealth = ReplicaHealth(engine)
         self.guard: SyncGuard = SyncGuard(engine, replicas.safe_start.history)
         self.received_bytes: i64 = 0
         self.asked: list[i64] = []
         self.buffer: bytes = b""  # bytes that have arrived and are not parsed yet
-        self.last_received_us: i64 = 0  # when the last bytes came, or the state began
+        self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
-        self.has_data: bool = False  # the primary's, as of the moment when the link was lost or later
+        self.has_data: bool = False  # holds the primary's data as of the link's loss or later
         self.asks_to_take_over: bool = False  # PSYNC ... FAILOVER
-        # hears whether it is taken well
+        # Called with whether PSYNC ... FAILOVER was accepted.
         self.take_over_answered: Callable[[bool], None] = no_failover_handler
-        self.coming_id: bytes = b""  # of the history that the snapshot belongs to
+        self.coming_id: bytes = b""  # replication ID of the incoming snapshot
         self.coming_offset: i64 = 0
-        self.coming_bytes: i64 = 0  # that the snapshot still has; -1: up to the mark
-        self.snapshot_bytes: i64 = -1  # that it has in all; -1: unknown
+        self.coming_bytes: i64 = 0  # snapshot bytes still to come; -1: until the EOF mark
+        self.snapshot_bytes: i64 = -1  # the snapshot's total size; -1: unknown
         self.taken_bytes: i64 = 0
         self.mark: bytes = b""
         self.header_seen: bool = False
@@ -117,7 +118,7 @@ class PrimaryLink:
     # -- who is the primary -------------------------------------------------------------------------------
 
     def follow(self, host: bytes, port: i64) -> None:
-        """Begin to follow a server; the link to another one has ended."""
+        """Start following a server. Any previous link must have been closed."""
         self.host = host
         self.is_fetching = False
         self.port = port
@@ -129,7 +130,7 @@ class PrimaryLink:
         self.set_server_flags()
 
     def clear_primary(self) -> None:
-        """This server is a primary."""
+        """Clear the primary: this server has become one."""
         self.host = b""
         self.enter(NO_PRIMARY)
         self.health.recover()
@@ -137,7 +138,7 @@ class PrimaryLink:
         self.knows_history = False
 
     def await_election(self) -> None:
-        """This server is a primary that writes nothing yet, so it keeps the history that it has followed."""
+        """Become a primary that cannot write until it is elected, and so keeps the history that it followed."""
         self.host = b""
         self.is_fetching = False
         self.enter(NO_PRIMARY)
@@ -147,17 +148,17 @@ class PrimaryLink:
         return self.state != NO_PRIMARY and not self.is_fetching
 
     def is_guarded(self) -> bool:
-        """Whether `safe-start-guard` judges the primary. A quorum group has a stricter rule."""
+        """Whether `safe-start-guard` checks the primary. A quorum group has a stricter rule."""
         return not self.replicas.quorum.has_group() and not self.is_fetching
 
     def leave(self) -> None:
-        """End the link as it stands."""
+        """Close the current connection, if any."""
         if self.state >= CONNECTING:
             self.backend.disconnect()
             self.forget_connection()
 
     def silence_ms(self) -> i64:
-        """The ms since the primary was last heard; very large before the first copy of its data."""
+        """The ms since the last contact with the primary; very large before the first sync."""
         if self.is_electable():
             return 0
         if not self.has_data:
@@ -173,7 +174,7 @@ class PrimaryLink:
         return f"{self.host.decode('utf-8', 'replace')}:{self.port}"
 
     def selected(self) -> i64:
-        """The database that the stream has selected where we stand in it."""
+        """The database that the stream has selected at our offset."""
         return self.incoming.selected()
 
     # -- the connection -----------------------------------------------------------------------------------
@@ -188,14 +189,14 @@ class PrimaryLink:
         self.backend.connect(self.host, self.port)
 
     def connected(self) -> None:
-        """The connection stands."""
+        """The connection is established: start the handshake."""
         self.enter(HANDSHAKE)
         self.buffer = b""
         self.asked = []
         self.send_request(ASKED_PING, [b"PING"])
 
     def lost(self, reason: str, by_peer: bool = True) -> None:
-        """The connection is gone, or could not be made: it is tried again."""
+        """The connection was lost or could not be made: schedule a retry."""
         before: i64 = self.state
         if before < CONNECTING:
             return
@@ -206,22 +207,22 @@ class PrimaryLink:
             self.down_since_us = self.engine.loop_state.now_us
             self.set_server_flags()
             if self.engine.loop_state.now_us >= self.health.retry_at_us:
-                self.connect()  # at once: the bytes that we miss may soon leave the backlog
+                self.connect()  # immediately, before the missed bytes leave the backlog
         else:
             self.log.notice(f"Error condition on socket for SYNC: {reason}")
             if by_peer and before in (TRANSFER, LOADING):
-                self.connect()  # as Redis does; what fails on this side is tried again with patience
+                self.connect()  # immediately, as in Redis; local failures back off instead
 
     def abort_link(self, reason: str) -> None:
-        """End the connection from this side, and try again."""
+        """Close the connection from this side, and retry."""
         if self.state >= CONNECTING:
             self.backend.disconnect()
             self.lost(reason, False)
 
     def forget_connection(self) -> None:
-        """Forget everything that belongs to the connection that has ended."""
+        """Discard all state of the closed connection."""
         if self.state == TRANSFER or self.state == LOADING:
-            self.enter(CONNECTING)  # so that what the backend says of its end means nothing any more
+            self.enter(CONNECTING)  # so that the backend's report of the failed load is ignored
             self.backend.drop_snapshot()
         self.incoming.end()
         self.buffer = b""
@@ -235,7 +236,7 @@ class PrimaryLink:
         self.backend.send(writer.out.getvalue())
 
     def receive(self, data: bytes) -> None:
-        """Bytes from the primary."""
+        """Process bytes from the primary."""
         self.engine.statistics.input_bytes += len(data)
         self.engine.statistics.replication_input_bytes += len(data)
         self.last_received_us = self.engine.loop_state.now_us
@@ -253,14 +254,14 @@ class PrimaryLink:
             if line is None:
                 return
             if not line:
-                continue  # a sign of life while a snapshot is made
+                continue  # a keepalive while the snapshot is being written
             if self.state == HANDSHAKE:
                 self.handle_handshake_reply(line)
             else:
                 self.handle_snapshot_header(line)
 
     def pop_line(self) -> bytes | None:
-        """The next line without its end, or None where it is not complete."""
+        """The next line without its terminator, or None if it is incomplete."""
         end = self.buffer.find(b"\n")
         if end < 0:
             if len(self.buffer) > LINE_MAX_BYTES:
@@ -271,7 +272,7 @@ class PrimaryLink:
         return line.removesuffix(b"\r")
 
     def handle_handshake_reply(self, line: bytes) -> None:
-        """An answer of the handshake."""
+        """Handle a reply to a handshake request."""
         if not self.asked:
             self.abort_link("an answer to nothing")
             return
@@ -296,7 +297,8 @@ class PrimaryLink:
         elif what == ASKED_PSYNC:
             self.handle_psync_reply(line, text)
         elif what == ASKED_QUORUM:
-            # Its stream would continue this log with writes of no term, or its snapshot would replace it.
+            # Refuse a primary without quorum support: its stream would add writes without a term to this log, or
+            # its snapshot would replace the log.
             if line.startswith(b"-") and self.replicas.quorum.has_group():
                 self.abort_link(
                     "this replica belongs to a quorum group, and its primary does not support one"
@@ -313,7 +315,7 @@ class PrimaryLink:
             self.ask_for_stream()
 
     def introduce(self) -> None:
-        """Tell the primary our name, our address and what we understand."""
+        """Send our credentials, address and capabilities to the primary."""
         config = self.engine.config
         login = self.login_request()
         if login:
@@ -368,14 +370,14 @@ class PrimaryLink:
         self.send_request(ASKED_PSYNC, request)
 
     def handle_psync_reply(self, line: bytes, text: str) -> None:
-        """The answer to PSYNC."""
+        """Handle the reply to PSYNC."""
         words = line.split()
         kind = words[0] if words else b""
         if self.asks_to_take_over:
             self.asks_to_take_over = False
             self.take_over_answered(kind == b"+FULLRESYNC" or kind == b"+CONTINUE")
             if self.state != HANDSHAKE:
-                return  # it was refused, and this server is the primary again
+                return  # the failover was refused, and this server is the primary again
         if (
             kind == b"+FULLRESYNC"
             and len(words) == 3
@@ -409,7 +411,8 @@ class PrimaryLink:
         self.log.notice("Successful partial resynchronization with master.")
         if replication_id and replication_id != stream.replication_id:
             stream.promote(replication_id)
-            self.replicas.disconnect_replicas()  # they learn of the new id when they come back
+            # So that they learn the new replication ID when they reconnect.
+            self.replicas.disconnect_replicas()
             self.log.notice(f"Master replication ID changed to {replication_id.decode()}")
         self.replicas.keep_stream()
         self.begin_stream()
@@ -438,7 +441,7 @@ class PrimaryLink:
             self.complete_snapshot()
 
     def receive_snapshot(self) -> bool:
-        """Pass on the part of the buffer that belongs to the snapshot; False while more has to come."""
+        """Forward the snapshot bytes in the buffer; False while more must arrive."""
         data = self.buffer
         size: i64 = len(data)
         if self.mark:
@@ -465,7 +468,7 @@ class PrimaryLink:
             self.backend.on_snapshot_bytes(data)
 
     def end_before_mark(self, data: bytes) -> i64:
-        """The end of the bytes that are certainly snapshot: the rest may be the beginning of the mark."""
+        """The end of the bytes that certainly belong to the snapshot: the rest may be the start of the EOF mark."""
         size: i64 = len(data)
         keep: i64 = min(size, MARK_BYTES - 1)
         while keep > 0 and not self.mark.startswith(data[size - keep :]):
@@ -478,16 +481,16 @@ class PrimaryLink:
         self.backend.complete_snapshot()
 
     def drop_history(self) -> None:
-        """The data set is about to be replaced: neither this server nor its replicas can go on from the old one."""
+        """The data set is about to be replaced, so neither this server nor its replicas can partially resync."""
         self.knows_history = False
         self.has_data = False
         self.replicas.abandon_stream()
         self.engine.own_expiring.forget()
 
     def snapshot_loaded(self, well: bool, database: i64) -> None:
-        """The snapshot is loaded, and its stream has selected `database`; or the loading has failed.
+        """Loading has finished: successfully (`well`), with `database` selected in the stream, or with a failure.
 
-        Loading may fail before the whole snapshot has arrived, if it is loaded while it arrives.
+        With diskless loading, it may fail before the whole snapshot has arrived.
         """
         if self.state != LOADING and (well or self.state != TRANSFER):
             return
@@ -516,7 +519,7 @@ class PrimaryLink:
     # -- the stream ---------------------------------------------------------------------------------------
 
     def begin_stream(self) -> None:
-        """From now on every byte is a write."""
+        """Switch to the replication stream: all further bytes are commands."""
         rest = self.buffer
         self.buffer = b""
         self.incoming.begin(self.host + b":%d" % self.port, LinkClientTransport(self))
@@ -529,7 +532,7 @@ class PrimaryLink:
             self.apply(rest)
 
     def apply(self, data: bytes) -> None:
-        """Bytes of the stream."""
+        """Apply bytes of the replication stream."""
         try:
             self.incoming.apply(data)
         except ProtocolError as error:
@@ -548,7 +551,7 @@ class PrimaryLink:
         self.abort_link(reason)
 
     def acknowledge(self) -> None:
-        """REPLCONF ACK: tell the primary our offset, and since 7.2 that of our disk."""
+        """REPLCONF ACK: send our offset to the primary, and since 7.2 our durable AOF offset."""
         if self.state != CONNECTED:
             return
         words = [b"REPLCONF", b"ACK", b"%d" % self.incoming.offset()]
@@ -562,7 +565,7 @@ class PrimaryLink:
     # -- time ---------------------------------------------------------------------------------------------
 
     def each_second(self) -> None:
-        """Attempts, time limits, signs of life."""
+        """Reconnect, check timeouts, and send keepalives."""
         if self.state == NO_PRIMARY:
             return
         engine = self.engine
@@ -592,7 +595,7 @@ class PrimaryLink:
             self.acknowledge()
 
     def set_server_flags(self) -> None:
-        """Close or open the flags that follow from the role, the state of the link and the configuration."""
+        """Update the server flags that depend on the role, the link's state and the configuration."""
         engine = self.engine
         config = engine.config
         is_replica: bool = self.has_primary()
@@ -605,7 +608,7 @@ class PrimaryLink:
     # -- what others see ----------------------------------------------------------------------------------
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
-        """INFO replication of a replica."""
+        """Add a replica's INFO replication fields."""
         info_fields[b"total_net_repl_input_bytes"] = self.received_bytes
         if not self.has_primary():
             return
@@ -632,7 +635,7 @@ class PrimaryLink:
                 100 * int(self.taken_bytes) / int(total) if total else 0.0
             )
             info_fields[b"master_sync_last_io_seconds_ago"] = (now_us - self.last_received_us) // 1_000_000
-        if not up:  # Sentinels pass over a replica whose link is down for long
+        if not up:  # Sentinels skip a replica whose link has long been down
             down_us: i64 = i64(0) if self.is_electable() else now_us - self.down_since_us
             info_fields[b"master_link_down_since_seconds"] = max(0, down_us // 1_000_000)
         config = self.engine.config

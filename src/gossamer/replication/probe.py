@@ -1,8 +1,8 @@
 """Asks a Redis or Valkey replica which commands it has, over a connection to its client port.
 
-The handshake does not tell: those of Redis 7.2 and 7.4 are identical, with or without modules. No credentials are sent.
-If the replica refuses to answer, each name is sent without arguments, because "unknown command" takes precedence
-over authentication and ACL errors.
+The handshake does not reveal this: it is identical for Redis 7.2 and 7.4, with or without modules. No credentials
+are sent. If the replica refuses to answer, each name is sent without arguments, because "unknown command" takes
+precedence over authentication and ACL errors.
 """
 
 from collections.abc import Callable
@@ -33,7 +33,7 @@ class Probe(OutgoingHandler):
         self.awaited: list[bytes] = []
         self.unasked: list[bytes] = []
         self.commands: set[bytes] = set()
-        self.steps: i64 = 0  # the connection, and each reply
+        self.steps: i64 = 0  # counts the connect and each reply
         self.is_over: bool = False
         self.failure: str = ""
 

@@ -1,4 +1,4 @@
-"""One replica of this server: the states that it goes through (docs/design/replication.md) and what it has said."""
+"""The state of one replica of this server (docs/design/replication.md), and what it has announced."""
 
 from typing import Final, final
 
@@ -13,7 +13,7 @@ WAIT_START: Final = 1
 WAIT_END: Final = 2
 BULK: Final = 3
 ONLINE: Final = 4
-TRANSMITTED: Final = 5  # rdb-only: it has all that it wants
+TRANSMITTED: Final = 5  # rdb-only: its snapshot has been sent
 STATE_NAMES: Final = (
     b"wait_bgsave", b"wait_bgsave", b"wait_bgsave", b"send_bulk", b"online", b"rdb_transmitted",
 )  # fmt: skip
@@ -26,8 +26,6 @@ WITHOUT_FUNCTIONS: Final = 2
 
 @final
 class Replica:
-    """One replica."""
-
     def __init__(self, client: Client) -> None:
         self.client: Client = client
         self.state: i64 = HANDSHAKE
@@ -37,34 +35,35 @@ class Replica:
         self.address: bytes = b""
         self.filter: i64 = 0
         self.rdb_only: bool = False
-        self.reports_valkey: bool = False  # REPLCONF version, which Redis does not say
-        self.valkey_version: i64 = 0  # the first number of its version
-        self.back_lengths: i64 = UNKNOWN  # the form that it reads, by its version or its commands
+        self.reports_valkey: bool = False  # it sent REPLCONF version, which Redis does not
+        self.valkey_version: i64 = 0  # its major version
+        # Listpack back-length encoding, inferred from its version or commands.
+        self.back_lengths: i64 = UNKNOWN
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
         self.keys: i64 = -1  # as its INFO reports, if it was asked
         self.copy: Copy | None = None  # what it holds, if it has safe-start-guard
         self.quorum_log: bytes = b""  # its position, if it has `durability quorum`
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything
-        self.is_identified: bool = False  # `supported` is its own answer, and not an assumption
+        self.is_identified: bool = False  # `supported` was probed rather than assumed
         self.is_being_probed: bool = False
         self.next_probe_us: i64 = 0
         self.wanted_id: bytes = b""  # the arguments of a PSYNC that waits for the probe
         self.wanted_offset: i64 = 0
-        self.version: int = 0  # of the snapshot that it waits for or has
-        self.has_acknowledged: bool = False  # it has acknowledged something
-        self.acknowledges: bool = True  # a replica that came with SYNC does not
+        self.version: int = 0  # RDB version of its snapshot
+        self.has_acknowledged: bool = False  # it has sent an ACK
+        self.acknowledges: bool = True  # false for a replica that used SYNC
         self.position: i64 = 0  # the next byte of the stream to send
         self.acknowledged: i64 = 0
         self.durable: i64 = 0
         self.acknowledged_us: i64 = 0
         self.left_of_snapshot: i64 = (
-            0  # bytes that were passed on to it and that its connection has not taken
+            0  # forwarded bytes that its connection has not sent yet
         )
-        self.progress_us: i64 = 0  # when that changed last
-        self.since_us: i64 = 0  # it waits for a snapshot
-        self.awaits_acknowledgement: bool = False  # the stream starts with its first
-        self.withheld_seconds: i64 = 0  # for which its snapshot has waited for a commit
+        self.progress_us: i64 = 0  # when that last changed
+        self.since_us: i64 = 0  # when it started waiting for a snapshot
+        self.awaits_acknowledgement: bool = False  # the stream starts after its first ACK
+        self.withheld_seconds: i64 = 0  # how long its snapshot has waited for a commit
         self.soft_limit_since_us: i64 = 0
 
     def host(self) -> bytes:
@@ -72,14 +71,14 @@ class Replica:
         return self.address or self.client.address.rpartition(b":")[0]
 
     def endpoint(self) -> bytes:
-        """host:port where it listens; empty if it does not tell its port."""
+        """The host:port where it listens; empty if it announced no port."""
         return b"" if self.port == 0 else self.host() + b":%d" % self.port
 
     def is_online(self) -> bool:
         return self.state == ONLINE
 
     def skips_errors(self) -> bool:
-        """Whether it would skip a write that it cannot apply, and go on acknowledging."""
+        """Whether it would skip a write that it cannot apply, and keep acknowledging."""
         return self.is_server and not self.stops_at_errors and not self.rdb_only
 
     def has_data(self) -> bool:
@@ -87,7 +86,7 @@ class Replica:
         return self.has_acknowledged or self.state == BULK or self.state == ONLINE
 
     def wanted_back_lengths(self) -> i64:
-        """Every release of Gossamer reads the long form."""
+        """The back-length encoding to send. Every Gossamer release reads the long form."""
         return LONG if self.stops_at_errors else self.back_lengths
 
     def shares_snapshot_with(self, other: "Replica") -> bool:

@@ -1,11 +1,11 @@
-"""The replicas of this server, be it a primary or a replica itself: what each has, and which need a snapshot.
+"""This server's replicas (it may be a replica itself): their offsets, and which of them need a snapshot.
 
 Owns the states of the replicas (docs/design/replication.md) and the stream. Must not know sockets, files or
 processes: TransferBackend makes the snapshots.
 
-Invariants: `by_client` holds every client that is to be sent the stream, and no closed client. A replica in WAIT_END,
-BULK or ONLINE has a `position`, and the backlog holds every byte from there on. The stream is one of the engine's feeds
-exactly while it has a backlog.
+Invariants: `by_client` holds every client that receives the stream, and no closed client. A replica in WAIT_END,
+BULK or ONLINE has a `position`, and the backlog holds every byte from there on. The stream is one of the engine's
+feeds exactly while it has a backlog.
 """
 
 from __future__ import annotations
@@ -51,15 +51,15 @@ class TransferBackend:
         raise NotImplementedError
 
     def start(self, replicas: list[Replica], to_disk: bool) -> bool:
-        """Begin a snapshot of this moment for them, all of one filter and version; False where that failed."""
+        """Start a snapshot for these replicas, which share one filter and version; False on failure."""
         raise NotImplementedError
 
     def runs_to_disk(self) -> bool:
-        """Whether a transfer by way of a file is under way, its snapshot not complete."""
+        """Whether a snapshot for a disk-based transfer is still being written."""
         raise NotImplementedError
 
     def forget(self, replica: Replica) -> None:
-        """The replica is gone. A transfer that no other replica waits for may end."""
+        """A replica has disconnected. A transfer that no other replica waits for may be cancelled."""
         raise NotImplementedError
 
 
@@ -80,13 +80,13 @@ class Replicas(ReplicationBackend):
         self.seconds: i64 = 0
         self.safe_start: SafeStart = SafeStart(engine, self.stream, self.disconnect_replicas)
         self.quorum: QuorumHooks = QuorumHooks()
-        self.serves: bool = True  # not a replica whose own link is down
+        self.serves: bool = True  # false on a replica whose own link is down
 
     def new_id(self) -> bytes:
         return self.engine.backends.hooks.random_bytes(20).hex().encode()
 
     def replica_of(self, client: Client) -> Replica:
-        """The record of a client that speaks as a replica; it is one from PSYNC on."""
+        """The record for a client that sent replication commands. It counts as a replica only after PSYNC."""
         replica = self.by_client.get(client.client_id)
         if replica is None:
             replica = Replica(client)
@@ -103,7 +103,7 @@ class Replicas(ReplicationBackend):
     # -- the role of this server --------------------------------------------------------------------------
 
     def become_replica(self) -> None:
-        """From now on the stream is the primary's: this server adds nothing to it."""
+        """From now on the stream comes from the primary: this server adds nothing to it."""
         stream = self.stream
         self.safe_start.decide()
         stream.seal()
@@ -113,7 +113,7 @@ class Replicas(ReplicationBackend):
         self.refuse_or_allow_writes()
 
     def become_primary(self, goes_on: bool) -> None:
-        """From now on the stream is this server's own, under a new id; `goes_on`: replicas may continue with it."""
+        """Start this server's own stream under a new replication ID. With `goes_on`, replicas may partially resync."""
         stream = self.stream
         if goes_on:
             stream.promote(self.new_id())
@@ -131,7 +131,7 @@ class Replicas(ReplicationBackend):
         self.refuse_or_allow_writes()
 
     def keep_stream(self) -> None:
-        """Have a backlog, without telling anything ourselves."""
+        """Create the backlog, without feeding local writes into it."""
         if self.stream.backlog is None:
             self.stream.open(self.engine.config.settings.repl_backlog_size)
 
@@ -142,12 +142,13 @@ class Replicas(ReplicationBackend):
         self.safe_start.history.unchanged = None
 
     def disconnect_replicas(self) -> None:
-        """They come back, and learn how things stand."""
+        """Disconnect the replicas, so that they resync against the new state."""
         for replica in self.attached():
             replica.client.transport.close()
 
     def restore_history(self, replication_id: bytes, offset: i64) -> None:
-        """A primary's start: its file says where in which history it stood; replicas may go on from there."""
+        """At a primary's start, restore the replication position from its file, so that replicas can partially
+        resync."""
         stream = self.stream
         stream.restart(replication_id, offset)
         stream.promote(self.new_id())
@@ -158,7 +159,7 @@ class Replicas(ReplicationBackend):
     # -- synchronisation ----------------------------------------------------------------------------------
 
     def synchronize(self, client: Client, replication_id: bytes, offset: i64, by_psync: bool) -> None:
-        """PSYNC or SYNC: go on with the stream from the offset, or begin with a snapshot."""
+        """PSYNC or SYNC: try a partial resync from the offset, or start a full sync."""
         replica = self.replica_of(client)
         if replica.state != HANDSHAKE or replica.is_being_probed:
             return
@@ -166,7 +167,8 @@ class Replicas(ReplicationBackend):
         if objection:
             client.reply.error(b"NOMASTERLINK Quorum: " + objection.encode())
             return
-        if not self.serves and not (replica.quorum_log and self.quorum.has_group()):  # a candidate fetches
+        # A quorum candidate may still fetch.
+        if not self.serves and not (replica.quorum_log and self.quorum.has_group()):
             client.reply.error(b"NOMASTERLINK Can't SYNC while not connected with my master")
             return
         replica.acknowledges = by_psync
@@ -185,7 +187,7 @@ class Replicas(ReplicationBackend):
         lacking = self.capabilities.first_lacking(
             replica, self.capabilities.in_data, self.engine.loop_state.now_us
         )
-        if lacking:  # with this code a replica keeps its data and tries again
+        if lacking:  # with this error code, a replica keeps its data and retries
             client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, lacking))
             return
         client.is_replica = True
@@ -210,7 +212,7 @@ class Replicas(ReplicationBackend):
         replica.client.mark_pending()
 
     def is_withheld(self, replica: Replica) -> bool:
-        """Whether the replica's snapshot has writes that are not committed, and it is no quorum member."""
+        """Whether the replica's snapshot has writes that are not committed, and it is not a quorum member."""
         return not replica.quorum_log and replica.position - 1 > self.quorum.visible_offset()
 
     def may_be_sent(self, replica: Replica, offset: i64) -> bool:
@@ -228,7 +230,7 @@ class Replicas(ReplicationBackend):
         return None if self.engine.is_replica else self.capabilities.refusal(self.attached(), command, argv)
 
     def try_partial_resync(self, replica: Replica, replication_id: bytes, offset: i64) -> bool:
-        """A partial synchronisation, where the backlog has what it takes."""
+        """Start a partial resync if the backlog covers the offset."""
         stream = self.stream
         backlog = stream.backlog
         if backlog is None or not stream.shares_history(replication_id, offset):
@@ -254,13 +256,14 @@ class Replicas(ReplicationBackend):
         return True
 
     def on_flushed_all(self) -> None:
-        """Disconnect the replicas that wait for a snapshot: a new one, of the empty data set, is soon made."""
+        """Disconnect the replicas that wait for a snapshot: a new one of the empty data set is quick to make."""
         for replica in self.attached():
             if replica.state == WAIT_END:
                 replica.client.transport.close()
 
     def open_stream(self) -> None:
-        """Keep what is told from now on; a history that was not kept from here on has another name."""
+        """Start recording writes in a backlog. The ID changes, because unrecorded writes make a partial resync
+        unsafe."""
         stream = self.stream
         if stream.backlog is None:
             stream.change_id(self.new_id())
@@ -273,7 +276,7 @@ class Replicas(ReplicationBackend):
         self.stream.change_id(self.new_id())
 
     def join(self, replica: Replica) -> bool:
-        """Have a share in a snapshot that is being made into a file for another replica."""
+        """Share a snapshot that is already being written to a file for another replica."""
         if not self.backend.runs_to_disk():
             return False
         for other in self.by_client.values():
@@ -284,7 +287,7 @@ class Replicas(ReplicationBackend):
         return False
 
     def begin_bulk(self, replica: Replica, position: i64) -> None:
-        """The replica gets a snapshot that holds everything before the position."""
+        """Assign the replica a snapshot that contains everything before `position`."""
         replica.state = WAIT_END
         replica.position = position
         if replica.acknowledges:
@@ -293,7 +296,7 @@ class Replicas(ReplicationBackend):
             replica.client.mark_pending()
 
     def start_transfers(self) -> None:
-        """Begin a snapshot for the replicas that wait for one, if it may begin now."""
+        """Start a snapshot for the waiting replicas, if one may start now."""
         waiting = [replica for replica in self.by_client.values() if replica.state == WAIT_START]
         if not waiting or not self.backend.may_start():
             return
@@ -303,7 +306,7 @@ class Replicas(ReplicationBackend):
         to_disk = not config.settings.repl_diskless_sync or not all([r.knows_eof for r in chosen])
         if first.filter and all([r.knows_eof for r in chosen]):
             to_disk = False
-        if not to_disk and not first.quorum_log:  # commits may be waiting for a member
+        if not to_disk and not first.quorum_log:  # no delay for a member: commits may be waiting for it
             longest_us: i64 = max([self.engine.loop_state.now_us - replica.since_us for replica in chosen])
             most = config.settings.repl_diskless_sync_max_replicas
             if longest_us < config.settings.repl_diskless_sync_delay * 1_000_000:
@@ -327,11 +330,11 @@ class Replicas(ReplicationBackend):
         self.refuse_or_allow_writes()
 
     def transferred(self, replica: Replica, awaits_acknowledgement: bool) -> None:
-        """The whole snapshot is on its way to it."""
+        """The whole snapshot has been handed to the replica's connection."""
         if replica.rdb_only:
             replica.state = TRANSMITTED
             return
-        # A quick replica has loaded the snapshot, and said so, before this server sees that its child has ended.
+        # A fast replica may load and acknowledge the snapshot before this server notices that its child has exited.
         replica.awaits_acknowledgement = (
             awaits_acknowledgement and replica.acknowledges and not replica.has_acknowledged
         )
@@ -376,7 +379,7 @@ class Replicas(ReplicationBackend):
         self.acknowledgement_wanted = self.stream.backlog is not None
 
     def count_good(self) -> int:
-        """Replicas whose last word is not older than min-replicas-max-lag."""
+        """The number of replicas whose last ACK is within min-replicas-max-lag."""
         longest_us = self.engine.config.settings.min_replicas_max_lag * 1_000_000
         good = 0
         for replica in self.by_client.values():
@@ -388,7 +391,7 @@ class Replicas(ReplicationBackend):
         return good
 
     def refuse_or_allow_writes(self) -> None:
-        """Refuse writes while fewer replicas than `min-replicas-to-write` hear them."""
+        """Reject writes while there are fewer good replicas than `min-replicas-to-write`."""
         least = self.engine.config.settings.min_replicas_to_write
         on = not self.engine.is_replica and least > 0 and self.engine.config.settings.min_replicas_max_lag > 0
         self.engine.server_flags.set(SERVER_TOO_FEW_REPLICAS, on and self.count_good() < least)
@@ -405,7 +408,8 @@ class Replicas(ReplicationBackend):
             self.refuse_or_allow_writes()
 
     def learn_version(self, replica: Replica) -> None:
-        """A replica has left: if it acknowledged nothing after a snapshot, it may not know that version."""
+        """A replica has disconnected. If it acknowledged nothing after a snapshot, it may not support that RDB
+        version."""
         endpoint = replica.endpoint()
         if not replica.version or replica.has_acknowledged or replica.rdb_only or not endpoint:
             return
@@ -426,7 +430,7 @@ class Replicas(ReplicationBackend):
             )
 
     def each_second(self) -> None:
-        """Send signs of life, close silent replicas, begin snapshots that had to wait, free an unused backlog."""
+        """Send keepalives, close timed-out replicas, start delayed snapshots, and free an unused backlog."""
         config = self.engine.config
         self.seconds += 1
         attached = self.attached()
@@ -443,20 +447,20 @@ class Replicas(ReplicationBackend):
                 and self.engine.loop_state.now_us - replica.progress_us > timeout_us
             ):
                 self.log.notice(f"Disconnecting timedout replica (full sync): {replica.label()}")
-                replica.client.transport.close()  # the others would wait for it for ever
+                replica.client.transport.close()  # otherwise it would stall the other replicas forever
             elif replica.state in (WAIT_END, BULK) and self.is_withheld(replica):
                 replica.withheld_seconds += 1
-                if replica.withheld_seconds > WITHHELD_MAX_S:  # its child keeps members from a full sync
+                if replica.withheld_seconds > WITHHELD_MAX_S:  # its child blocks the members' full syncs
                     self.log.notice(f"Disconnecting {replica.label()}: its snapshot has uncommitted writes")
                     replica.version = 0
                     replica.client.transport.close()
             elif replica.state == WAIT_START or (replica.state == WAIT_END and self.backend.runs_to_disk()):
-                replica.client.reply.raw(b"\n")  # patience: a snapshot is being made
+                replica.client.reply.raw(b"\n")  # keepalive while the snapshot is being written
                 replica.client.mark_pending()
         if (
             attached
             and not self.engine.is_replica
-            and self.engine.pausing.holders == 0  # a replica waits for the end of the stream, to take over
+            and self.engine.pausing.holders == 0  # a PING would delay a failover target from catching up
             and self.seconds % config.settings.repl_ping_replica_period == 0
         ):
             self.stream.feed_ping()

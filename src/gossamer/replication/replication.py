@@ -1,9 +1,7 @@
-"""Replication of one server: its side as a primary, its side as a replica, and what both are given to do in each
-iteration.
+"""One server's replication: its primary side, its replica side, and their work in each event loop iteration.
 
-Owns: where the data set stands in its history, at the start and in each snapshot; the stream on its way into the
-replicas' connections. A server calls `before_flush()` at the end of each iteration and `on_cron()` several times a
-second.
+Owns: the data set's replication position at startup and in each snapshot, and sending the stream to the replicas. A
+server calls `before_flush()` at the end of each iteration and `on_cron()` several times a second.
 """
 
 from collections.abc import Callable
@@ -35,7 +33,7 @@ from gossamer.replication.role import Role
 
 @final
 class Replication:
-    """`replicas` are those of this server, `link` leads to its primary if it has one."""
+    """`replicas` are this server's replicas; `link` connects to its primary, if any."""
 
     def __init__(self, engine: Engine, persistence: Persistence, environment: ReplicationEnvironment) -> None:
         self.engine: Engine = engine
@@ -56,7 +54,7 @@ class Replication:
         self.link.incoming.on_marker = self.quorum.on_marker
         self.last_second: i64 = 0
         self.find_primary: Callable[[], tuple[bytes, i64] | None] = (
-            nobody  # whom a node of a cluster replicates
+            nobody  # in cluster mode: the node that this one replicates
         )
         engine.backends.replication = self.replicas
         engine.backends.info_sources.append(self.add_info_fields)
@@ -72,7 +70,7 @@ class Replication:
     # -- where we stand -----------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """The server has started and loaded its data set, whose file may say in which history it stands, and where."""
+        """Start replication after loading, from the position that the loaded file may record."""
         stood = position_of(self.persistence.loaded_aux, len(self.engine.keyspace.databases))
         wanted = self.engine.config.primary() or self.find_primary()
         self.link.health.load(self.persistence.disk)
@@ -102,7 +100,7 @@ class Replication:
             safe_start.decide()
 
     def history_aux(self) -> list[tuple[bytes, bytes]]:
-        """The fields by which a snapshot made now names its history, its offset and the selected database."""
+        """The aux fields that record the current replication ID, offset and selected database in a snapshot."""
         stream = self.replicas.stream
         fields = self.replicas.safe_start.history.aux()
         if stream.backlog is None or (self.engine.is_replica and not self.link.knows_history):
@@ -127,7 +125,7 @@ class Replication:
     # -- each iteration ----------------------------------------------------------------------------------------
 
     def write_and_replicate(self) -> None:
-        """Before replies leave: the writes of this loop iteration go to the AOF and to the replicas."""
+        """Before replies are sent, pass this iteration's writes to the AOF and the replicas."""
         quorum = self.quorum
         if not quorum.has_timer:
             self.persistence.before_flush()
@@ -148,7 +146,7 @@ class Replication:
                 self.drop_replicas()
 
     def before_flush(self) -> None:
-        """Send every replica what it does not have yet, as far as its connection takes it."""
+        """Send every replica its pending data, as far as its connection accepts it."""
         replicas = self.replicas
         stream = replicas.stream
         if replicas.acknowledgement_wanted:
@@ -167,11 +165,11 @@ class Replication:
             backlog.trim(replicas.needed())
 
     def send_stream(self, replica: Replica) -> None:
-        """Send a replica the part of the stream that it does not have yet, as far as its connection takes it."""
+        """Send a replica its pending part of the stream, as far as its connection accepts it."""
         backlog = self.replicas.stream.backlog
         client = replica.client
         if not client.closed and not self.replicas.may_be_sent(replica, replica.position):
-            replica.version = 0  # it has not refused its snapshot
+            replica.version = 0  # this disconnect is not a rejection of its RDB version
             client.transport.close()
             return
         sent: i64 = 0
@@ -180,7 +178,7 @@ class Replication:
             if client.closed:
                 return
             if sent >= ITERATION_BYTES:
-                client.mark_pending()  # so that the next iteration does not wait
+                client.mark_pending()  # so that the next iteration does not block in poll
                 return
             gathered: i64 = 0
             while gathered < PIECE_BYTES and replica.position <= last:
@@ -221,29 +219,29 @@ class Replication:
     # -- the rest -----------------------------------------------------------------------------------------
 
     def on_cron(self, now_ms: i64) -> None:
-        """Children that have ended; once a second what both sides do by themselves."""
+        """Reap children, and run both sides' periodic work once a second."""
         self.transfers.reap()
         self.role.failover.advance()
         self.replicas.safe_start.advance()
         if now_ms // 1000 != self.last_second:
             self.last_second = now_ms // 1000
             self.replicas.each_second()
-            self.sync.deliver()  # before anybody thinks that the primary is silent
+            self.sync.deliver()  # first, or buffered bytes would look like a primary timeout
             if not self.engine.server_flags.bits & SERVER_LOADING or self.link.state >= CONNECTING:
                 self.link.each_second()
 
     def drop_replicas(self) -> None:
-        """Close them all, after a bug in what they are sent: they come back and ask for what they lack."""
+        """Disconnect all replicas after an unexpected exception while feeding them. They will reconnect and resync."""
         self.transfers.drop_replicas()
 
     def close(self) -> None:
-        """The server ends."""
+        """Release everything at shutdown."""
         self.quorum.close()
         self.sync.close()
         self.transfers.close()
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
-        """The fields of INFO about replication."""
+        """Add the INFO replication fields."""
         self.replicas.add_info_fields(info_fields)
         info_fields[b"master_failover_state"] = self.role.failover.name()
         self.replicas.safe_start.add_info_fields(info_fields)
@@ -258,5 +256,5 @@ class Replication:
 
 
 def nobody() -> tuple[bytes, i64] | None:
-    """A server that is no node of a cluster."""
+    """The default outside a cluster: no primary is assigned."""
     return None

@@ -21,7 +21,7 @@ ARRAYS: Final = b"arset"
 REDIS_82: Final = b"xdelex"
 VALKEY_9: Final = b"delifeq"
 REDIS_812: Final = b"spexpireat"
-BACK_LENGTHS: Final = b"back-lengths"  # it is known which form the replica reads
+BACK_LENGTHS: Final = b"back-lengths"  # the replica's back-length encoding is known
 NONE: Final[list[bytes]] = []
 
 # The releases that have each command, as marks of base/compat.py.
@@ -46,8 +46,8 @@ MODULE_TYPES: Final = {
     b"ft_index0": b"ft.create", b"scdtype00": b"ft.dictadd", b"trietype0": b"ft.sugadd",
 }  # fmt: skip
 
-# Commands with newer options: where options begin, and what each word requires.
-# An older Gossamer has XDELEX without the options that came with it, so those go by a later command.
+# Commands with newer options: where options begin, and what each word requires. An older Gossamer has XDELEX
+# without the options that came with it, so those are represented by a later command.
 _REFERENCES: Final = dict.fromkeys([b"keepref", b"delref", b"acked"], b"delex")
 _OPTIONS: Final[dict[bytes, tuple[int, dict[bytes, bytes]]]] = {
     b"set": (3, dict.fromkeys([b"ifeq", b"ifne", b"ifdeq", b"ifdne"], b"delex")),
@@ -68,7 +68,7 @@ _RESTORES: Final = frozenset([b"restore", b"restore-asking"])
 _EXPIRE_FIELDS: Final = frozenset([b"hexpire", b"hpexpire", b"hexpireat", b"hpexpireat"])
 _TIME_UNITS: Final = frozenset([b"ex", b"px", b"exat", b"pxat"])
 _TYPES_WITH_FIELD_EXPIRY: Final = b"\x16\x17\x18\x19"
-# Requests that this server propagates as older commands, or that clients must not be refused.
+# Requests that this server propagates as older commands, or that must never be rejected.
 _NEVER_REFUSED: Final = frozenset(
     b"set pexpireat bitop delex delifeq increx xdelex xackdel hgetdel hpersist trimslots cluster".split()
 )
@@ -156,7 +156,7 @@ def _of_payload(payload: bytes) -> list[bytes]:
         try:
             name = module_type_name(Input(payload[1:10]).unsigned())
         except CorruptError:
-            return NONE  # RESTORE refuses it
+            return NONE  # RESTORE will reject it
         return [MODULE_TYPES[name]] if name in MODULE_TYPES else NONE
     if payload[0] == TYPE_ARRAY:
         return [ARRAYS]

@@ -1,7 +1,7 @@
-"""The role of one server, a primary or the replica of another, and the one place that changes it.
+"""A server's role, primary or replica. This is the only place that changes it.
 
-REPLICAOF (of a client or a Sentinel), FAILOVER, PSYNC ... FAILOVER and a cluster's node all come here. Owns what a
-change consists of: the configuration, the engine, the stream to replicas, the link to the primary.
+REPLICAOF (from a client or a Sentinel), FAILOVER, PSYNC ... FAILOVER and the cluster all call it. It owns every
+step of a change: the configuration, the engine, the stream to replicas, and the link to the primary.
 
 Invariant: `engine.is_replica` exactly while this server adds nothing to the stream: it follows a primary, or it is a
 primary with `durability quorum` that has not been elected.
@@ -22,7 +22,7 @@ from gossamer.replication.replicas import Replicas
 
 @final
 class Role(RoleBackend):
-    """`replicas` are those of this server, `link` leads to its primary."""
+    """`replicas` are this server's replicas; `link` connects to its primary."""
 
     def __init__(self, engine: Engine, replicas: Replicas, link: PrimaryLink) -> None:
         self.engine: Engine = engine
@@ -85,12 +85,12 @@ class Role(RoleBackend):
         link.backend.role_changed()
 
     def stop_writing(self) -> None:
-        self.link.knows_history = True  # its own
+        self.link.knows_history = True  # its own history
         self.become_replica()
         self.link.incoming.database = max(self.replicas.stream.database, 0)
 
     def fetch(self, host: bytes, port: i64) -> None:
-        """A quorum candidate replicates from one of its replicas, and still calls itself a primary."""
+        """As a quorum candidate, replicate from one of our replicas while still reporting the primary role."""
         link = self.link
         link.follow(host, port)
         link.is_fetching = True
@@ -102,7 +102,7 @@ class Role(RoleBackend):
         self.link.await_election()
 
     def resume_history(self, stood: Position) -> None:
-        """The data set of a server that writes nothing is that of this position."""
+        """Set the replication position of a server that is not writing yet."""
         link = self.link
         self.replicas.stream.restart(stood.replication_id, stood.offset)
         self.replicas.keep_stream()
@@ -110,7 +110,7 @@ class Role(RoleBackend):
         link.incoming.database = stood.database
 
     def begin_as_replica(self, host: bytes, port: i64, stood: Position) -> None:
-        """Begin as a replica, at the start of the server. `stood` is the position in its file, if that has an id."""
+        """Start up as a replica. `stood` is the position in the loaded file, if that has an ID."""
         link = self.link
         if stood.replication_id and not link.health.divergence:
             self.replicas.stream.restart(stood.replication_id, stood.offset)
@@ -125,7 +125,7 @@ class Role(RoleBackend):
         self.replicas.become_replica()
 
     def take_over(self, replication_id: bytes) -> None:
-        """PSYNC ... FAILOVER: the primary that this server follows wants to follow it instead. Raises CommandError."""
+        """PSYNC ... FAILOVER: this server's primary asks it to take over. Raises CommandError."""
         if self.is_primary():
             raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a master.")
         if replication_id.lower() != self.replicas.stream.replication_id:

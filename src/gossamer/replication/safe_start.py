@@ -1,6 +1,6 @@
-"""The primary's side of `safe-start-guard`: one that starts with less data than its replicas does not overwrite theirs.
+"""The primary's side of `safe-start-guard`: a primary that starts with less data must not overwrite its replicas.
 
-Also on, without the wait, for the replicas that a node of a cluster had when it ended.
+In cluster mode it also applies, without the wait, to the replicas that a node had when it stopped.
 
     waiting   after the start: no writes and no syncs, while the replicas report what they hold
     outdated  a replica has more, and nothing was written here: PING fails too, so that Sentinels promote it
@@ -29,10 +29,10 @@ from gossamer.replication.position import OFFSET_MAX, is_replication_id
 from gossamer.replication.replica import Replica
 from gossamer.replication.stream import ReplicationStream
 
-ASKS_WITHIN_US: Final = 10_000_000  # replicas try again once a second
-# after the start of a node of a cluster, or of one that Sentinels monitor
+ASKS_WITHIN_US: Final = 10_000_000  # replicas retry once a second
+# How long the guard lasts after the start of a cluster node, or of a server that Sentinels monitor.
 CLUSTER_GUARD_US: Final = 60_000_000
-REPLICAS_MAX: Final = 1024  # that are remembered
+REPLICAS_MAX: Final = 1024  # most replicas remembered
 LATER: Final = b"NOMASTERLINK Safe start: this server has less than you may have, and waits for a decision"
 OUTDATED: Final = b"NOMASTERLINK Safe start: another replica has more than this server"
 WAITING: Final = b"NOMASTERLINK Safe start: this server waits for its replicas to report what they hold"
@@ -40,7 +40,7 @@ WAITING: Final = b"NOMASTERLINK Safe start: this server waits for its replicas t
 
 @final
 class SafeStart:
-    """The guard of one server as a primary."""
+    """One primary's safe-start state."""
 
     def __init__(
         self, engine: Engine, stream: ReplicationStream, disconnect_replicas: Callable[[], None]
@@ -50,16 +50,16 @@ class SafeStart:
         self.disconnect_replicas: Callable[[], None] = disconnect_replicas
         self.log: EventLog = engine.backends.log
         self.history: History = History(engine, stream)
-        self.decided: bool = False  # by a change of the role, or by an operator
-        self.has_resumed: bool = False  # a replica has shown that this data set is that of its group
+        self.decided: bool = False  # ended by a role change or by an operator
+        self.has_resumed: bool = False  # a replica has confirmed that this data set continues its history
         self.waiting: bool = False
-        self.holding: bool = False  # outdated
+        self.holding: bool = False  # in the outdated state
         self.reported: set[bytes] = set()  # the replicas that have reported during the wait
         self.refused: dict[bytes, str] = {}  # the replicas that have more, and their histories
-        self.expected: frozenset[bytes] = frozenset()  # where the replicas of a node of a cluster listened
-        self.asked: dict[bytes, i64] = {}  # by which of them, and where its data ends
+        self.expected: frozenset[bytes] = frozenset()  # endpoints of a cluster node's former replicas
+        self.asked: dict[bytes, i64] = {}  # the end offset of each that sent PSYNC
         self.since_us: i64 = engine.loop_state.now_us
-        self.asked_us: i64 = 0  # when a replica that had to wait last asked
+        self.asked_us: i64 = 0  # when a refused replica last retried
 
     # -- the wait -----------------------------------------------------------------------------------------
 
@@ -75,7 +75,7 @@ class SafeStart:
     def advance(self) -> None:
         """Writes are delayed for `safe-start-delay`, and refused if the wait takes longer."""
         if self.holding and self.engine.backends.cluster is not None:
-            self.holds_for_cluster()  # a node without slots is not asked
+            self.holds_for_cluster()  # checked here too: a node without slots is never asked
         if not self.waiting:
             return
         settings = self.engine.config.settings
@@ -114,7 +114,7 @@ class SafeStart:
     # -- replicas -----------------------------------------------------------------------------------------
 
     def exchange(self, replica: Replica, text: bytes) -> bytes:
-        """REPLCONF copy: a guarded replica reports what it holds, and is told the same. Raises CommandError."""
+        """REPLCONF copy: a guarded replica reports its copy and gets ours in reply. Raises CommandError."""
         copy = decode(text)
         if copy is None:
             raise CommandError(b"ERR REPLCONF copy: malformed replication history")
@@ -126,7 +126,7 @@ class SafeStart:
         return encode(offered)
 
     def doubt(self, copy: Copy) -> str:
-        """Before its first write, a primary also gives way to an unrelated replica that is further or larger."""
+        """Before its first write, a primary also yields to an unrelated replica with a higher offset or more keys."""
         if self.decided or self.history.unchanged is None or copy.keys == 0:
             return ""
         if relation(self.history.offered(), copy) != UNRELATED or not self.is_outranked_by(copy):
@@ -157,7 +157,7 @@ class SafeStart:
         return b""
 
     def needs_key_count(self, replica: Replica, offset: i64) -> bool:
-        """Whether to ask an unguarded replica that offers no history."""
+        """Whether to ask an unguarded replica that offers no history for its key count."""
         if not self.engine.config.settings.safe_start_guard or self.engine.is_replica or self.decided:
             return False
         if self.has_resumed and self.history.unchanged is None and replica.endpoint() not in self.refused:
@@ -165,7 +165,7 @@ class SafeStart:
         return replica.copy is None and replica.is_server and offset <= 1 and replica.keys < 0
 
     def assess_unguarded(self, replica: Replica, replication_id: bytes, offset: i64) -> None:
-        """All that is known of such a replica are the arguments of its PSYNC, or else its number of keys."""
+        """Assess an unguarded replica from its PSYNC arguments, or else from its key count."""
         has_followed: bool = is_replication_id(replication_id) and 1 < offset <= OFFSET_MAX
         copy = Copy(0, replication_id.decode(), offset - 1) if has_followed else Copy(max(replica.keys, 0))
         reason = "" if has_followed else sync_objection(self.history.offered(), copy, False)
@@ -201,7 +201,7 @@ class SafeStart:
         own = self.history.held()
         is_stranger: bool = self.engine.backends.cluster is not None and endpoint not in self.expected
         if is_stranger and own.keys > 0 and relation(own, copy) == UNRELATED:
-            return  # of another shard, whose primary had this address before
+            return  # a replica of another shard, whose primary once had this address
         if own.offset > 0 and relation(own, copy) != BEHIND:
             self.history.add_rival(copy.replication_id)  # so a failover does not discard its writes either
         if not self.decided and self.history.unchanged is not None and self.is_outranked_by(copy):
@@ -214,7 +214,7 @@ class SafeStart:
         if not self.holding:
             self.enter(False, True)
             if self.engine.config.settings.safe_start_guard:
-                self.disconnect_replicas()  # their offsets would go on growing
+                self.disconnect_replicas()  # otherwise their offsets would keep growing
             self.log.notice(
                 "Safe start: a replica has a history that this server has not, or more of it. Writes are refused until "
                 "this server is made a replica, or REPLICAOF NO ONE says that its data set is the right one."
@@ -226,9 +226,9 @@ class SafeStart:
         """Without the directive: whether a former replica has a history that is not ours, or more of it."""
         is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > CLUSTER_GUARD_US
         if self.decided or is_late or endpoint not in self.expected:
-            return False  # what was written here meanwhile counts more
+            return False  # writes accepted here in the meantime take precedence
         if replication_id == b"?" or offset <= 1:
-            return False  # it has followed nobody
+            return False  # it has never replicated
         stream = self.stream
         if stream.shares_history(replication_id, offset) and offset <= stream.offset() + 1:
             self.decide()
@@ -237,7 +237,7 @@ class SafeStart:
         return True
 
     def holds_for_cluster(self) -> bool:
-        """Whether a replica with more data is there to take over. A replica that asks no longer does not count."""
+        """Whether a replica with more data is available to take over. One that has stopped retrying does not count."""
         if self.holding and self.engine.loop_state.now_us - self.asked_us > ASKS_WITHIN_US:
             self.enter(False, False)
             self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
@@ -246,7 +246,7 @@ class SafeStart:
     # -- the end ------------------------------------------------------------------------------------------
 
     def confirm(self) -> None:
-        """REPLICAOF NO ONE: from now on this history counts as the continuation of those of the refused replicas."""
+        """REPLICAOF NO ONE: treat this history as the continuation of the refused replicas' histories."""
         if self.refused:
             past = self.stream.past.at(0, "", 0)
             past.rivals = []

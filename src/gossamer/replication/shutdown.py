@@ -1,10 +1,10 @@
-"""A shutdown, from the request to the end: it waits for replicas, and can be called off.
+"""The shutdown sequence, which waits for replicas and can be aborted.
 
-Owns when a shutdown may go on, its lines in the log, and the pause of writes. Persistence saves the data; `end` closes
-the server.
+Owns when a shutdown may proceed, its log lines, and the write pause. Persistence saves the data; `end` closes the
+server.
 
-Invariants: writes are held back while the shutdown waits. The clients that asked for it wait as well. If it fails or is
-called off, all of them get the same error.
+Invariants: writes are paused while the shutdown waits. The clients that requested it are blocked; if it fails or is
+aborted, they all get the same error.
 """
 
 from collections.abc import Callable
@@ -29,7 +29,7 @@ HANDING_OVER_MS: Final = 3000
 
 @final
 class Shutdown:
-    """The shutdown of one server. `end` closes the server; `when_called_off` are called if it goes on."""
+    """One server's shutdown. `end` closes the server; the `when_called_off` callbacks run if it keeps running."""
 
     def __init__(self, engine: Engine, config: Config, persistence: Persistence, role: Role) -> None:
         self.engine: Engine = engine
@@ -40,19 +40,19 @@ class Shutdown:
         self.log: EventLog = engine.backends.log
         self.end: Callable[[], None] = nothing
         self.when_called_off: list[Callable[[], None]] = []
-        self.hand_over: Callable[[], bool] = no_replica  # a node of a cluster asks a replica to take over
+        self.hand_over: Callable[[], bool] = no_replica  # in cluster mode: asks a replica to take over
         self.has_handed_over: Callable[[], bool] = no_replica
         self.hands_over_until_ms: i64 = 0
         self.before_save: Callable[[], None] = nothing
-        self.is_scheduled: bool = False  # by a signal; it has not begun
+        self.is_scheduled: bool = False  # requested by a signal, not started yet
         self.waits: bool = False
         self.until_ms: i64 = 0
-        self.save: bool | None = None  # None: as the save points say
+        self.save: bool | None = None  # None: save if save points are configured
         self.force: bool = False
         engine.backends.info_sources.append(self.add_info_fields)
 
     def request_end(self, save: bool | None, now: bool, force: bool) -> bytes | None:
-        """Begin a shutdown, or join the one that waits; `now` ends the waiting. Returns the error if it failed."""
+        """Start a shutdown, or join the pending one; `now` skips the wait. Returns the error if it failed."""
         if not self.waits:
             self.save = save
             self.force = force
@@ -72,7 +72,7 @@ class Shutdown:
         return None if self.finish() else SHUTDOWN_REFUSED
 
     def abort(self) -> bool:
-        """SHUTDOWN ABORT; False where none waits or is scheduled."""
+        """SHUTDOWN ABORT; False if none is pending or scheduled."""
         if not self.waits and not self.is_scheduled:
             return False
         self.log.notice("Shutdown manually aborted.")
@@ -84,18 +84,18 @@ class Shutdown:
             return
         if self.hands_over_until_ms:
             if not self.has_handed_over() and now_ms < self.hands_over_until_ms:
-                return  # the failover holds writes back as long as it must
+                return  # the failover pauses writes for as long as needed
             self.hands_over_until_ms = 0
             if self.has_handed_over():
-                # those that waited learn where to go, before this server ends
+                # Release the paused clients, so that they are redirected before this server exits.
                 self.engine.pausing.release_writes(BY_SHUTDOWN)
                 return
-        self.engine.pausing.hold_writes(BY_SHUTDOWN)  # again, if they were let go above
+        self.engine.pausing.hold_writes(BY_SHUTDOWN)  # again, in case they were released above
         if now_ms >= self.until_ms or not self.lagging():
             self.finish()
 
     def finish(self) -> bool:
-        """Save as asked, and end the server; False where the save failed and the server goes on."""
+        """Save as requested and stop the server; False if the save failed and the server keeps running."""
         self.log_lagging_replicas()
         self.before_save()
         if not self.persistence.before_shutdown(self.save, self.force):
@@ -106,7 +106,7 @@ class Shutdown:
         return True
 
     def cancel(self) -> None:
-        """End a shutdown that waits: the server goes on."""
+        """Cancel a pending shutdown; the server keeps running."""
         self.hands_over_until_ms = 0
         self.waits = False
         self.is_scheduled = False
@@ -146,7 +146,7 @@ class Shutdown:
         )
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
-        """INFO's share of a shutdown that waits."""
+        """Add the INFO field for a pending shutdown."""
         if self.waits:
             info_fields[b"shutdown_in_milliseconds"] = int(
                 max(0, self.until_ms - self.engine.loop_state.now_us // 1000)
@@ -154,13 +154,13 @@ class Shutdown:
 
 
 def asked_for_it(client: Client) -> bool:
-    """Whether a client waits for the end of a shutdown."""
+    """Whether a client is blocked in SHUTDOWN."""
     command = client.blocked_command
     return command is not None and command.name == b"shutdown" and not client.paused
 
 
 def nothing() -> None:
-    """The end of a server that is not there."""
+    """The default `end` callback: there is no server to close."""
 
 
 def no_replica() -> bool:

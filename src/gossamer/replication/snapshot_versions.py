@@ -1,13 +1,13 @@
 """The RDB version of the snapshots for each replica.
 
-A replica of Valkey 8 or later says which version it is. One of Redis says nothing, and the handshakes of Redis 6.2 and
-7.0 are the same to the byte. So its version is learned: a replica that takes a whole snapshot and leaves without an
-acknowledgement gets the next older version when it comes back. A wrong guess does no harm, as an older version is only
-written where it holds the whole data set (outgoing_snapshots.py).
+A Valkey 8 or later replica announces its version. A Redis replica does not, and the handshakes of Redis 6.2 and 7.0
+are identical. So the version is learned: a replica that receives a whole snapshot and disconnects without an ACK
+gets the next older version when it reconnects. A wrong guess is harmless, because an older version is written only
+if it can hold the whole data set (outgoing_snapshots.py).
 
-Owns the versions that each replica refused. Must not know sockets, what a snapshot holds, or what is configured.
+Owns the versions that each replica rejected. Must not know sockets, what a snapshot holds, or what is configured.
 
-Invariants: what is offered is never above what is configured; what is remembered is bounded.
+Invariants: the version offered never exceeds the configured one; the number of replicas remembered is bounded.
 """
 
 from typing import Final, final
@@ -15,8 +15,8 @@ from typing import Final, final
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN, VERSION_VALKEY
 
 REPLICAS_REMEMBERED: Final = 1000
-CUTS_PER_REFUSAL: Final = 3  # in a row, in the middle of a transfer
-NEWEST_FOR_VALKEY: Final = 11  # behind the magic of Redis: what is newer there is another format to it
+CUTS_PER_REFUSAL: Final = 3  # consecutive mid-transfer disconnects that count as a rejection
+NEWEST_FOR_VALKEY: Final = 11  # with the REDIS magic; Valkey treats later versions as a foreign format
 
 NOTHING: Final = 0
 OLDER_NEXT: Final = 1
@@ -25,12 +25,12 @@ NONE_OLDER: Final = 2
 
 @final
 class SnapshotVersions:
-    """The versions by the address where a replica listens."""
+    """RDB versions, keyed by each replica's listening address."""
 
     def __init__(self) -> None:
         self.learned: dict[bytes, int] = {}  # the version to offer
-        self.cuts: dict[bytes, int] = {}  # how many in a row
-        self.hopeless: dict[bytes, int] = {}  # replicas that refused the oldest version; the log has said so
+        self.cuts: dict[bytes, int] = {}  # consecutive mid-transfer disconnects
+        self.hopeless: dict[bytes, int] = {}  # replicas that rejected the oldest version; already logged
 
     def choose(self, endpoint: bytes, reports_valkey: bool, configured: int) -> int:
         """The version for a replica that asks for a snapshot."""
@@ -45,7 +45,7 @@ class SnapshotVersions:
         self.hopeless.pop(endpoint, None)
 
     def refuse(self, endpoint: bytes, version: int, was_whole: bool) -> int:
-        """The replica left without an acknowledgement, after all or a part of its snapshot; returns what follows."""
+        """The replica disconnected without an ACK, after all or part of its snapshot; returns the consequence."""
         if not was_whole:
             count = self.cuts.get(endpoint, 0) + 1
             self.remember(self.cuts, endpoint, count)
@@ -61,7 +61,7 @@ class SnapshotVersions:
         return NONE_OLDER
 
     def remember(self, table: dict[bytes, int], endpoint: bytes, value: int) -> None:
-        """Add the newest entry; drop the oldest where there are too many."""
+        """Add the newest entry; drop the oldest if there are too many."""
         table.pop(endpoint, None)
         if len(table) >= REPLICAS_REMEMBERED:
             for oldest in table:

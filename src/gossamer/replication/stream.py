@@ -1,9 +1,9 @@
-"""The stream of writes for replicas: every write as a command, the database that it belongs to, and signs of life.
+"""The outgoing replication stream: every write as a command, database selection, and PINGs.
 
-Owns how a write is spelled, and the id of the history. Must not know the replicas; backlog.py keeps the bytes.
+Owns the encoding of writes and the replication ID. Must not know the replicas; backlog.py stores the bytes.
 
 Invariants: `database` is the one that a replica at the end of the stream has selected, -1 if the next command must
-select it; `offset()` counts every byte, told or still in `writer`.
+select it; `offset()` counts every byte, including those still in `writer`.
 """
 
 from typing import Final, final
@@ -28,12 +28,12 @@ _SPELLINGS_MAX: Final = 4096
 
 @final
 class ReplicationStream(WriteFeed):
-    """The stream of one history. Nothing is kept while it has no backlog."""
+    """The stream of one replication ID. Nothing is stored while it has no backlog."""
 
     def __init__(self, replication_id: bytes) -> None:
         self.replication_id: bytes = replication_id
-        self.second_id: bytes = NO_ID  # of the history that this one goes on from
-        self.second_offset: i64 = -1  # the first that the second id does not vouch for
+        self.second_id: bytes = NO_ID  # the previous replication ID (replid2)
+        self.second_offset: i64 = -1  # the first offset for which `second_id` is not valid
         self.past: Copy = Copy(0)  # all known earlier histories, for history.py; replaced at each change
         self.backlog: Backlog | None = None
         self.writer: ReplyWriter = ReplyWriter()
@@ -42,21 +42,21 @@ class ReplicationStream(WriteFeed):
         self.required: dict[bytes, i64] = {}  # for each requirement, the end of the last write that has it
         self.names: dict[
             bytes, bytes
-        ] = {}  # by spelling: in lower case, or empty if it never requires anything
+        ] = {}  # name as sent -> lower case, or empty if it has no requirements
         self.last_spelling: bytes = b""
 
     def offset(self) -> i64:
-        """Of the last byte."""
+        """The offset of the last byte."""
         backlog = self.backlog
         return self.told if backlog is None else backlog.end + i64(len(self.writer.out))
 
     def open(self, size_bytes: i64) -> None:
-        """Begin to keep the stream in a backlog."""
+        """Create the backlog."""
         self.backlog = Backlog(size_bytes, self.told)
         self.database = -1
 
     def close(self) -> None:
-        """Drop the backlog. A replica that comes back later cannot go on from here, so the id must change."""
+        """Free the backlog. Later writes go unrecorded, so the ID must change to prevent a partial resync."""
         self.told = self.offset()
         self.writer.out.truncate(0)
         self.backlog = None
@@ -70,20 +70,20 @@ class ReplicationStream(WriteFeed):
         self.change_id(replication_id)
 
     def pass_on(self, data: bytes) -> None:
-        """On a replica: add bytes of its primary's stream, as they came."""
+        """On a replica: append bytes of the primary's stream unchanged."""
         backlog = self.backlog
         if backlog is not None:
             backlog.append(data)
 
     def change_id(self, replication_id: bytes) -> None:
-        """Take the id of another history: replicas of the old one cannot go on with it."""
+        """Switch to an unrelated replication ID: replicas of the old one cannot partially resync."""
         self.replication_id = replication_id
         self.second_id = NO_ID
         self.second_offset = -1
         self.past = Copy(0)
 
     def promote(self, replication_id: bytes) -> None:
-        """Begin a new history that continues the present one from here (PSYNC2)."""
+        """Start a new replication ID that continues the current one from here (PSYNC2)."""
         self.past = self.as_ancestor()
         self.second_id = self.replication_id
         self.second_offset = self.offset() + 1
@@ -91,19 +91,19 @@ class ReplicationStream(WriteFeed):
         self.database = -1
 
     def as_ancestor(self) -> Copy:
-        """The past of a history that begins here."""
+        """The ancestry for a new history that starts at the current offset."""
         past = self.past.at(0, "", 0)
         past.add_ancestor(self.replication_id.decode(), self.offset(), False)
         return past
 
     def shares_history(self, replication_id: bytes, offset: i64) -> bool:
-        """Whether a replica that has the named history up to this offset has the beginning of ours."""
+        """Whether a replica at this ID and offset has a prefix of our history."""
         if replication_id == self.replication_id:
             return True
         return replication_id == self.second_id and offset <= self.second_offset
 
     def seal(self) -> None:
-        """Put the writes told so far into the backlog."""
+        """Move the buffered writes into the backlog."""
         out = self.writer.out
         backlog = self.backlog
         if backlog is not None and len(out) > 0:
@@ -128,7 +128,7 @@ class ReplicationStream(WriteFeed):
                 self.required[requirement] = end
 
     def drop_unfinished_requirements(self) -> None:
-        """On a replica: the commands that were noted beyond the present offset will not be passed on."""
+        """On a replica: forget the requirements recorded beyond the current offset, which will not be forwarded."""
         self.required = {name: min(end, self.offset()) for name, end in self.required.items()}
 
     # -- what is told -------------------------------------------------------------------------------------
@@ -161,7 +161,7 @@ class ReplicationStream(WriteFeed):
         self.writer.raw(_PING)
 
     def feed_marker(self, text: bytes) -> None:
-        """A text for Gossamer replicas, as a command that has no effect on any server."""
+        """Send a marker to Gossamer replicas, as a command that has no effect on any server."""
         self.writer.bulk_array([b"PING", text])
 
     def feed_acknowledgement_request(self) -> None:

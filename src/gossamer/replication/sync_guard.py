@@ -1,4 +1,4 @@
-"""The replica's side of `safe-start-guard`: it refuses a full sync from a primary that has a poorer data set.
+"""The replica's side of `safe-start-guard`: it refuses a full sync from a primary that has a worse data set.
 
 It learns what the primary holds before PSYNC, so a refusal costs the primary no fork: from `REPLCONF copy` if the
 primary is guarded too, else from INFO. If neither is allowed, the snapshot is checked before it replaces anything.
@@ -47,12 +47,12 @@ class SyncGuard:
         self.engine: Engine = engine
         self.history: History = history
         self.is_reassigned: bool = False  # a command changed the primary, and no sync has followed yet
-        self.primary: Copy | None = None  # as of this handshake
+        self.primary: Copy | None = None  # as of the current handshake
         self.info: dict[bytes, bytes] = {}
         self.info_keys: i64 = 0
         self.refusal: str = ""  # why the primary's data set was last refused
         self.refused_us: i64 = 0
-        self.primary_is_outdated: bool = False  # another replica has more than it
+        self.primary_is_outdated: bool = False  # another replica has more data than the primary
 
     def is_on(self) -> bool:
         return self.engine.config.settings.safe_start_guard
@@ -63,7 +63,8 @@ class SyncGuard:
         self.primary_is_outdated = False
 
     def protected(self) -> Copy:
-        """A node that its cluster has given another primary, perhaps of another shard, protects only a conflict."""
+        """The copy to protect. A node that the cluster reassigned, perhaps to another shard, protects only a known
+        conflict."""
         own = self.history.held()
         if self.is_reassigned and self.engine.backends.cluster is not None and not own.rivals:
             return Copy(0, own.replication_id, 0)
@@ -110,12 +111,12 @@ class SyncGuard:
         if not reason:
             return False
         if relation(primary, own) != BEHIND:
-            self.history.add_rival(primary.replication_id)  # it stays refused while it gains keys
+            self.history.add_rival(primary.replication_id)  # so that it stays refused even if it gains keys
         self.record_refusal(reason)
         return True
 
     def record_postponed(self, line: bytes) -> None:
-        """The primary's error reply to PSYNC."""
+        """Record the primary's error reply to PSYNC."""
         self.primary_is_outdated = line[1:] == OUTDATED
         if line[1:] == LATER and self.is_on():
             self.record_refusal("it reports that it may have less than this replica")
@@ -156,7 +157,7 @@ class SyncGuard:
             return
         if self.refusal:
             info_fields[b"master_sync_refused"] = self.refusal.replace(", ", "; ").replace(",", "").encode()
-            # Sentinels skip a replica whose link is down for long, because the primary would be far ahead of it.
+            # Sentinels skip a replica whose link has long been down, assuming that the primary is far ahead of it.
             info_fields[b"master_link_down_since_seconds"] = (
                 self.engine.loop_state.now_us - self.refused_us
             ) // 1_000_000

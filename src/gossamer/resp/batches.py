@@ -12,7 +12,7 @@ from mypy_extensions import i64
 from gossamer.base.intrinsics import cut, list_with_room, push, same_bytes
 
 BATCH_REQUESTS: Final = 32
-LENGTH_MAX: Final = 99999  # of an argument, and the number of arguments; below every configurable limit
+LENGTH_MAX: Final = 99999  # bounds argument length and count; below every configurable limit
 REMEMBERED_MAX_BYTES: Final = 64
 CRLF: Final = 0x0A0D
 _LEAST_ARGUMENT_BYTES: Final = 6
@@ -20,7 +20,7 @@ _TAKEN: Final[list[bytes]] = []
 
 
 def short_length(data: bytes, at: i64, mark: i64) -> i64:
-    """Of a line like `$12`: the number << 4 | the line's length with CR LF. -1 for any other line."""
+    """Parse a line like `$12`; returns number << 4 | line length including CR LF, or -1 for any other line."""
     if 0 <= at <= i64(len(data)) - 8:  # one or two digits, from one load
         word = read_i64_le(data, at)
         first: i64 = word >> 8 & 15
@@ -71,7 +71,7 @@ class Batch:
         self.ends: vec[i64] = vec[i64]()
         self.taken: i64 = 0
         self.count: i64 = 0
-        # Most clients repeat a few commands, many a key: then the same object is used, which is hashed already.
+        # Most clients repeat a few commands, and many repeat a key: reusing the object saves hashing it again.
         self.names: list[bytes] = [b""] * 32
         self.key: bytes = b""
 

@@ -1,4 +1,4 @@
-"""The error texts that are used in more than one place. Each is the whole reply without the leading '-'."""
+"""Error messages used in more than one place. Each is the complete reply without the leading '-'."""
 
 from typing import Final
 
@@ -38,7 +38,7 @@ EXEC_ABORTED: Final = b"EXECABORT Transaction discarded because of previous erro
 
 
 def quoted(argument: bytes) -> bytes:
-    """An argument as an error message shows it: up to a NUL, where a string of the real servers ends."""
+    """An argument as an error message shows it: cut at the first NUL, like a C string in Redis."""
     end = argument.find(b"\0")
     return argument if end < 0 else argument[:end]
 
@@ -54,12 +54,12 @@ def invalid_expire(name: bytes) -> bytes:
 
 
 def not_subscribed(name: bytes) -> bytes:
-    """Valkey's reply to an unsubscription by a client that subscribes to nothing."""
+    """Valkey's reply when a client without subscriptions unsubscribes."""
     return b"NOSUB '" + name + b"' command executed not in subscribed mode"
 
 
 def wrong_shape(subcommand: bytes, container: bytes) -> bytes:
-    """The reply for arguments that a subcommand does not take; `subcommand` is spelled as the client did."""
+    """The reply for invalid subcommand arguments; `subcommand` is spelled as the client sent it."""
     return (
         b"ERR unknown subcommand or wrong number of arguments for '"
         + subcommand

@@ -1,16 +1,16 @@
-"""Requests: bytes from a client, split anywhere, become argument lists.
+"""The request parser: turns a client's bytes, split at any point, into argument lists.
 
 Owns the request side of RESP (Redis: "Serialization protocol specification", inline commands included) and its
-limits. It keeps what is incomplete and takes linear time; a declared length allocates nothing: a long
-argument is collected in the pieces in which it arrives, and copied once.
+limits. It buffers incomplete input and runs in linear time; a declared length allocates nothing: a long argument is
+collected in the pieces in which it arrives, and copied once.
 
-Ordinary requests that have arrived whole are read ahead by batches.py; they count as consumed only when taken.
+Complete, ordinary requests are parsed ahead by batches.py; they count as consumed only when next() returns them.
 
     *2\\r\\n$4\\r\\nLLEN\\r\\n$1\\r\\nx\\r\\n   ->  [b"LLEN", b"x"]
     LLEN "x"\\r\\n                        ->  [b"LLEN", b"x"]
 
-Invariants: bytes before `position` are consumed; `argv` holds the arguments complete so far and `remaining` how
-many are to come (0: between requests); while `missing > 0` the argument being read lies in `pieces`.
+Invariants: bytes before `position` are consumed; `argv` holds the complete arguments so far and `remaining` the
+number still to come (0 between requests); while `missing > 0`, the argument being read is in `pieces`.
 """
 
 from typing import Final, final
@@ -37,7 +37,7 @@ _MALFORMED: Final = _INCOMPLETE - 1
 
 
 def read_length(data: bytes, start: i64) -> tuple[i64, i64]:
-    """The number at `start` up to CR LF, and the position behind it; or _INCOMPLETE or _MALFORMED."""
+    """The number from `start` to CR LF, and the position after it; or _INCOMPLETE or _MALFORMED."""
     size: i64 = len(data)
     value: i64 = 0
     i: i64 = start
@@ -56,7 +56,7 @@ def read_length(data: bytes, start: i64) -> tuple[i64, i64]:
 
 
 def read_odd_length(data: bytes, start: i64) -> tuple[i64, i64]:
-    """As read_length, for what is negative, malformed or very long."""
+    """The slow path of read_length(), for negative, malformed or very long numbers."""
     end: i64 = find_line_end(data, b"\r", start)
     if end < 0 or end + 1 >= i64(len(data)):
         return _INCOMPLETE, start
@@ -67,7 +67,7 @@ def read_odd_length(data: bytes, start: i64) -> tuple[i64, i64]:
 
 
 def find_line_end(data: bytes, end_mark: bytes, start: i64) -> i64:
-    """Where the line ends, or -1. Redis sees no line's end behind a NUL."""
+    """The end of the line, or -1. As in Redis, a line end after a NUL is not seen."""
     end: i64 = data.find(end_mark, start)
     if end >= 0 and data.find(b"\x00", start, end) >= 0:
         return -1
@@ -75,14 +75,14 @@ def find_line_end(data: bytes, end_mark: bytes, start: i64) -> i64:
 
 
 def line_bytes(data: bytes, start: i64) -> i64:
-    """How many bytes of a count line had come before it could be read: up to its CR, or all there are."""
+    """The length of a count line for the size limit: up to its CR, or all bytes so far."""
     end: i64 = find_line_end(data, b"\r", start)
     return i64(len(data)) - start if end < 0 else end + 1 - start
 
 
 @final
 class RequestParser:
-    """Feed it bytes, then call next() until it answers None."""
+    """Feed it bytes, then call next() until it returns None."""
 
     def __init__(self, limits: Limits) -> None:
         self.limits: Limits = limits
@@ -97,21 +97,21 @@ class RequestParser:
         self.missing: i64 = 0
         self.pieces_bytes: i64 = 0
         self.argv_bytes: i64 = 0
-        self.waiting: list[bytes] = []  # arrived behind `buffer`, joined to it when it is next looked at
+        self.waiting: list[bytes] = []  # received after `buffer`; joined to it lazily
         self.waiting_bytes: i64 = 0
         self.inline_words: list[bytes] = []  # the last inline request, and its length
         self.inline_bytes: i64 = 0
-        self.line_seen: i64 = 0  # bytes at `position` that are known to hold no end of an inline request
-        self.line_endless: bool = False  # no later end counts either, since a NUL stands before it
+        self.line_seen: i64 = 0  # bytes at `position` already searched for the end of an inline request
+        self.line_endless: bool = False  # a NUL was seen, so no later line end counts
         self.batch: Batch = Batch()
 
     def buffered_bytes(self) -> i64:
-        """Bytes held for requests that are not complete or not taken yet (client-query-buffer-limit)."""
+        """Bytes held for incomplete or unconsumed requests (client-query-buffer-limit)."""
         size: i64 = i64(len(self.buffer)) - self.position + self.waiting_bytes
         return size + self.pieces_bytes + self.argv_bytes
 
     def feed(self, data: bytes) -> None:
-        """Take what has arrived."""
+        """Add received bytes."""
         size: i64 = len(data)
         if size == 0:
             return
@@ -132,7 +132,7 @@ class RequestParser:
             self.waiting_bytes += size
 
     def join_pending(self) -> None:
-        """Join an incomplete request and what has arrived behind it."""
+        """Join an incomplete request with the bytes received after it."""
         self.batch.drop()
         self.waiting.insert(0, self.buffer[self.position :])
         self.buffer = b"".join(self.waiting)
@@ -141,11 +141,11 @@ class RequestParser:
         self.waiting_bytes = 0
 
     def announced_bytes(self) -> i64:
-        """What is still to come of a large argument, else 0."""
+        """The bytes of a large argument that have not arrived yet, or 0."""
         return self.missing if self.bulk_bytes > LARGE_ARGUMENT_BYTES else i64(0)
 
     def lone_request(self) -> list[bytes] | None:
-        """What next() will answer, if that is an ordinary request and nothing has arrived behind it."""
+        """The request that next() will return, if it is an ordinary one and nothing follows it."""
         batch = self.batch
         if self.waiting or not self.authenticated or self.remaining != 0 or self.argv:
             return None
@@ -195,7 +195,7 @@ class RequestParser:
         return None
 
     def start_request(self) -> bool:
-        """Read `*<count>`; False where it is incomplete."""
+        """Read `*<count>`; False if it is incomplete."""
         count, after = read_length(self.buffer, self.position + 1)
         if count == _INCOMPLETE or count == _MALFORMED:
             if line_bytes(self.buffer, self.position) > INLINE_MAX_BYTES:
@@ -212,7 +212,7 @@ class RequestParser:
         return True
 
     def read_arguments(self) -> bool:
-        """Read the arguments of the request under way; False where they are not all there."""
+        """Read the current request's arguments; False if some have not arrived."""
         buffer = self.buffer
         size: i64 = len(buffer)
         position: i64 = self.position
@@ -257,7 +257,7 @@ class RequestParser:
         return self.remaining == 0
 
     def check_crlf(self, data: bytes, after: i64) -> None:
-        """Most releases skip the two bytes that end a line without looking at them."""
+        """Check a line's CR LF, if the emulated release does; most skip these two bytes unchecked."""
         if self.limits.compat.checks_request_crlf and read_i16_le(data, after - 2) != CRLF:
             raise ProtocolError(b"invalid CRLF in request")
 
@@ -268,7 +268,7 @@ class RequestParser:
             raise ProtocolError(b"unauthenticated bulk length")
 
     def start_large_argument(self, position: i64, length: i64) -> None:
-        """Move what has arrived of a long argument (and its CR LF) aside, to be collected in pieces."""
+        """Start collecting a long argument (and its CR LF) in pieces, beginning with what has arrived."""
         self.pieces_bytes = i64(len(self.buffer)) - position
         if position <= _VIEWED_BEHIND_MAX_BYTES:
             self.pieces = [memoryview(self.buffer)[position:]]
@@ -279,7 +279,7 @@ class RequestParser:
         self.position = 0
 
     def finish_large_argument(self) -> None:
-        """The last bytes of the long argument, and its CR LF, are those before `position`."""
+        """Complete the long argument: its last bytes and its CR LF end at `position`."""
         length: i64 = self.bulk_bytes
         end: i64 = self.position - 2
         if end >= 0:
@@ -298,7 +298,7 @@ class RequestParser:
         self.remaining -= 1
 
     def next_inline(self) -> list[bytes] | None:
-        """A request typed as a line: its words; an empty list for a blank line; None where it is incomplete."""
+        """Parse an inline request. Returns its words (none for a blank line), or None if it is incomplete."""
         buffer = self.buffer
         size: i64 = len(buffer)
         start: i64 = self.position
@@ -314,7 +314,7 @@ class RequestParser:
             if c == 10:
                 break
             if c <= 32:
-                if c == 0:  # Redis sees no line's end behind a NUL
+                if c == 0:  # as in Redis, a line end after a NUL is not seen
                     self.line_endless = True
                     end = size
                     break
@@ -323,7 +323,7 @@ class RequestParser:
                 quoted = True
             end += 1
         if end == size or end - start > INLINE_MAX_BYTES:
-            # A line that came at once is judged as if it had come byte by byte.
+            # Apply the same limit whether the line arrived at once or byte by byte.
             if size - start > INLINE_MAX_BYTES:
                 raise ProtocolError(b"too big inline request")
             self.line_seen = size - start

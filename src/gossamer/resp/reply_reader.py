@@ -1,16 +1,16 @@
-"""Replies: bytes from a server, split anywhere, become values. The client's side of the protocol.
+"""The reply parser (the client side of the protocol): turns a server's bytes, split at any point, into values.
 
-Owns the reply side of RESP2 and RESP3 (Redis: "Serialization protocol specification") and the limits of what a server
-may make us keep. Must not know what was asked.
+Owns the reply side of RESP2 and RESP3 (Redis: "Serialization protocol specification") and the limits on how much a
+server can make us buffer. Must not know what was asked.
 
     +OK  $2 hi     -> b"OK", b"hi"            :7        -> 7            $-1 *-1 _  -> None
     *2 ...         -> [value, value]          %1 k v    -> [k, v]       ~1 v       -> [v]
     -ERR no        -> ErrorReply(b"ERR no")   #t        -> True         ,1.5       -> 1.5
-    >3 ...         -> PushReply([...])        =7 txt:abc -> b"abc"      |1 k v     -> nothing: what follows counts
+    >3 ...         -> PushReply([...])        =7 txt:abc -> b"abc"      |1 k v     -> skipped (an attribute)
 
-Invariants: bytes before `position` are consumed; `frames` holds the aggregates that are not complete, the outermost
-first; bytes that cannot complete what is being read are not looked at again before it can be complete. One reply never
-takes more than `limit_bytes` of input: a declared length alone allocates nothing.
+Invariants: bytes before `position` are consumed; `frames` holds the incomplete aggregates, outermost first;
+incomplete input is not rescanned until enough has arrived to complete it. One reply never takes more than
+`limit_bytes` of input, and a declared length alone allocates nothing.
 """
 
 from typing import Final, final
@@ -36,12 +36,12 @@ _NULL: Final = 95  # _
 
 @final
 class Nothing:
-    """What `next()` answers while no reply is complete; there is one, NOTHING."""
+    """The type of NOTHING, which `next()` returns while no reply is complete."""
 
 
 @final
 class ErrorReply:
-    """An error that the server answered: the text without the leading '-'."""
+    """An error reply: the message without the leading '-'."""
 
     def __init__(self, message: bytes) -> None:
         self.message: bytes = message
@@ -79,10 +79,10 @@ class PushReply:
 
 @final
 class KindReply:
-    """A reply with the kind it had on the wire, for code that shows it.
+    """A reply with its wire type, for code that displays it.
 
-    A scalar has `text`, an aggregate `items`. `kind` is the first byte. Every null is `_`, an error with a
-    length is `-`; the text of `=` is without its `txt:`.
+    A scalar has `text`, an aggregate `items`. `kind` is the first byte. Every null is `_`, and a bulk error is `-`;
+    the text of `=` omits its `txt:` prefix.
     """
 
     def __init__(self, kind: i64, text: bytes, items: list[object]) -> None:
@@ -110,7 +110,7 @@ class Frame:
 
 @final
 class ReplyReader:
-    """Feed it bytes, then call next() until it answers NOTHING. After a ProtocolError it is of no more use.
+    """Feed it bytes, then call next() until it returns NOTHING. It is unusable after a ProtocolError.
 
     With `keeps_kinds` all values are KindReply objects.
     """
@@ -120,14 +120,14 @@ class ReplyReader:
         self.limit_bytes: i64 = limit_bytes
         self.buffer: bytes = b""
         self.position: i64 = 0
-        self.waiting: list[bytes] = []  # arrived behind `buffer`, joined to it when enough is there
+        self.waiting: list[bytes] = []  # received after `buffer`; joined to it once there is enough
         self.waiting_bytes: i64 = 0
-        self.needed: i64 = 0  # so many bytes behind `position` complete what is being read
-        self.taken: i64 = 0  # bytes of the reply under way that are consumed
+        self.needed: i64 = 0  # bytes after `position` needed to complete the current item
+        self.taken: i64 = 0  # consumed bytes of the current reply
         self.frames: list[Frame] = []
 
     def feed(self, data: bytes) -> None:
-        """Take what has arrived."""
+        """Add received bytes."""
         if self.position == i64(len(self.buffer)) and not self.waiting:
             self.buffer = data
             self.position = 0
@@ -136,7 +136,7 @@ class ReplyReader:
             self.waiting_bytes += i64(len(data))
 
     def buffered_bytes(self) -> i64:
-        """Bytes that are kept and not read yet; the values of an incomplete aggregate do not count."""
+        """Buffered bytes not yet parsed; the values of an incomplete aggregate do not count."""
         return i64(len(self.buffer)) - self.position + self.waiting_bytes
 
     def next(self) -> object:
@@ -160,7 +160,7 @@ class ReplyReader:
                 return value
 
     def settle(self, value: object) -> object:
-        """Add a value to its aggregate; answers the whole reply if that completes it, else _OPENED."""
+        """Add a value to its aggregate; returns the whole reply if that completes it, else _OPENED."""
         while value is not _OPENED and self.frames:
             frame = self.frames[len(self.frames) - 1]
             frame.items.append(value)
@@ -172,7 +172,7 @@ class ReplyReader:
         return value
 
     def read_one(self) -> object:
-        """The scalar or the head of an aggregate at `position`; NOTHING where it is incomplete."""
+        """The scalar or aggregate header at `position`; NOTHING if it is incomplete."""
         buffer = self.buffer
         size: i64 = len(buffer)
         start: i64 = self.position
@@ -262,7 +262,7 @@ def finished(frame: Frame, keeps_kinds: bool) -> object:
 
 
 def length_of(line: bytes) -> i64:
-    """A declared length: -1 or a number that is not negative. Raises ProtocolError."""
+    """A declared length: -1 or a non-negative number. Raises ProtocolError."""
     if not is_int64(line):
         raise ProtocolError(b"a length that is no number")
     length: i64 = to_int64(line)

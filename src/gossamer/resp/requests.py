@@ -41,7 +41,7 @@ def write_request(out: BytesWriter, argv: list[bytes]) -> None:
 
 
 def request_bytes(argv: list[bytes]) -> bytes:
-    """One request."""
+    """Encode one request."""
     out = BytesWriter()
     write_request(out, argv)
     return out.getvalue()

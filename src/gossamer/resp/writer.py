@@ -2,9 +2,10 @@
 
 A command calls one method per reply element; the same calls give both protocols.
 
-The writer also enforces its client's limits while a reply grows. Once `limit` refuses, the writer discards what it is
-given: the command runs to its end, so its writes are complete, and the connection closes without sending the buffer.
-Code that appends to `out` itself, or builds a reply in a buffer of its own, calls accepts() as it goes.
+The writer also enforces its client's limits as a reply grows. Once `limit` returns False, the writer discards
+further output: the command runs to completion, so its writes are complete, and the connection closes without
+sending the buffer. Code that appends to `out` directly, or builds a reply in its own buffer, must call accepts() as
+it goes.
 """
 
 from collections.abc import Callable
@@ -22,24 +23,25 @@ _UNLIMITED: Final = i64(0x7FFFFFFFFFFFFFFF)
 _SMALL: Final = 1024
 _LINE_END: Final = 0x0A0D  # CR LF, in one store
 _BULK_HEADS: Final = [b"$%d\r\n" % n for n in range(_SMALL)]
-_LATER_BULK_HEADS: Final = [b"\r\n$%d\r\n" % n for n in range(_SMALL)]  # behind another bulk string
+# Preceded by the CR LF of the previous bulk string.
+_LATER_BULK_HEADS: Final = [b"\r\n$%d\r\n" % n for n in range(_SMALL)]
 
 
 @final
 class ReplyWriter:
-    """Appends replies to `out`; `protocol` is 2 or 3, `compat` chooses how doubles are spelled."""
+    """Appends replies to `out`; `protocol` is 2 or 3, `compat` chooses how doubles are formatted."""
 
     def __init__(self, compat: Compat = REDIS_72) -> None:
         self.out: BytesWriter = BytesWriter()
         self.protocol: i64 = 2
-        # A long string that belongs at an offset of `out` and was not copied there. Only a connection allows that, for
-        # one command, and takes it straight after.
+        # Zero-copy: a long string that belongs at an offset of `out` but was not copied there. Only a connection
+        # enables this, for one command, and collects it immediately afterwards.
         self.may_attach: bool = False
         self.attached: bytes = b""
         self.attached_at: i64 = 0
         self.attached_bytes: i64 = 0
         self.compat: Compat = compat
-        self.limit: Callable[[int], bool] | None = None  # whether `out` may grow to so many bytes
+        self.limit: Callable[[int], bool] | None = None  # whether `out` may grow to the given length
         self.unchecked_bytes: i64 = _UNLIMITED  # up to this length, `limit` is not called
         self.is_discarding: bool = False
 
@@ -72,7 +74,7 @@ class ReplyWriter:
         self.out = BytesWriter()
 
     def raw(self, data: bytes) -> None:
-        """Append bytes that are a reply already."""
+        """Append an already encoded reply."""
         if self.accepts(len(data)):
             self.out.write(data)
 
@@ -88,7 +90,7 @@ class ReplyWriter:
         write_i16_le(out, _LINE_END)
 
     def error(self, message: bytes) -> None:
-        """An error reply; line breaks in the message become blanks."""
+        """An error reply; line breaks in the message become spaces."""
         out = self.out
         if message.find(b"\n") >= 0 or message.find(b"\r") >= 0:
             message = message.replace(b"\r", b" ").replace(b"\n", b" ")
@@ -100,7 +102,7 @@ class ReplyWriter:
         self.head(58, value)
 
     def integer_text(self, text: bytes) -> None:
-        """An integer whose decimal text is at hand."""
+        """An integer that is already formatted."""
         if not self.accepts(0):
             return
         out = self.out
@@ -134,7 +136,7 @@ class ReplyWriter:
             write_number(self.out, 2, _LINE_END)
 
     def begin_bulk(self, length: i64) -> bool:
-        """The head of a bulk string whose content the caller appends to `out`, unless this returns False."""
+        """Write a bulk string's header. The caller appends the content to `out`, unless this returns False."""
         if i64(len(self.out)) + length <= self.unchecked_bytes or self.check_limit(length):
             self.write_head(36, length)
             return True
@@ -147,7 +149,7 @@ class ReplyWriter:
         self.may_attach = False
 
     def pop_pieces(self) -> list[bytes]:
-        """All replies, with what is attached; the writer is empty afterwards."""
+        """Return all replies, including the attached string, and empty the writer."""
         data = self.out.getvalue()
         pieces = [data[: self.attached_at], self.attached, data[self.attached_at :]]
         self.out.truncate(0)
@@ -238,7 +240,7 @@ class ReplyWriter:
         write_i16_le(self.out, _LINE_END)
 
     def bulks(self, values: list[bytes]) -> None:
-        """Bulk strings one after another, without a head."""
+        """Consecutive bulk strings, without an array header."""
         out = self.out
         follows: bool = False
         for value in values:
@@ -246,7 +248,7 @@ class ReplyWriter:
             if i64(len(out)) + n > self.unchecked_bytes and not self.check_limit(n):
                 return
             if follows and n < _SMALL:
-                out.write(_LATER_BULK_HEADS[n])  # one call for two
+                out.write(_LATER_BULK_HEADS[n])  # the previous CR LF and this header in one call
             else:
                 if follows:
                     write_i16_le(out, _LINE_END)
