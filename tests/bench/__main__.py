@@ -11,6 +11,7 @@ from bench import (
     footprint,
     memory,
     production,
+    quorum,
     replication,
     report,
     singles,
@@ -20,7 +21,7 @@ from bench import (
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 
-USUAL_PARTS = ("production", "footprint")
+USUAL_PARTS = ("production", "footprint", "quorum")
 PARTS = (
     *USUAL_PARTS,
     "further",
@@ -72,6 +73,7 @@ def arguments() -> argparse.Namespace:
     )
     chosen = parser.parse_args()
     chosen.load_pairs = chosen.pairs or 15
+    chosen.failover_pairs = chosen.pairs or 3
     chosen.pairs = chosen.pairs or 5
     unknown = [part for part in chosen.only if part not in PARTS]
     unknown += [name for name in chosen.tests if name not in {test.name.lower() for test in speed.TESTS}]
@@ -99,6 +101,8 @@ def main() -> None:
         missed += run_production(chosen, commands, output)
     if "footprint" in chosen.only:
         missed += run_footprint(chosen, commands, output)
+    if "quorum" in chosen.only and not chosen.rows:
+        missed += run_quorum(chosen, commands, output)
     if output is not None and set(chosen.only) & set(USUAL_PARTS):
         print(f"written to {output}")
     output = OUTPUT if chosen.write else None
@@ -196,6 +200,19 @@ def run_footprint(
         tables = [*report.table(footprint.HEADER, rows), "", *report.table(footprint.LIMITED_HEADER, limited)]
         report.replace_section(output, "footprint", [report.provenance(servers, "one run"), "", *tables])
     return missed
+
+
+def run_quorum(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> list[str]:
+    pairs, failovers = (1, 1) if chosen.quick else (chosen.pairs, chosen.failover_pairs)
+    print(f"quorum: {pairs} runs of each load and {failovers} failovers of each kind", flush=True)
+    rows, servers = quorum.measure_throughput(commands, pairs)
+    rows += quorum.measure_failovers(failovers)
+    lines = report.table(quorum.HEADER, [row.cells for row in rows])
+    print("\n".join(lines))
+    if output is not None:
+        options = f"medians of {pairs} runs of {quorum.RUN_S} s and of {failovers} failovers"
+        report.replace_section(output, "quorum", [report.provenance(servers, options), "", *lines])
+    return [f"durability quorum, {row.cells[0]}: {row.cells[4]}" for row in rows if not row.is_met]
 
 
 def run_speed(
