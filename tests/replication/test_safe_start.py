@@ -443,3 +443,38 @@ def test_a_cluster_replica_may_move_to_a_smaller_shard():
         await_copy(cluster.nodes[2], 500)
         assert cluster.call(2, "CLUSTER", "REPLICATE", cluster.node_id(1)) == b"+OK\r\n"
         await_copy(cluster.nodes[2], 0)
+
+
+def test_a_cluster_replica_refuses_another_shards_primary_at_the_address_of_its_own():
+    with guarded_cluster(2) as cluster:
+        own, other, replica, spare = cluster.nodes
+        fill(own, "{b}", 500)
+        fill(other, "{a}", 900)
+        await_copy(replica, 500)
+        for node in (spare, replica, own, other):
+            node.crash()
+        other.port = own.port  # its bus port stays, so only replication reaches the wrong node
+        other.start()
+        replica.start()
+        wait_until(lambda: "master_sync_refused" in info(replica) or call(replica, "DBSIZE") != 500)
+        assert (call(replica, "DBSIZE"), call(other, "DBSIZE")) == (500, 900)
+        wait_until(lambda: not call(other, "PING").startswith(b"-GUARDED"))
+
+
+@pytest.mark.parametrize("kind", ["gossamer", *PEERS])
+def test_a_replica_refuses_an_empty_primary_that_has_a_password(start, kind):
+    primary = start(*(GUARD if kind == "gossamer" else ()), "--requirepass", "secret", kind=kind)
+    replica = start(*GUARD, *AOF, "--masterauth", "secret", primary=primary)
+    await_copy(replica, 0)
+    with primary.client() as client:
+        client.pipeline([["AUTH", "secret"], ["MSET", "a", "1", "b", "2"]])
+    await_copy(replica, 2)
+    replica.terminate()
+    lose_disk(primary)
+    primary.start()
+    replica.start()
+    await_refusal(replica)
+    assert call(replica, "DBSIZE") == 2
+    with primary.client() as client:
+        _, reply = client.pipeline([["AUTH", "secret"], ["SET", "k", "v"]])
+    assert reply.raw.startswith(b"-GUARDED") == (kind == "gossamer")

@@ -131,7 +131,8 @@ OPTIONS: Final = (
     flag("--allow-loss", help="succeed even if the target evicts keys or cannot hold everything"),
     flag("--scan", help="read a live source by SCAN and DUMP; not a point-in-time snapshot"),
     flag(
-        "--allow-shrink", help="accept a backup, or a restarted source, that has lost over half of its keys"
+        "--allow-shrink",
+        help="accept a backup that has lost over half of its keys, or writes lost in a restart",
     ),
     flag("--if-empty", help="do nothing if the target holds data"),
     flag("--if-backup-exists", help="do nothing if there is no backup"),

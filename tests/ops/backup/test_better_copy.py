@@ -13,6 +13,7 @@ from gossamer.ops.backup.create import BackupError
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import MARKER
+from gossamer.ops.cluster import replace_nodes
 from gossamer.ops.stores.stores import open_place
 from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
 from ops.backup.test_live_copy import converges, copying
@@ -311,3 +312,150 @@ def test_the_manifest_of_snapshots_in_an_object_store_is_read(tmp_path, monkeypa
         for ending in ("", "*.zst", "shard-0.rdb.zst"):
             assert run("rdb", "merge", f"{store.place}/{ending}", tmp_path / "part.rdb") == 1
             assert "slots moved" in capfd.readouterr().err
+
+
+# -- a restart that leaves no replication history -------------------------------------------------------------
+
+AOF = ["--appendonly", "yes", "--appendfsync", "always"]
+
+
+def restart_without(server, *commands, arrived):
+    """Run the commands, and restart the server from an AOF that lacks them, as after a power failure."""
+    (increment,) = server.directory.glob("appendonlydir/*.incr.aof")
+    saved = increment.read_bytes()
+    do(server, "PING", *commands)
+    arrived()
+    server.crash()
+    increment.write_bytes(saved)
+    server.start()
+
+
+@pytest.mark.parametrize("lost", ["SET new 1", "SET key:7 changed", "PEXPIRE key:7 9999999"])
+def test_a_live_copy_keeps_writes_that_its_source_lost_from_its_aof(target, lost):
+    with ServerProcess("redis-server", [*AT_ONCE, *AOF]) as source:
+        fill(source)
+        key = lost.split()[1]
+
+        def state(server):
+            return do(server, f"GET {key}"), do(server, f"PEXPIRETIME {key}")
+
+        with copying(source.port, target.port) as running:
+            restart_without(source, lost, arrived=lambda: wait_until(lambda: state(source) == state(target)))
+            running.switch.set()
+            running.end()
+        assert "may have lost writes" in str(running.problem) and key in str(running.problem)
+        assert state(target) != state(source)
+        if key == "new":
+            with copying(source.port, target.port, replaces=True) as running:
+                assert "--allow-shrink" in str(running.problem) and size(target) == 501
+            with copying(source.port, target.port, replaces=True, allows_shrink=True) as running:
+                running.switch_over()
+            assert size(target) == 500
+
+
+def test_a_live_copy_continues_after_a_restart_from_an_intact_aof(target):
+    with ServerProcess("redis-server", [*AT_ONCE, *AOF]) as source:
+        fill(source)
+        with copying(source.port, target.port) as running:
+            restart(source)
+            do(source, "SET new 1")
+            running.switch_over()
+    assert size(target) == 501
+
+
+def test_a_live_copy_continues_when_the_same_process_changes_its_replication_id(target):
+    with ServerProcess("redis-server", [*AT_ONCE, "--enable-debug-command", "yes"]) as source:
+        fill(source)
+        with copying(source.port, target.port) as running:
+            do(source, "MULTI", "CLIENT KILL TYPE replica", "DEBUG CHANGE-REPL-ID", "DEL key:7", "EXEC")
+            running.switch_over()
+    assert size(target) == 499
+
+
+@pytest.mark.parametrize("lost", [[], ["SET new 1", "SET key:7 changed"]])
+def test_the_latest_archive_is_refused_if_a_restart_lost_archived_writes(target, tmp_path, capfd, lost):
+    with ServerProcess("redis-server", [*AT_ONCE, *AOF]) as source, following(source.port, tmp_path) as lines:
+        fill(source)
+        restart_without(source, *lost, arrived=lambda: archived_until(tmp_path, now_ms() + 200))
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+        do(source, "SET later 1")
+    assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
+    before, after = (tmp_path / name for name in names(tmp_path))
+    assert run("restore", tmp_path, target, "--to", "latest") == bool(lost)
+    if lost:
+        assert f"{before} --to latest" in capfd.readouterr().err and size(target) == 0
+        assert run("restore", before, target, "--to", "latest") == 0
+        assert do(target, "MGET new key:7") == [b"1", b"changed"]
+        assert run("restore", after, target, "--to", "latest", "--replace") == 0
+    assert do(target, "GET later") == b"1"
+
+
+def test_a_small_shard_that_restarts_empty_is_a_collapse(tmp_path, capfd):
+    with ClusterOfProcesses(["redis-server"], 3, 0, AT_ONCE) as cluster:
+        for node, tag in zip(cluster.nodes, "bca", strict=True):
+            fill(node, 5, f"{{{tag}}}")
+        assert run("backup", cluster.nodes[0], tmp_path) == 0
+        restart(cluster.nodes[1])
+        wait_until(cluster.agrees)
+        assert run("backup", cluster.nodes[0], tmp_path, "--keep", "last=1") == 3
+    assert "fell from 5 to 0" in capfd.readouterr().err and len(names(tmp_path)) == 2
+
+
+# -- failovers ------------------------------------------------------------------------------------------------
+
+
+def test_fix_promotes_no_replica_that_has_received_nothing(capfd):
+    with ClusterOfProcesses(["redis-server"], 3, 1, AT_ONCE) as cluster:
+        primary, replica = cluster.nodes[0], cluster.nodes[3]
+        fill(primary, 500, "{b}")
+        replica.crash()
+        primary.crash()
+        (replica.directory / "dump.rdb").unlink(missing_ok=True)
+        replica.start()
+        wait_until(
+            lambda: all(b"master,fail " in do(n, "CLUSTER NODES") for n in (cluster.nodes[1], replica))
+        )
+        assert run("cluster", "fix", cluster.nodes[1], "--yes") == 1
+        assert "has received nothing" in "".join(capfd.readouterr()) and do(replica, "ROLE")[0] == b"slave"
+
+
+def test_a_failover_without_a_cluster_promotes_the_full_replica_and_refuses_the_empty_one(source, tmp_path, monkeypatch, capfd):
+    options = ["--replicaof", "127.0.0.1", str(source.port)]
+    with (
+        ServerProcess("redis-server", [*AT_ONCE, *options]) as full,
+        ServerProcess("redis-server", options) as empty,
+    ):
+        fill(source)
+        wait_until(lambda: size(full) == size(empty) == 500)
+        source.crash()
+        empty.crash()
+        (empty.directory / "dump.rdb").unlink(missing_ok=True)
+        empty.start()
+        both = "@both"
+        (tmp_path / "targets").write_text(f'[both]\nseeds = [":{empty.port}", ":{full.port}"]\n')
+        monkeypatch.setenv("GOSSAMER_TARGETS", str(tmp_path / "targets"))
+        assert run("failover", both, "--to", empty, "--force", "--yes") == 1
+        assert "0 keys instead of 500" in "".join(capfd.readouterr())
+        assert run("failover", both, "--force", "--yes") == 0
+        wait_until(lambda: size(empty) == 500)
+
+
+def test_a_move_does_not_reset_an_old_node_that_has_the_last_copy(monkeypatch, tmp_path, capfd):
+    with (
+        ClusterOfProcesses(["redis-server"], 1, 0, AT_ONCE) as old,
+        ClusterOfProcesses(["redis-server"], 1, 0, AT_ONCE, join=False) as new,
+    ):
+        (leaving,), (heir,) = old.nodes, new.nodes
+        fill(leaving, 500, "{a}")
+        retire = replace_nodes.retire
+
+        def lose_the_new_copy(*arguments):
+            wait_until(lambda: do(leaving, "ROLE")[0] == b"slave")
+            do(leaving, "CONFIG SET masterauth wrong", "CLIENT KILL TYPE master")
+            do(heir, "CLIENT KILL TYPE replica", "FLUSHALL", "CONFIG SET repl-backlog-ttl 1")
+            wait_until(lambda: b"repl_backlog_active:0" in do(heir, "INFO replication"))  # a new history
+            retire(*arguments)
+
+        monkeypatch.setattr(replace_nodes, "retire", lose_the_new_copy)
+        assert run("cluster", "move", leaving, "--to", heir, "--yes", "--journal", tmp_path / "journal") == 1
+        assert "no other reachable node" in "".join(capfd.readouterr()) and size_of_replica(leaving) == 500

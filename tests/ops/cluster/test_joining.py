@@ -8,6 +8,7 @@ from typing import cast
 
 import pytest
 
+from gossamer.base.copies import Copy
 from gossamer.ops.cluster.joining import next_step
 from gossamer.ops.cluster.steps import (
     Assign,
@@ -269,6 +270,15 @@ def test_the_fullest_replica_succeeds_a_primary_that_lost_its_volume() -> None:
     assert isinstance(step, Succeed) and (step.replica, step.has_majority) == ("id2", True)
     step = next_step(pods_after_lost_volumes([0, 3]), DesiredLayout(3, 2))
     assert isinstance(step, Succeed) and not step.has_majority
+
+
+def test_a_higher_offset_in_another_history_does_not_promote_an_emptied_replica() -> None:
+    state = pods_after_lost_volumes([0])
+    state.keys, state.offsets = {"id1": 3, "id2": 500}, {"id1": 900, "id2": 1}
+    state.histories = {"id1": Copy(0, "new"), "id2": Copy(0, "old")}
+    assert next_step(state, DesiredLayout(3, 2)).replica == "id2"
+    state.histories["id1"] = Copy(0, "old")  # then the deletions were commanded
+    assert next_step(state, DesiredLayout(3, 2)).replica == "id1"
 
 
 @pytest.mark.parametrize(("lost", "away"), [([], [0]), ([0], [2]), ([0], [3])])

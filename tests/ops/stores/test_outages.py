@@ -100,6 +100,25 @@ def test_a_part_of_an_upload_is_repeated(s3, monkeypatch):
     assert store.get("large") == bytes(PART_BYTES) + NOISE
 
 
+def test_a_part_that_gets_no_answer_is_repeated_after_its_timeout(s3, monkeypatch):
+    monkeypatch.setattr("gossamer.ops.stores.object_store.UPLOAD_TIMEOUT_S", 3)
+    monkeypatch.setattr("gossamer.ops.stores.object_store.PART_BYTES", 5 << 20)
+    monkeypatch.setattr("gossamer.ops.stores.stores.PART_BYTES", 5 << 20)
+    monkeypatch.setenv("GOSSAMER_STORE_RETRY", "2")  # shorter than the timeout, as by default
+    attempts, done = itertools.count(), threading.Event()
+
+    def fault(_, path):
+        return "close" if "partNumber=2" in path and not next(attempts) and done.wait(60) else None
+
+    s3.fault = fault
+    store = open_place(s3.place)
+    upload = store.begin("large")
+    upload.write(NOISE * 2)
+    upload.finish()
+    done.set()
+    assert store.get("large") == NOISE * 2 and next(attempts) > 1
+
+
 def test_a_download_resumes_after_many_failures(endpoint, s3, quick, monkeypatch):
     open_place(s3.place).put("file", NOISE)
     with closing(Link(s3.port, 0)) as link:

@@ -19,6 +19,7 @@ from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, parse_nodes
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
+from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
 from gossamer.ops.monitor.monitor import Monitor, connect_leniently
 from gossamer.ops.monitor.readings import Reading, Readings, version_of
@@ -46,7 +47,7 @@ REMEDIES: Final = {
 KINDS: Final = (
     *REMEDIES, "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "open-slots", "short-backlog",
     "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "no-quorum", "few-sentinels", "versions",
-    "config-differs", "masterauth",
+    "config-differs", "masterauth", "encodings",
 )  # fmt: skip
 
 
@@ -348,7 +349,14 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
                 "`gossamer cluster add-node --replica`" if grave else "Start a second server with `replicaof`.",
             )
         ]  # fmt: skip
-    findings = []
+    findings = [
+        Finding(
+            WARNING, "encodings", replica.address, "Some values of its primary can crash this replica",
+            mixed_releases.REASON, mixed_releases.REMEDY,
+        )
+        for replica in mine
+        if mixed_releases.are_incompatible(node.fields, replica.fields)
+    ]  # fmt: skip
     if all(host_of(replica) == host_of(node) for replica in mine):
         findings.append(
             Finding(

@@ -14,8 +14,8 @@ moments can be restored:
     late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
     keys-<offset>-<count>        the source had so many keys at that offset; a replay must have them too
 
-`stream/closed` records that the archiver has stopped, and `stream/unknown-commands` that a replay needs
---replay-server.
+`stream/closed` records that the archiver has stopped, `stream/unknown-commands` that a replay needs
+--replay-server, and `stream/restarted-after-<backup>` that the source restarted between that archive and this one.
 """
 
 from __future__ import annotations
@@ -168,6 +168,10 @@ def unknown_marker(name: str) -> str:
     return f"{name}/stream/unknown-commands"
 
 
+def restart_marker(name: str, previous: str) -> str:
+    return f"{name}/stream/restarted-after-{previous}"
+
+
 def chain(files: list[str], offset: int) -> list[Segment]:
     """The segments that continue from an offset without a gap."""
     segments = sorted(filter(None, map(Segment.of_file, files)), key=lambda each: (each.start, -each.end))
@@ -194,6 +198,7 @@ class Window:
     checkpoints: list[tuple[int, int]] = field(default_factory=list)  # the last of each shard: time, offset
     is_closed: bool = False
     has_unknown_commands: bool = False
+    restarted_after: str = ""  # the backup whose archive may have writes that the source then lost
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -246,6 +251,8 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
         first_ms, UNENDING_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files
     )
     window.has_unknown_commands = unknown_marker(manifest.name) in files
+    prefix = restart_marker(manifest.name, "")
+    window.restarted_after = next((file[len(prefix) :] for file in files if file.startswith(prefix)), "")
     for index, shard in enumerate(manifest.shards):
         own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
         segments = chain(own, shard.offset)

@@ -14,7 +14,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,6 +26,7 @@ from gossamer.ops.backup.archive import (
     SegmentWriter,
     closed_marker,
     moment_text,
+    restart_marker,
     stream_folder,
     unknown_marker,
 )
@@ -40,10 +41,12 @@ from gossamer.ops.backup.create import (
 from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
 from gossamer.ops.backup.records import MANIFEST, snapshot_damage
+from gossamer.ops.backup.restarts import has_restarted_since
+from gossamer.ops.backup.states import State
 from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.data.replica_feed import ReplicaFeed
-from gossamer.ops.data.shards import SlotsMoved
+from gossamer.ops.data.shards import SlotsMoved, info_if_reachable
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 ITERATION_S: Final = 0.1
@@ -243,11 +246,27 @@ class Archiver:
         except SlotsMoved:  # starting over would leave no archive for as long as the resharding lasts
             manifest.method = "replay"
             self.print_line("slots moved meanwhile; a restore of this backup will replay its archive")
-        self.backup.finish()
+        self.backup.finish(self.mark_restart)
         self.matched_s = time.monotonic()
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
         while not self.is_live.wait(ITERATION_S) and not stop.is_set() and self.problem is None:
             pass
+
+    def mark_restart(self, earlier: Sequence[State]) -> None:
+        """Record it if the source has restarted since the last archive, which may then be the better copy."""
+        backup = self.backup
+        end = next((state for state in reversed(earlier) if state.window is not None), None)
+        if end is None:
+            return
+        for shard in backup.shards:
+            primary = info_if_reachable(shard.primary, backup.target.access, backup.connect)
+            if primary and has_restarted_since(end, primary, self.timeline.now_ms()):
+                backup.store.put(restart_marker(backup.manifest.name, end.backup.name), b"")
+                self.print_line(
+                    f"warning: {shard.primary.address} has restarted. If it lost writes, the archive of "
+                    f"{end.backup.name} has them; `restore --to latest` compares the two"
+                )
+                return
 
     def stop(self) -> str:
         """Store the rest of the stream and end the threads. Returns what is not archived, if anything."""

@@ -96,6 +96,7 @@ class ShardCopy:
         self.is_loaded = threading.Event()
         self.stopping = threading.Event()
         self.problem: BaseException | None = None
+        self.process = ""  # the run ID of the primary that last continued the stream
         self.done_offset = -1
         self.written_offset = -1  # the end of the last write: losing the pings after it loses nothing
         self.thread = threading.Thread(target=self.run, name=f"copy of {self.name}")
@@ -150,7 +151,7 @@ class ShardCopy:
 
     def followed(self) -> Followed:
         offset = self.feed.offset  # first: the thread may meanwhile continue under a new ID
-        return Followed(self.name, self.slots, Copy(0, self.feed.replication_id, offset))
+        return Followed(self.name, self.slots, Copy(0, self.feed.replication_id, offset), self.process)
 
     def written(self) -> Followed:
         followed = self.followed()
@@ -218,7 +219,7 @@ class SourceShards:
             primaries, continued = self.match()
             for copy in [copy for copy in self.shards if copy in failed or copy not in continued]:
                 self.drop(copy)
-            self.guard.check()
+            self.guard.check([copy.followed() for copy in self.shards])
             found = {copy: goal for copy, goal in continued.items() if copy in self.shards}
             followed = [shard for shard, _ in found.values()]
             if new := [shard for shard in primaries if shard not in followed]:
@@ -232,14 +233,16 @@ class SourceShards:
         positions = {copy: copy.followed() for copy in self.shards}  # before the primaries are asked
         if refreshes:
             self.reading.refresh()
-        infos = self.reading.on_primaries(lambda link: copy_in(info_of(link, "replication")))
+        infos = self.reading.on_primaries(info_of)
         primaries = data_shards(self.reading.system)
         continued: dict[ShardCopy, tuple[Shard, int]] = {}
         for shard in primaries:
-            state = infos[shard.primary.address]
+            fields = infos[shard.primary.address]
+            state = copy_in(fields)
             for copy, followed in positions.items():
                 if copy not in continued and followed.is_continued_by(state):
                     continued[copy] = shard, state.offset
+                    copy.process = fields.get("run_id", "")
                     break
         return primaries, continued
 

@@ -26,7 +26,7 @@ from gossamer.ops.backup.records import (
     write_manifest,
 )
 from gossamer.ops.backup.retention import apply_retention, remove_backup
-from gossamer.ops.backup.states import collapse_at, in_order, snapshot_state, states_of
+from gossamer.ops.backup.states import State, collapse_at, in_order, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
@@ -235,8 +235,8 @@ class Backup:
         else:
             record.keys = {str(db_index): count for db_index, count in counts_by_database(after).items()}
 
-    def finish(self) -> Manifest:
-        """Write the manifest: it declares that all shards are stored."""
+    def finish(self, prepare: Callable[[list[State]], None] | None = None) -> Manifest:
+        """Write the manifest: it declares that all shards are stored. First `prepare` gets the earlier states."""
         manifest = self.manifest
         if not manifest.is_whole():
             raise BackupError(f"no backup: it would hold {manifest.slot_count():,} slots only")
@@ -245,16 +245,18 @@ class Backup:
         for error in catalog.unreadable.values():
             self.print_line(f"warning: {error}")
         identify(manifest, catalog.backups, self.target, self.system, self.connect)
-        self.place_after(catalog.of_system(manifest.system), is_certain=not catalog.unreadable)
+        states = states_of(self.store, catalog.of_system(manifest.system))
+        self.place_after(states, is_certain=not catalog.unreadable)
+        if prepare is not None and not self.options.allows_shrink:
+            prepare(states)
         for damage in snapshot_damage(self.store, manifest):
             raise BackupError(f"no backup: {self.store.where(manifest.name)} was changed meanwhile: {damage}")
         write_manifest(self.store, manifest, self.options.key)
         return manifest
 
-    def place_after(self, backups: list[Manifest], is_certain: bool) -> None:
+    def place_after(self, states: list[State], is_certain: bool) -> None:
         """Order the backup after all that the store held when it began, and compare its key count with that."""
         manifest = self.manifest
-        states = states_of(self.store, backups)
         elapsed_ms = int((time.monotonic() - self.begun_s) * 1000)  # an archive may have grown by so much
         earlier = [state for state in states if state.backup.name in self.predecessors]
         latest_ms = max((s.order_ms() - (elapsed_ms if s.window else 0) for s in earlier), default=0)

@@ -16,6 +16,7 @@ from typing import Final
 from gossamer.ops.backup.applier import Applier
 from gossamer.ops.backup.copy_marker import CopyMarker
 from gossamer.ops.backup.copy_shards import ITERATION_S, SURVEY_S, Reporter, SourceShards
+from gossamer.ops.backup.live_comparison import LiveComparer
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore import BackupRestoreOptions
 from gossamer.ops.backup.source_guard import SourceGuard, recorded
@@ -106,7 +107,9 @@ class LiveCopy:
             check_databases(self.writing, self.scope, source.databases())
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
-        self.guard = SourceGuard(self.reading, self.writing, self.scope)
+        self.guard = SourceGuard(
+            LiveComparer(self.reading, self.writing, self.scope, self.print_line, self.progress, self.stop)
+        )
         if is_restart and not self.options.allows_shrink:
             self.guard.dropped = recorded(record, self.reading.system)
             self.guard.check()

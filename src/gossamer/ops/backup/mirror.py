@@ -6,15 +6,13 @@ after a gap in a stream, a flush, or a failover of the target.
 
 from __future__ import annotations
 
-import time
-from contextlib import ExitStack, closing
+from contextlib import closing
 from typing import Final
 
-from gossamer.ops.backup.copy_shards import SURVEY_S, SourceChanged, SourceShards
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.backup.copy_shards import SourceChanged, SourceShards
+from gossamer.ops.common.client import Refused
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import (
-    DataError,
     Ledger,
     Name,
     key_text,
@@ -23,12 +21,9 @@ from gossamer.ops.data.dataset import (
 )
 from gossamer.ops.data.destination import InfoSnapshot, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
-from gossamer.ops.data.live_source import is_forbidden
-from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, Request, RouterLink
+from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
-from gossamer.ops.data.shards import SlotsMoved, with_nodes
-from gossamer.ops.data.sides import live_side
 from gossamer.ops.data.writer import KeyWriter
 
 BATCH_KEYS: Final = 1000
@@ -143,41 +138,4 @@ class Mirror:
         return [f"the target lacks the search index {key_text(name)}" for name in lost]
 
     def compare(self) -> Comparison:
-        """Compare all keys once. It starts over while slots move or nodes fail."""
-        deadline_s, scans = 0.0, True
-        while True:
-            places = [with_nodes(each.target, each.system) for each in (self.reading, self.writing)]
-            try:
-                with (
-                    live_side(
-                        places[0],
-                        self.scope,
-                        self.reading.connect,
-                        self.print_line,
-                        pins_replica=False,
-                        scans=scans,
-                    ) as source,
-                    live_side(
-                        places[1],
-                        self.scope.in_target(),
-                        self.reading.connect,
-                        self.print_line,
-                        pins_replica=False,
-                        scans=scans,
-                    ) as target,
-                    ExitStack() as on_failure,
-                ):
-                    source.router, target.router = self.reading, self.writing
-                    comparison = Comparison(source, target, self.scope, "keep", self.shards.reporter.progress)
-                    on_failure.callback(comparison.close)
-                    comparison.scan()
-                    on_failure.pop_all()
-                    return comparison
-            except (DataError, Unreachable) as error:
-                deadline_s = deadline_s or time.monotonic() + WAIT_LIMIT_S
-                scans &= not isinstance(error, Interrupted)  # replication is not subject to client limits
-                waits_for_slots = isinstance(error, SlotsMoved) and not self.shards.stop.is_set()
-                if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):
-                    raise
-                self.print_line(f"the comparison starts over: {error}")
-                time.sleep(SURVEY_S)
+        return self.shards.guard.comparer.compare()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -21,11 +22,13 @@ from gossamer.ops.backup.archive import (
 )
 from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, read_catalog
 from gossamer.ops.backup.replay import Replayed
+from gossamer.ops.backup.restarts import changed_keys, restarts_before
 from gossamer.ops.backup.states import State, collapse_at, end_of, loss, newest_snapshot, states_of
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
-from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope, now_ms
+from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope, loss_lines, now_ms
 from gossamer.ops.data.extras import AOF_SEQUEL
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NothingThere, is_server, sources_of
@@ -58,7 +61,7 @@ class NoBackup(DataError):
 
 
 class CollapsedBackup(DataError):
-    """The chosen backup has lost most of the keys that another one has."""
+    """The chosen backup has lost most of the keys that another one has, or writes in a restart."""
 
 
 def may_be_store(word: str) -> bool:
@@ -144,6 +147,29 @@ def check_key_count(
     print_line(f"warning: {text}")
 
 
+def check_restarts(
+    store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: Say
+) -> None:
+    """Refuse an archive that began after a restart, unless its snapshot has all that the previous one ended with."""
+    for before, after in restarts_before(states, chosen):
+        assert before.window is not None
+        earlier, later = store.where(before.backup.name), store.where(chosen.backup.name)
+        if not before.window.periods() or backup_damage(store, before.backup):
+            print_line(f"warning: the source restarted after {earlier}, which is too damaged to compare")
+            continue
+        changed = changed_keys(
+            replayed_parts(store, before.backup, before.window, choice),
+            snapshot_parts(store, after.backup, choice.key),
+            Progress(sys.stderr, False),
+        )
+        if changed.counts:
+            raise CollapsedBackup(
+                f"the source restarted before backup {after.backup.name}, and may have lost writes: "
+                f"{'; '.join(loss_lines(changed))}. For the state before the restart, restore {earlier} --to latest; "
+                f"for the latest one, restore {later} --to latest, or pass --allow-shrink"
+            )
+
+
 def parts_of_backups(
     store: Store, backups: Sequence[Manifest], choice: Choice, print_line: Say
 ) -> list[Part]:
@@ -159,6 +185,8 @@ def parts_of_backups(
             raise DataError(
                 f"backup {chosen.backup.name} is damaged: {damage}; choose an earlier time with --to"
             )
+        if choice.to_ms == LATEST and not choice.allows_shrink:
+            check_restarts(store, states, chosen, choice, print_line)
     else:
         chosen = archive_with(store, states, choice.to_ms, print_line)
     manifest, window = chosen.backup, chosen.window

@@ -20,6 +20,7 @@ from gossamer.ops.backup.records import (
     open_shard,
     read_catalog,
 )
+from gossamer.ops.backup.restarts import restarts_before
 from gossamer.ops.backup.states import State, collapse_at, loss, snapshot_state, states_of
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
@@ -115,6 +116,8 @@ def expired(store: Store, states: Sequence[State], newest: State, rules: Rules, 
     backups = [*earlier, newest.backup]
     intact = [*(backup for backup in earlier if not backup_damage(store, backup)), newest.backup]
     names = kept(backups, rules) | kept(intact, rules) | kept_archives(states, backups, rules, now)
+    latest = next((state for state in reversed(states) if state.window), newest)
+    names |= {before.backup.name for before, _ in restarts_before(states, latest)}
     return [backup.name for backup in earlier if backup.name not in names]
 
 

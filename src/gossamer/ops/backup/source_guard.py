@@ -1,26 +1,31 @@
 """Stops a live copy before a source that has lost data deletes the same data from the target.
 
 Owns the key counts that `base/copies.py` decides by. They are taken from both systems by SCAN, for the copied
-keys of one shard, and only after a break in its replication history, so resharding does not distort them. The
-histories outlast the process in the target's marker key.
+keys of one shard, and only after a break in its replication history, so resharding does not distort them. If
+nothing relates the new history to the old one, as after a restart from an AOF, counts cannot show whether the
+last writes were lost, so the contents are compared. The histories outlast the process in the target's marker key.
 """
 
 from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.base.copies import CONTINUES, Copy, objection, relation
+from gossamer.base.copies import CONTINUES, UNRELATED, Copy, objection, relation
 from gossamer.base.crc16 import key_slot
+from gossamer.ops.backup.live_comparison import LiveComparer
 from gossamer.ops.common.discovery import SLOTS, Shard, System, as_list
-from gossamer.ops.data.dataset import DataError, Scope
+from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
+from gossamer.ops.data.dataset import DataError, Scope, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import RouterLink, SystemRouter
 from gossamer.ops.data.server_info import copy_in, databases_of
 from gossamer.ops.data.shards import data_shards
+from gossamer.rdb.conversion import Losses
 
 SCAN_COUNT: Final = 1000
 
@@ -32,9 +37,22 @@ class Followed:
     name: str  # the address of its primary
     slots: list[tuple[int, int]]  # first and last of each range
     history: Copy
+    process: str = ""  # the run ID of its primary
 
     def is_continued_by(self, candidate: Copy) -> bool:
         return relation(candidate, self.history) == CONTINUES
+
+    def is_related_to(self, primary: dict[str, str]) -> bool:
+        """A process keeps its data but changes its replication ID when it frees its backlog."""
+        is_same = bool(self.process) and primary.get("run_id") == self.process
+        return is_same or relation(copy_in(primary), self.history) != UNRELATED
+
+    def slot_set(self) -> set[int]:
+        return slots_in(self.slots)
+
+
+def slots_in(ranges: Iterable[tuple[int, int]]) -> set[int]:
+    return {slot for first, last in ranges for slot in range(first, last + 1)}
 
 
 def ranges_of(shard: Shard) -> list[tuple[int, int]]:
@@ -43,7 +61,7 @@ def ranges_of(shard: Shard) -> list[tuple[int, int]]:
 
 def record_of(shards: Iterable[Followed]) -> bytes:
     return json.dumps(
-        [[s.name, s.slots, s.history.replication_id, s.history.offset] for s in shards]
+        [[s.name, s.slots, s.history.replication_id, s.history.offset, s.process] for s in shards]
     ).encode()
 
 
@@ -51,8 +69,13 @@ def recorded(record: bytes, source: System) -> list[Followed]:
     """What an interrupted copy had followed. Without a record: the present shards, with unknown histories."""
     try:
         shards = [
-            Followed(str(name), [(int(a), int(b)) for a, b in slots], Copy(0, str(history), int(offset)))
-            for name, slots, history, offset in json.loads(record)
+            Followed(
+                str(name),
+                [(int(a), int(b)) for a, b in slots],
+                Copy(0, str(history), int(offset)),
+                str(process),
+            )
+            for name, slots, history, offset, process in json.loads(record)
         ]
     except (ValueError, TypeError):
         shards = []
@@ -78,17 +101,16 @@ def keys_by_slot(router: SystemRouter, scope: Scope) -> Counter[int]:
 
 
 class SourceGuard:
-    def __init__(self, reading: SystemRouter, writing: SystemRouter, scope: Scope) -> None:
-        self.reading = reading
-        self.writing = writing
-        self.scope = scope
+    def __init__(self, comparer: LiveComparer) -> None:
+        self.comparer = comparer
+        self.reading, self.writing, self.scope = comparer.reading, comparer.writing, comparer.scope
         self.dropped: list[Followed] = []  # shards whose streams have ended, until all are followed again
         self.accepted: tuple[int, set[str]] = (0, set())  # how many of them, and of which processes
 
     def clear(self) -> None:
         self.dropped, self.accepted = [], (0, set())
 
-    def check(self) -> None:
+    def check(self, running: Sequence[Followed] = ()) -> None:
         """Raise DataError unless the source may replace what the target has of the dropped shards."""
         while self.dropped:
             info_snapshot = InfoSnapshot(self.reading)
@@ -99,13 +121,14 @@ class SourceGuard:
                 each for each in self.dropped if not any(map(each.is_continued_by, primaries.values()))
             ]:
                 self.check_counts(broken, primaries)
+                self.check_contents(broken, self.unrelated_slots(info_snapshot, [*self.dropped, *running]))
             self.accepted = len(self.dropped), info_snapshot.processes()
 
     def check_counts(self, broken: list[Followed], primaries: dict[str, Copy]) -> None:
         offered = keys_by_slot(self.reading, self.scope)
         held = keys_by_slot(self.writing, self.scope.in_target())
         for each in broken:
-            slots = [slot for first, last in each.slots for slot in range(first, last + 1)]
+            slots = each.slot_set()
             each.history.keys = sum(held[slot] for slot in slots)
             candidate = Copy(sum(offered[slot] for slot in slots))
             if (
@@ -113,7 +136,35 @@ class SourceGuard:
             ) and same.previous_id:  # no failover: it has the same address
                 candidate.add_ancestor(same.previous_id, same.previous_offset, True)
             if reason := objection(candidate, each.history):
-                raise DataError(
-                    f"{each.name} has lost data: {reason}. The copy has stopped, and {self.writing.target} "
-                    "keeps its keys. To discard them, run it again with --replace --allow-shrink"
-                )
+                raise self.refusal(f"{each.name} has lost data: {reason}")
+
+    def unrelated_slots(self, source: InfoSnapshot, known: Sequence[Followed]) -> set[int]:
+        """The slots of the primaries that have no history in common with any followed shard."""
+        slots: set[int] = set()
+        for shard in data_shards(self.reading.system):
+            fields = source.nodes.get(shard.primary.address, {})
+            if not any(each.is_related_to(fields) for each in known):
+                slots |= slots_in(ranges_of(shard))
+        return slots
+
+    def check_contents(self, broken: list[Followed], unrelated: set[int]) -> None:
+        """Keys that only the source has are no objection: copying them overwrites nothing."""
+        doubted = [each for each in broken if each.history.replication_id and each.slot_set() & unrelated]
+        if not doubted:
+            return
+        slots = unrelated & slots_in(found for each in doubted for found in each.slots)
+        changed = Losses()
+        with closing(self.comparer.compare()) as comparison:
+            for name, what in comparison.differing_keys():
+                if what not in (MISSING, OTHER_BOOKKEEPING) and key_slot(name[1]) in slots:
+                    changed.add("copied keys are missing or different there", label(*name))
+        if changed.counts:
+            names = ", ".join(each.name for each in doubted)
+            keys = "; ".join(loss_lines(changed))
+            raise self.refusal(f"{names} has a new replication history, and may have lost writes: {keys}")
+
+    def refusal(self, text: str) -> DataError:
+        return DataError(
+            f"{text}. The copy has stopped, and {self.writing.target} keeps its keys. To discard them, run it "
+            "again with --replace --allow-shrink"
+        )

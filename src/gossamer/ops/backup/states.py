@@ -17,6 +17,7 @@ from gossamer.ops.backup.records import Manifest
 from gossamer.ops.stores.stores import Store
 
 PART_MIN_KEYS: Final = 100  # smaller databases and shards vary too much to judge
+EMPTIED_MIN_KEYS: Final = 10  # the same for a shard that has no key left, unless it may have restarted
 
 
 @dataclass(eq=False)
@@ -113,6 +114,12 @@ def counts_by_database(backup: Manifest) -> Counter[str]:
     return sum((Counter(shard.keys) for shard in backup.shards), Counter())
 
 
+def continues_all(before: State, after: State) -> bool:
+    """Whether no shard has begun a new replication history."""
+    known = {shard.replication_id for shard in before.shards} - {""}
+    return all(shard.replication_id in known for shard in after.shards)
+
+
 def loss(before: State, after: State) -> str:
     """Describe the loss of over half the keys: of all, of a shard or of a major database. Empty if none."""
     total = before.key_count()
@@ -120,6 +127,9 @@ def loss(before: State, after: State) -> str:
         return f"the key count fell from {total:,} to {after.key_count():,}"
     slots = counts_by_slots(after)
     parts = [(part, count, slots[part]) for part, count in counts_by_slots(before).items() if part in slots]
+    for part, count, left in parts:
+        if count and not left and (count >= EMPTIED_MIN_KEYS or not continues_all(before, after)):
+            return f"the key count of {part} fell from {count:,} to 0"
     if before.window is None and after.window is None:  # an archive does not count by database
         databases = counts_by_database(after.backup)
         major = [each for each in counts_by_database(before.backup).items() if each[1] * 10 >= total]

@@ -46,6 +46,7 @@ from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_r
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.targets import Address
+from gossamer.ops.data.server_info import copy_in
 
 ANSWER_S: Final = 2.0  # a node that needs longer counts as absent for now
 STEP_S: Final = 30.0
@@ -121,6 +122,7 @@ class Agent:
             node_id for node_id, fields in links.items() if fields.get("master_link_status") != "up"
         )
         self.state.offsets = {i: int(fields.get("slave_repl_offset", 0)) for i, fields in links.items()}
+        self.state.histories = {i: copy_in(fields) for i, fields in links.items()}
         self.state.keys = {i: sum(members[i].databases().values()) for i in self.state.syncing}
         roles = frozenset((m.node_id, m.me.primary) for m in members.values())
         self.state.is_stable = self.lasting("roles", [roles])[roles] > min(

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.base.copies import Copy, objection
 from gossamer.ops.cluster.create import knows_all, over_hosts
 from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
@@ -255,6 +256,21 @@ def gone_for_good(state: State, members: Sequence[Member]) -> set[str]:
     }
 
 
+def best_replica(state: State, replicas: Sequence[Member]) -> Member:
+    """One that may replace all others. Offsets alone mislead: after a restart, they count another history."""
+
+    def copy_of(member: Member) -> Copy:
+        history = state.histories.get(member.node_id, Copy(0))
+        keys, offset = state.keys.get(member.node_id, 0), state.offsets.get(member.node_id, 0)
+        return history.at(keys, history.replication_id, offset)
+
+    def rank(member: Member) -> tuple[bool, int, int]:
+        own = copy_of(member)
+        return not any(objection(own, copy_of(other)) for other in replicas), own.offset, own.keys
+
+    return max(replicas, key=rank)
+
+
 def orphaned(state: State, members: Sequence[Member]) -> Step | None:
     """Replace a primary that lost its volume. A replica that has restarted since holds no election by itself."""
     absent, gone = absent_nodes(members), gone_for_good(state, members)
@@ -266,9 +282,7 @@ def orphaned(state: State, members: Sequence[Member]) -> Step | None:
         replicas = [member for member in members if member.me.primary == node_id]
         is_one_missing = any(node.primary == node_id and other not in gone for other, node in absent.items())
         if replicas and not is_one_missing and state.absent_s.get(node_id, 0.0) > ELECTION_S:
-            best = max(
-                replicas, key=lambda m: (state.offsets.get(m.node_id, 0), state.keys.get(m.node_id, 0))
-            )
+            best = best_replica(state, replicas)
             return Succeed(f"{best}, because its primary has lost its volume", best.node_id, has_majority)
     return None
 

@@ -21,6 +21,7 @@ from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Address
+from gossamer.ops.data import mixed_releases
 from gossamer.ops.data.server_info import libraries_of
 
 BLACKLIST_S: Final = 60.0  # how long nodes do not accept a forgotten node again
@@ -50,6 +51,10 @@ def run_add_node(session: ClusterSession) -> int:
             if not is_empty(member) and begun.get("id") != member.node_id:
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
             session.document["node"] = {"id": member.node_id, "address": str(member)}
+            if primary and mixed_releases.are_incompatible(primary.info("server"), member.info("server")):
+                session.print_error(
+                    f"warning: {primary} and {member}: {mixed_releases.REASON} {mixed_releases.REMEDY}"
+                )
             if options.dry_run:
                 return 0
             problem = journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})

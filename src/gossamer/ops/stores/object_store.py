@@ -34,7 +34,7 @@ ABORT_WAIT_S: Final = 10.0
 QUICK_RETRIES: Final = {"max_retries": 2, "retry_timeout": timedelta(seconds=2)}
 # The library's read timeout includes the time for sending a request, so large uploads cannot have one.
 TIMEOUTS: Final = {"timeout": "30d", "read_timeout": "60s"}
-UPLOAD_TIMEOUTS: Final = {"timeout": "1h"}
+UPLOAD_TIMEOUT_S: Final = 600  # of one part; on Linux, the library detects a dead connection within a minute
 CLIENT_OPTIONS: Final = (
     "allow_http", "timeout", "read_timeout", "connect_timeout", "proxy_url", "proxy_excludes",
     "proxy_ca_certificate",
@@ -102,8 +102,14 @@ def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[A
 def retry_config(retry_s: float) -> dict[str, Any]:
     if not retry_s:
         return QUICK_RETRIES
-    backoff = {"max_backoff": timedelta(seconds=PAUSE_MAX_S)}
-    return {"max_retries": 1 << 30, "retry_timeout": timedelta(seconds=retry_s), "backoff": backoff}
+    # The library's period includes the first attempt, so one that timed out would never be repeated. Quick
+    # failures are limited by their number instead.
+    pause = timedelta(seconds=min(PAUSE_MAX_S, retry_s))
+    return {
+        "max_retries": int(retry_s / pause.total_seconds()),
+        "retry_timeout": timedelta(seconds=retry_s + UPLOAD_TIMEOUT_S),
+        "backoff": {"init_backoff": pause, "max_backoff": pause},
+    }
 
 
 def variable(*names: str) -> str:
@@ -115,7 +121,7 @@ def client_options(prefix: str, endpoint: str, uploads: bool) -> dict[str, str |
     given = {name: value for name in CLIENT_OPTIONS if (value := variable(f"{prefix}_{name.upper()}"))}
     return {
         "allow_http": endpoint.startswith("http://"),
-        **(UPLOAD_TIMEOUTS if uploads else TIMEOUTS),
+        **({"timeout": f"{UPLOAD_TIMEOUT_S}s"} if uploads else TIMEOUTS),
         **given,
     }
 

@@ -1,0 +1,60 @@
+"""Compares all keys of a live copy's source and target, starting over while slots move or nodes fail."""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import ExitStack
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.ops.common.client import Unreachable
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.compare import Comparison
+from gossamer.ops.data.dataset import DataError, Say, Scope
+from gossamer.ops.data.live_source import is_forbidden
+from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
+from gossamer.ops.data.shards import SlotsMoved, with_nodes
+from gossamer.ops.data.sides import Side, live_side
+
+RETRY_S: Final = 1.0
+
+
+@dataclass
+class LiveComparer:
+    reading: SystemRouter
+    writing: SystemRouter
+    scope: Scope
+    print_line: Say
+    progress: Progress
+    stop: threading.Event
+
+    def compare(self) -> Comparison:
+        """One pass over both systems. The caller closes the result."""
+        deadline_s, scans = 0.0, True
+        while True:
+            try:
+                with ExitStack() as sides, ExitStack() as on_failure:
+                    source = self.side(sides, self.reading, self.scope, scans)
+                    target = self.side(sides, self.writing, self.scope.in_target(), scans)
+                    comparison = Comparison(source, target, self.scope, "keep", self.progress)
+                    on_failure.callback(comparison.close)
+                    comparison.scan()
+                    on_failure.pop_all()
+                    return comparison
+            except (DataError, Unreachable) as error:
+                deadline_s = deadline_s or time.monotonic() + WAIT_LIMIT_S
+                scans &= not isinstance(error, Interrupted)  # replication is not subject to client limits
+                waits_for_slots = isinstance(error, SlotsMoved) and not self.stop.is_set()
+                if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):
+                    raise
+                self.print_line(f"the comparison starts over: {error}")
+                time.sleep(RETRY_S)
+
+    def side(self, sides: ExitStack, router: SystemRouter, scope: Scope, scans: bool) -> Side:
+        place = with_nodes(router.target, router.system)
+        side = sides.enter_context(
+            live_side(place, scope, router.connect, self.print_line, pins_replica=False, scans=scans)
+        )
+        side.router = router
+        return side

@@ -1,0 +1,53 @@
+"""Finds writes that an archive has, and that its source lost in a restart.
+
+The archiver marks a backup that follows a restart, because only it can see the source's uptime. The restore
+compares the contents, because that needs a replay. A write between the restart and the new snapshot cannot be
+told from a lost one, so any changed key leaves the choice to the operator.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import Final
+
+from gossamer.ops.backup.states import State, loss, snapshot_state
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.compare import MISSING, OTHER_EXPIRY, OTHER_TYPE, OTHER_VALUE, Comparison
+from gossamer.ops.data.dataset import Part, Scope, label
+from gossamer.ops.data.server_info import number_in
+from gossamer.ops.data.sides import Side
+from gossamer.rdb.conversion import Losses
+
+RECENT_S: Final = 3600  # after a longer time without an archiver, differences are those of ordinary use
+UPTIME_PRECISION_S: Final = 2
+
+
+def has_restarted_since(end: State, primary: dict[str, str], now_ms: int) -> bool:
+    """Whether a primary, by its INFO, has just started, and after the end of an archive."""
+    uptime_s = number_in(primary, "uptime_in_seconds", RECENT_S)
+    own = {f"process {primary.get('run_id')}", f"replication {primary.get('master_replid')}"}
+    if uptime_s >= RECENT_S or own.intersection(end.backup.identifiers):
+        return False
+    return uptime_s <= (now_ms - end.at_ms) / 1000 + UPTIME_PRECISION_S
+
+
+def restarts_before(states: Sequence[State], end: State) -> Iterator[tuple[State, State]]:
+    """The ends of the archives before and after each restart in the unbroken series that leads to `end`."""
+    ends = {state.backup.name: state for state in states if state.window and state is not end}
+    while end.window and (before := ends.pop(end.window.restarted_after, None)):
+        if loss(before, snapshot_state(end.backup)):
+            return  # a collapse has its own checks, and may have been accepted
+        yield before, end
+        end = before
+
+
+def changed_keys(before: Sequence[Part], after: Sequence[Part], progress: Progress) -> Losses:
+    """The keys of `before` that `after` lacks, or has with another content."""
+    found = Losses()
+    with closing(Comparison(Side(before), Side(after), Scope(), "keep", progress)) as comparison:
+        comparison.scan()
+        for name, what in comparison.differing_keys():
+            if what in (MISSING, OTHER_TYPE, OTHER_VALUE, OTHER_EXPIRY):
+                found.add("keys are missing or different", label(*name))
+    return found
