@@ -232,9 +232,7 @@ class Client(Session):
         self.blocked_db: i64 = 0
         self.blocked_until_ms: i64 = 0
         self.paused: bool = False
-        self.reads_replica: bool = (
-            False  # READONLY: this replica may serve its reads
-        )
+        self.reads_replica: bool = False  # READONLY: this replica may serve its reads
         self.tracking: TrackingState | None = None
         # Pub/sub
         self.channels: dict[bytes, None] = {}

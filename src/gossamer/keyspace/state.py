@@ -46,9 +46,7 @@ class KeyspaceState:
         self.hides_expired: bool = True
         self.primary_compat: Compat | None = None  # on a replica: from the last snapshot received
         self.importing: bool = False  # import-mode on a primary: nothing expires or is evicted
-        self.hidden_slots: frozenset[int] = (
-            frozenset()
-        )  # slots being imported, still owned by another node
+        self.hidden_slots: frozenset[int] = frozenset()  # slots being imported, still owned by another node
         self.lazyfree: LazyFree = LazyFree()
         self.dirty: i64 = 0  # changes since the last save
         self.scratch: BytesWriter = BytesWriter()  # for short strings; valid within one call

@@ -51,9 +51,7 @@ class TestClock(Clock):
         self.travelled_us: i64 = 0  # by freezegun or time-machine
         self.stands_at_us: i64 | None = start_us
         self.leaps = start_us is not None  # waiting advances the clock instantly
-        self.lags = (
-            False  # stopped; its owner advances it towards system time, timer by timer
-        )
+        self.lags = False  # stopped; its owner advances it towards system time, timer by timer
         self.on_shift: Callable[[int], None] = self.leap
 
     # -- what servers ask ---------------------------------------------------------------------------------

@@ -419,7 +419,9 @@ def test_fix_promotes_no_replica_that_has_received_nothing(capfd):
         assert "has received nothing" in "".join(capfd.readouterr()) and do(replica, "ROLE")[0] == b"slave"
 
 
-def test_a_failover_without_a_cluster_promotes_the_full_replica_and_refuses_the_empty_one(source, tmp_path, monkeypatch, capfd):
+def test_a_failover_without_a_cluster_promotes_the_full_replica_and_refuses_the_empty_one(
+    source, tmp_path, monkeypatch, capfd
+):
     options = ["--replicaof", "127.0.0.1", str(source.port)]
     with (
         ServerProcess("redis-server", [*AT_ONCE, *options]) as full,

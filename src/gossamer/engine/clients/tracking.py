@@ -46,12 +46,8 @@ class Tracking:
         self.active: bool = False
         self.table: dict[bytes, dict[i64, None]] = {}  # key -> ids of clients, in order
         self.items: i64 = 0  # total client ids in the table
-        self.by_slot: dict[int, dict[bytes, None]] | None = (
-            None  # the table's keys by slot, in cluster mode
-        )
-        self.oldest: list[
-            bytes
-        ] = []  # next keys to evict from the table, oldest last
+        self.by_slot: dict[int, dict[bytes, None]] | None = None  # the table's keys by slot, in cluster mode
+        self.oldest: list[bytes] = []  # next keys to evict from the table, oldest last
         self.tracking_clients: i64 = 0
         self.prefixes: dict[bytes, dict[Client, None]] = {}
         self.prefix_lengths: dict[int, int] = {}  # length -> number of prefixes of that length

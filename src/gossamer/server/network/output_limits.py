@@ -17,9 +17,7 @@ class OutputLimits:
     def __init__(self, loop_state: LoopState, config: Config) -> None:
         self.loop_state: LoopState = loop_state
         self.config: Config = config
-        self.by_class: list[
-            tuple[int, int, int]
-        ] = []  # hard limit, soft limit, soft limit seconds
+        self.by_class: list[tuple[int, int, int]] = []  # hard limit, soft limit, soft limit seconds
 
     def follow(self) -> None:
         """Read the limits from the configuration."""
