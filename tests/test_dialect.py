@@ -75,7 +75,7 @@ def test_no_interpreted_class_extends_a_closed_one() -> None:
     assert {name: classes for name, classes in found.items() if classes} == {}
 
 
-def test_no_name_stands_for_exceptions_of_different_types() -> None:
+def test_no_name_is_bound_to_exceptions_of_different_types() -> None:
     found = {str(path): traps(path.read_text(encoding="utf-8")) for path in compiled_sources()}
     assert len(found) > 200
     assert {path: trap for path, trap in found.items() if trap} == {}
@@ -86,7 +86,7 @@ def test_a_shared_name_of_exceptions_is_seen() -> None:
     assert len(traps(f"def f(a):\n  {body}\n")) == 1
 
 
-def test_no_attribute_counts_as_settled_across_a_call() -> None:
+def test_no_attribute_narrowing_is_assumed_across_a_call() -> None:
     assert settled_in_package() == []
 
 

@@ -47,7 +47,7 @@ def test_every_file_that_a_document_or_a_source_names_is_there() -> None:
     assert {path: gone for path, gone in found.items() if gone} == {}
 
 
-def test_a_file_that_is_gone_is_found_out() -> None:
+def test_a_file_that_is_gone_is_detected() -> None:
     assert missing_paths("`engine/engine.py`, server/gone.py, tests/gone/test_it.py") == [
         "server/gone.py",
         "tests/gone/test_it.py",
@@ -59,7 +59,7 @@ def test_every_test_that_a_document_names_exists(document: Path) -> None:
     assert missing(document.read_text(encoding="utf-8")) == []
 
 
-def test_a_test_that_does_not_exist_is_found_out() -> None:
+def test_a_test_that_does_not_exist_is_detected() -> None:
     here = "tests/test_documents.py"
     assert missing(f"`{here}::missing` `{here}`") == []
     assert missing(f"`{here}::nothing` `tests/absent.py::name`") == [f"{here}::nothing", "tests/absent.py"]

@@ -1,7 +1,8 @@
 """The layers: imports point down only, without cycles, and nothing below the server does I/O.
 
-The table is ARCHITECTURE.md's. An import inside a function or under TYPE_CHECKING counts like any other: what is
-forbidden is the knowledge, not only the loading. Who needs three things of an owner is handed those three.
+The table is ARCHITECTURE.md's. An import inside a function or under TYPE_CHECKING counts like any other: what
+is forbidden is the knowledge, not only the loading. Code that needs three things from a higher layer is
+passed those three.
 """
 
 import ast
@@ -153,7 +154,7 @@ def uses() -> list[Use]:
     return all_uses(SOURCES)
 
 
-def test_nobody_outside_the_keyspace_knows_how_keys_are_stored() -> None:
+def test_only_the_keyspace_knows_how_keys_are_stored() -> None:
     members = "table|tables|table_of|by_slot|enter|enter_random|values_bytes|keep_access|insert_value"
     reaches_in = re.compile(rf"(?:db|database|databases\[[^]]*\])\.(?:{members})\b")
     found = [

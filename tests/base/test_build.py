@@ -1,4 +1,4 @@
-"""The lists of compiled modules name what exists, and no build leaves its traces among the sources."""
+"""The lists of compiled modules name existing modules, and builds leave no files in the source tree."""
 
 import ast
 from pathlib import Path
@@ -41,7 +41,7 @@ def test_what_is_optimised_in_full_is_compiled() -> None:
         assert name not in build.COLD_MODULES
 
 
-def test_the_sources_hold_no_compiled_module() -> None:
+def test_the_source_tree_has_no_compiled_module() -> None:
     found = [path for path in SOURCES.rglob("*") if path.suffix in (".so", ".c", ".pyd")]
     assert [path for path in found if path.name != "lua_bridge.c"] == []  # the one that is written by hand
 
@@ -65,7 +65,7 @@ def classes_of_the_package() -> dict[str, tuple[ast.ClassDef, list[str]]]:
     return found
 
 
-def test_a_compiled_class_that_interpreted_ones_extend_allows_it() -> None:
+def test_a_compiled_class_with_interpreted_subclasses_allows_them() -> None:
     """Nothing but a compiled run would notice: Python refuses to make such an object there."""
     classes = classes_of_the_package()
     compiled = {

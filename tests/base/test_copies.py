@@ -38,12 +38,12 @@ def descendant(keys, end, by_restart):
         (Copy(49), UNRELATED, False),
     ],
 )
-def test_history_decides_before_content(candidate, how, may_replace):
+def test_history_is_compared_before_content(candidate, how, may_replace):
     existing = Copy(100, A, 500)
     assert (relation(candidate, existing), not objection(candidate, existing)) == (how, may_replace)
 
 
-def test_a_conflict_outlasts_the_growth_of_the_rival_and_its_failovers():
+def test_a_conflict_persists_while_the_other_copy_grows_and_fails_over():
     existing = Copy(100, A, 500)
     existing.add_rival(B)
     assert objection(Copy(1000, B, 900), existing)

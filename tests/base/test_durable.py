@@ -7,7 +7,7 @@ from gossamer.server.storage import SystemDisk
 from support.fakes import FakeDisk
 
 
-def test_the_bytes_are_on_the_disk_before_the_rename_and_the_directory_after() -> None:
+def test_the_file_is_synced_before_the_rename_and_the_directory_after() -> None:
     disk = FakeDisk()
     replace_file(disk, "d/name", "d/temp", b"new")
     assert disk.files == {"d/name": b"new"}
@@ -21,7 +21,7 @@ def test_the_bytes_are_on_the_disk_before_the_rename_and_the_directory_after() -
     ]
 
 
-def test_a_failure_at_any_step_leaves_old_or_new_whole_and_no_temporary() -> None:
+def test_a_failure_at_any_step_leaves_the_old_or_new_file_intact_and_no_temporary() -> None:
     for failing in range(1, 6):
         disk = FakeDisk()
         disk.files["name"] = b"old"

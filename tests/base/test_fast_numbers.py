@@ -1,4 +1,4 @@
-"""The 64-bit ways of reading, adding and printing numbers give what exact arithmetic gives."""
+"""The 64-bit fast paths for parsing, adding and printing numbers match exact arithmetic."""
 
 import math
 import random
@@ -68,7 +68,7 @@ def test_small_exponents_are_read_too() -> None:
     assert plain_sum(b"1.5e-1", b"1") is None
 
 
-def test_other_texts_are_left_to_the_general_methods() -> None:
+def test_other_formats_fall_back_to_the_general_parser() -> None:
     for text in (
         b"",
         b"-",
@@ -94,7 +94,7 @@ def exact_sum(left: bytes, right: bytes) -> bytes:
     return numbers.format_long_double(total)
 
 
-def test_plain_sums_are_those_of_long_doubles() -> None:
+def test_plain_sums_match_long_doubles() -> None:
     rng = random.Random(2)
     texts = list(decimals(rng, COUNT // 3, 64))
     taken = 0
@@ -110,7 +110,7 @@ def test_plain_sums_are_those_of_long_doubles() -> None:
     assert taken > len(texts)
 
 
-def test_seventeen_places_are_those_of_printf() -> None:
+def test_seventeen_decimals_match_printf() -> None:
     for value in doubles(random.Random(3), COUNT):
         for signed in (value, -value):
             if 1e-9 <= value < 1e11:
@@ -152,7 +152,7 @@ def grisu2(value: float) -> tuple[int, int]:
     return found // unit, place - decimal
 
 
-def test_shortest_digits_are_those_of_grisu2() -> None:
+def test_shortest_digits_match_grisu2() -> None:
     powers = [2.0**power for power in range(-1074, 1024)]
     for value in [*doubles(random.Random(4), COUNT), *powers, 1.7976931348623157e308]:
         assert shortest_digits(value) == grisu2(value), value

@@ -35,7 +35,7 @@ def test_an_integer_is_written_as_it_is_formatted(value: int) -> None:
 
 
 @given(st.one_of(st.integers(-(2**70), 2**70).map(str), st.text("0123456789-+_ .x", max_size=22)))
-def test_only_the_canonical_text_of_an_int64_is_one(text: str) -> None:
+def test_only_canonical_text_parses_as_an_int64(text: str) -> None:
     data = text.encode()
     try:
         value = int(text)
@@ -75,7 +75,7 @@ def test_doubles_are_read_as_strtod_reads_them(text: bytes, value: float) -> Non
     [b"", b".", b"+", b"e5", b"1e", b"1e+", b"0x", b"0x.p1", b"0x1p", b" 1", b"1 ", b"1_0", b"nan", b"nan(1)",
      b"infin", b"1e400", b"-1e400", b"1e-400", b"0x1p1024", b"0x1p-1080", b"1\x00", b"1d", b"--1"],
 )  # fmt: skip
-def test_what_is_no_double_or_beyond_its_range_is_refused(text: bytes) -> None:
+def test_invalid_or_out_of_range_doubles_are_rejected(text: bytes) -> None:
     with pytest.raises(numbers.NotANumber):
         numbers.parse_double(text)
 
@@ -147,7 +147,7 @@ def test_the_largest_long_double_prints_all_its_digits() -> None:
     "text",
     [b"", b"x", b"nan", b"1e4933", b"1e-4960", b" 1", b"0x", b"1" * 5120, b"1e99999999999999999999999"],
 )
-def test_what_is_no_long_double_is_refused(text: bytes) -> None:
+def test_invalid_long_doubles_are_rejected(text: bytes) -> None:
     for pair in ((text, b"1"), (b"1", text), (b"inf", text)):
         with pytest.raises(numbers.NotANumber):
             numbers.add_long_double(*pair)
@@ -174,6 +174,6 @@ def test_every_group_of_four_digits_is_written_in_each_of_its_places() -> None:
 
 
 @given(st.one_of(st.integers(-(2**64), 2**64).map(str), st.text("0123456789-x", max_size=22)))
-def test_digits_around_a_part_do_not_count(text: str) -> None:
+def test_digits_outside_the_slice_are_ignored(text: str) -> None:
     data = text.encode()
     assert numbers.parse_int64_within(b"-1" + data + b"7", 2, 2 + len(data)) == numbers.parse_int64(data)

@@ -17,7 +17,7 @@ def test_every_byte_is_quoted_as_redis_quotes_it() -> None:
 
 
 @given(st.lists(st.binary()))
-def test_what_was_quoted_is_split_into_itself(arguments: list[bytes]) -> None:
+def test_splitting_a_quoted_value_returns_the_value(arguments: list[bytes]) -> None:
     assert split_arguments(b" ".join(map(quote, arguments))) == arguments
 
 

@@ -21,7 +21,7 @@ def test_the_sequence_is_the_same_in_every_build() -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 7, 100])
-def test_every_number_below_the_limit_is_as_likely(limit: int) -> None:
+def test_numbers_below_the_limit_are_uniform(limit: int) -> None:
     rng = Random64(limit)
     counts = [0] * limit
     draws = 4000 * limit
@@ -46,14 +46,14 @@ def test_fractions_fill_the_unit_interval() -> None:
     assert 0.99 < max(drawn) < 1.0
 
 
-def test_hex_digits_are_as_many_as_asked() -> None:
+def test_the_requested_number_of_hex_digits_is_returned() -> None:
     digits = Random64(5).hex_digits(40)
     assert len(digits) == 40
     assert set(digits) <= set(b"0123456789abcdef")
 
 
 @pytest.mark.parametrize(("limit", "count"), [(1, 1), (5, 0), (6, 2), (6, 1), (9, 9), (40, 5)])
-def test_distinct_numbers_are_distinct_and_all_as_likely(limit: int, count: int) -> None:
+def test_distinct_numbers_are_distinct_and_uniform(limit: int, count: int) -> None:
     rng = Random64(count)
     counts = [0] * limit
     for _ in range(3000):

@@ -1,9 +1,9 @@
-"""What Cluster costs, each figure beside the one that was asked for: `make cluster-costs`.
+"""The overhead of Cluster mode, each figure beside its target: `make cluster-costs`.
 
     PYTHONPATH=tests python -m bench.cluster_costs                  all, some minutes of a quiet machine
     PYTHONPATH=tests python -m bench.cluster_costs --only slot      those whose name has that word
 
-Owns: the measurements. How large clusters behave is cluster_scale.py's, and needs no sockets.
+Owns: the measurements. Large clusters are simulated instead (sim/cluster/scale.py).
 """
 
 from __future__ import annotations

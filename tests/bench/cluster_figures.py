@@ -1,13 +1,14 @@
-"""How well clusters keep what they are asked for: failovers, moves, troubles, beside Redis 7.0 and Valkey 8.0.
+"""Cluster failovers, slot moves and faults, measured against their targets and beside Redis 7.0 and Valkey 8.0.
 
 Owns: the list of what is measured, and the report. As a program:
 
     PYTHONPATH=src:tests python -m bench.cluster_figures --runs 10          a tenth of everything
     PYTHONPATH=src:tests python -m bench.cluster_figures --only 26,28
 
-Where it may, it runs in namespaces of its own (namespaces.py): whatever ends it, no server outlives it.
+Where permitted, it runs in namespaces of its own (namespaces.py): whatever ends it, no server outlives it.
 
-Invariants: ends with 1 where a bound is broken or something could not be measured; the rest is measured all the same.
+Invariants: exits with 1 where a bound is broken or something could not be measured; the rest is measured
+anyway.
 """
 
 from __future__ import annotations

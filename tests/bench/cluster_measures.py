@@ -1,7 +1,7 @@
-"""What a measurement of clusters says: what was asked, what was found; and how long it may be.
+"""The result of a cluster measurement (target and measured value), and its time budget.
 
-Owns: the size of a campaign, the lines that it prints, clusters side by side.
-Must not know: what is measured.
+Owns: the size of a campaign, the lines that it prints, clusters side by side. Must not know: what is
+measured.
 """
 
 from __future__ import annotations

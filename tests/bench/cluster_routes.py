@@ -1,7 +1,7 @@
-"""Clients of all sorts while slots move: transactions, those that wait, those that cache, and channels on all nodes.
+"""Clients while slots move: transactions, blocking commands, client-side caching and pub/sub.
 
-Owns: moving a slot step by step as `redis-cli --cluster reshard` does, what each client hears, and the figures.
-Must not know: how a server does it.
+Owns: moving a slot step by step as `redis-cli --cluster reshard` does, what each client receives, and the
+figures. Must not know: how a server does it.
 """
 
 from __future__ import annotations

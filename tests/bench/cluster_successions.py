@@ -1,6 +1,6 @@
-"""Replicas take over from their primaries: killed ones, ended ones, and by hand; clusters of one make and of several.
+"""Failovers after a kill, after a shutdown and on request, in uniform and mixed clusters.
 
-Owns: one succession from the fault to a cluster that is whole again, and the figures over many.
+Owns: one failover from the fault until the cluster is healthy again, and the statistics over many.
 """
 
 from __future__ import annotations

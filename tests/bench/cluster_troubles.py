@@ -1,7 +1,7 @@
-"""Nodes that are cut off, busy, stopped, or moved to other addresses; and what the rest of the cluster makes of it.
+"""Nodes that are partitioned, busy, stopped or moved to new addresses, and how the cluster reacts.
 
-Owns: the troubles and the figures over many. Most of the others of a node that is to be in a minority are stopped: it
-hears nothing of them, as behind a cut (partitions.py has real cuts).
+Owns: the faults and the statistics over many runs. To put a node in a minority, most other nodes are stopped,
+which looks like a partition to it (partitions.py has real ones).
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Throughput with an append only file: the same setting on every server, side by side.
 
-Owns: which settings and commands are measured. How a run is taken is `speed.py`'s.
-Under `always` a run waits for the disk nearly all the time, so what counts is requests per second of wall time;
-CPU time per request stands beside it.
-Invariant: nothing is pinned: the thread that syncs may use the other core, as it may in production.
+Owns: which settings and commands are measured. `speed.py` performs the runs. Under `always` a run waits for
+the disk nearly all the time, so what counts is requests per second of wall time; CPU time per request is
+shown beside it. Invariant: nothing is pinned: the thread that syncs may use the other core, as it may in
+production.
 """
 
 from __future__ import annotations

@@ -1,16 +1,17 @@
-"""How long a failover takes: kill -9 of the primary, until a promoted replica takes the first write; and what it costs.
+"""How long a failover takes: kill -9 of the primary, until a promoted replica takes the first write; and what
+it costs.
 
-Owns: the runs, alternately with redis-sentinel and with Gossamer, over the same kind of servers, and the table.
-As a program:
+Owns: the runs, alternately with redis-sentinel and with Gossamer, over the same kind of servers, and the
+table. As a program:
 
     PYTHONPATH=src:tests python -m bench.failover_times --runs 20
 
-Three Sentinels with a quorum of two watch a primary and two replicas, all timings but `down-after-milliseconds` and
-`failover-timeout` at their defaults. Half of the rounds begin with the one make, half with the other, so that neither
-always gets the warmer machine.
+Three Sentinels with a quorum of two watch a primary and two replicas, all timings but
+`down-after-milliseconds` and `failover-timeout` at their defaults. Half of the rounds begin with one
+implementation, half with the other, so that neither always gets the warmer machine.
 
-Until the kill a client counts up on the primary, one number after another. What it was answered for and the promoted
-replica does not have is lost.
+Until the kill a client counts up on the primary, one number after another. Acknowledged writes that the
+promoted replica lacks count as lost.
 
 Invariants: a run that does not end is an error, not a long time; no process outlives its run.
 """

@@ -1,9 +1,9 @@
-"""A cluster moves to another make and back while a client writes: `make moves`.
+"""A cluster moves to another implementation and back while a client writes: `make moves`.
 
-Owns: the clusters, their data, the writers of redis-py at a steady rate, and what they noticed.
-Must not know: how a cluster moves.
+Owns: the clusters, their data, the writers of redis-py at a steady rate, and what they noticed. Must not
+know: how a cluster moves.
 
-    lost     writes that were answered and are not there in the end
+    lost     writes that were acknowledged and are not there in the end
     errors   that redis-py did not hide
     pause    the longest time between two answers of a writer
 """

@@ -1,4 +1,4 @@
-"""Runs the loads of loads.py on Gossamer and its peers in turn, and judges the ratios."""
+"""Runs the loads of loads.py on Gossamer and its peers in turn, and checks the ratios against their bounds."""
 
 from __future__ import annotations
 

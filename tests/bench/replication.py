@@ -1,10 +1,10 @@
 """A primary with one replica: throughput side by side, and the time of a full synchronisation.
 
-Owns: which commands are measured, who is whose replica, when a synchronisation is over. How a run is taken is
-`speed.py`'s.
-Invariants: every primary has a replica of the same make (redis-server), which shares the core of redis-benchmark; a
-run's CPU time is read once its replica has everything. In a synchronisation nothing is pinned, as the child that
-makes the snapshot may use the other core; it lasts from REPLICAOF until the replica stands where its primary does.
+Owns: which commands are measured, the topology, when a synchronisation is over. `speed.py` performs the runs.
+Invariants: every primary has a replica of the same implementation (redis-server), which shares the core of
+redis-benchmark; a run's CPU time is read once its replica has everything. In a synchronisation nothing is
+pinned, as the child that makes the snapshot may use the other core; it lasts from REPLICAOF until the replica
+has its primary's offset.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""How long a reshard takes, beside valkey-cli --cluster, and what clients feel of it: `make reshards`.
+"""How long a reshard takes, beside valkey-cli --cluster, and its effect on client latency: `make reshards`.
 
-Owns: the cluster of two nodes, a thousand slots full of small keys, and the client that asks all the while.
-Must not know: how slots move.
+Owns: the cluster of two nodes, a thousand slots full of small keys, and the client that sends requests
+throughout. Must not know: how slots move.
 """
 
 from __future__ import annotations

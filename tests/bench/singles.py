@@ -1,6 +1,6 @@
-"""What happens once and takes long: the start of a server, and single commands over much data.
+"""One-off slow operations: the start of a server, and single commands over much data.
 
-Invariant: every figure is a cost, so less is better; the servers take turns, and the median is what is told.
+Invariant: every figure is a cost, so less is better; the servers take turns, and the median is reported.
 """
 
 from __future__ import annotations

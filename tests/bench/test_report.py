@@ -51,7 +51,7 @@ def test_durability_compares_throughput_not_cpu_time() -> None:
     assert "appendfsync always" in line and "mean 3.00, lowest 3.00 (SET at pipeline 1)" in line
 
 
-def test_a_load_is_judged_against_the_better_peer_and_drawn() -> None:
+def test_a_load_is_compared_with_the_better_peer_and_drawn() -> None:
     def row(name: str, *cpu_us: float) -> production.Row:
         runs = {
             server: [production.Run(1, us, 1)]

@@ -1,4 +1,4 @@
-"""Mixed runs: Gossamer, redis-server and valkey-server in one replication tree, pulled about under load.
+"""Mixed runs: Gossamer, redis-server and valkey-server in one replication tree, with faults under load.
 
 Owns: which tree, which faults, when, and what must hold afterwards. As a program:
 
@@ -7,10 +7,10 @@ Owns: which tree, which faults, when, and what must hold afterwards. As a progra
 
 A run: three to five servers of random kinds and settings, the tree at most three deep, a misbehaving link
 between each replica and its primary (support/links.py), several connections that write random commands of all
-groups to the top (support/random_load.py). Meanwhile links are cut, stalled and throttled, servers killed, paused
-and restarted, primaries replaced. Now and then all is healed and the load stops: then every link comes up within
-a deadline, every offset and replication id is the primary's, and at equal offsets all hold the same. No server has
-ended on its own, and no replica has answered an error to what its primary sent.
+groups to the top (support/random_load.py). Meanwhile links are cut, stalled and throttled, servers killed,
+paused and restarted, primaries replaced. Now and then all is healed and the load stops: then every link comes
+up within a deadline, every offset and replication id is the primary's, and at equal offsets all hold the
+same. No server has ended on its own, and no command from a primary has failed on its replica.
 
 Invariants: no wait without a deadline; no server outlives its run; what happens, though not when to the
 millisecond, depends on the seed alone.

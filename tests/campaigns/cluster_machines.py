@@ -1,7 +1,6 @@
-"""A cluster whose nodes stand on machines of their own; clients write to one of its shards all the time.
+"""A cluster with each node on its own machine, and clients that write to one shard continuously.
 
-Owns: how it is founded there, and how it tells what happened.
-Must not know: what goes wrong, or what is better than what.
+Owns: creating the cluster, and its event log. Must not know: the faults, or how results are ranked.
 """
 
 from __future__ import annotations

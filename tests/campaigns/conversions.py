@@ -1,7 +1,7 @@
-"""Random data sets from one real server to another: its dump, converted, is equal there or in the account of losses.
+"""Random data sets are converted between real servers: each key arrives equal, or is listed as a loss.
 
-As a program (`make conversions`) it takes as many data sets as wanted, of each make in turn, to all other makes;
-the suite takes a few. Small limits drawn for each data set see to it that every encoding occurs.
+As a program (`make conversions`) it converts any number of data sets from each implementation to all others;
+the suite runs a few. Random small limits for each data set make every encoding occur.
 """
 
 from __future__ import annotations

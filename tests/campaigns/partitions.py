@@ -1,26 +1,26 @@
-"""Partitions in earnest: Sentinels, clusters and clients on machines of their own; Gossamer beside Redis.
+"""Real network partitions: Sentinels, clusters and clients on machines of their own; Gossamer beside Redis.
 
-Owns: what goes wrong, the rounds, the figures, and what is worse than what.
-As a program:
+Owns: what goes wrong, the rounds, the figures, and how results are ranked. As a program:
 
-    PYTHONPATH=src:tests python -m campaigns.partitions --runs 5               every fault five times, for each make
+    PYTHONPATH=src:tests python -m campaigns.partitions --runs 5               every fault five times, for each setup
     PYTHONPATH=src:tests python -m campaigns.partitions --fault "isolated primary" --seed 7
     PYTHONPATH=src:tests python -m campaigns.partitions --make "mixed cluster"
 
-All makes get the same rounds: seed, fault, moment. In each, four clients write all the time (machines.py), to servers
-under Sentinels or to a shard of a cluster. After the fault everything works again, the group must settle, and what was
-answered is looked for on the primary.
+All setups get the same rounds: seed, fault, moment. In each, four clients write all the time (machines.py),
+to servers under Sentinels or to a shard of a cluster. After the fault everything works again, the group must
+settle, and acknowledged writes are looked for on the primary.
 
-    lost        numbers that were answered and are not there, in a round
-    confirmed   of them those that WAIT said a replica had
+    lost        numbers that were acknowledged and are not there, in a round
+    confirmed   those of them that WAIT had confirmed on a replica
     refused     seconds of a round in which a client on the side of the majority got nothing written
     needless    failovers beyond what the fault asks for, in all rounds
     settled     seconds from the end of the fault until all agree
     went on     seconds that a primary took writes after it was cut off from the others
 
-In a cluster with Gossamer, a primary without the others stops in time, and nothing that was confirmed is lost.
+In a cluster with Gossamer, a primary without the others stops in time, and nothing that was confirmed is
+lost.
 
-Invariants: a group that does not settle is an error; all that is made is gone in the end, whatever ends the program.
+Invariants: a group that does not settle is an error; everything is cleaned up, whatever ends the program.
 """
 
 from __future__ import annotations

@@ -1,17 +1,17 @@
-"""Pods without Kubernetes: servers on machines that come and go, a headless Service that tells of them late.
+"""Pods without Kubernetes: servers on machines that come and go, a headless Service whose DNS records lag.
 
-Owns: the machines, the DNS server and how old its answers are, the rounds, and what healthy means.
-As a program:
+Owns: the machines, the DNS server and how old its answers are, the rounds, and what healthy means. As a
+program:
 
     PYTHONPATH=src:tests python -m campaigns.pods --runs 5 --stale 30
 
-A round: six pods start in any order and join; all are deleted and return with other addresses and their disks; three
-more are added; one dies for good. `gossamer cluster join` is all that helps them, and it knows no more than a name;
-in every third round it is killed again and again. After each change the cluster has to be healthy within twice the
-node timeout and 10 s of the moment when DNS shows the last new address (for a death: of the death, and the failover
-may take its time), with every key.
+A round: six pods start in any order and join; all are deleted and return with other addresses and their
+disks; three more are added; one dies for good. `gossamer cluster join` is all that helps them, and it knows
+no more than a name; in every third round it is killed again and again. After each change the cluster has to
+be healthy within twice the node timeout and 10 s of the moment when DNS shows the last new address (for a
+death: of the death, and the failover may take its time), with every key.
 
-Invariants: there is never a second cluster; all that is made is gone in the end, whatever ends the program.
+Invariants: there is never a second cluster; everything is cleaned up, whatever ends the program.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Sentinels over servers, each on a machine of its own; their clients write all the time.
 
-Owns: how the group is founded, and that its clients find the primary as client libraries do: they ask the Sentinels,
-one after another, whenever a connection fails or a server refuses the write.
-Must not know: what goes wrong, or what is better than what.
+Owns: how the group is created, and that its clients find the primary as client libraries do: they ask the
+Sentinels, one after another, whenever a connection fails or a server refuses the write. Must not know: what
+goes wrong, or how results are ranked.
 """
 
 from __future__ import annotations

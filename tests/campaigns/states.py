@@ -1,15 +1,15 @@
 """Clients in every state, and whatever ends or changes a state: all combinations, beside a real server.
 
-A scene: a condition of the server (paused, a replica, or none), a client that enters two states one after the other, an
-event that somebody else brings about, and at last the end of all waits, with a PING from everybody. Each client must
-have received, byte for byte, what it receives from the real server. As a program:
+A scene: a condition of the server (paused, a replica, or none), a client that enters two states one after the
+other, an event that another client causes, and finally all clients are unblocked and send a PING. Each client
+must have received, byte for byte, what it receives from the real server. As a program:
 
     PYTHONPATH=tests python -m campaigns.states --peer redis-server --scenes 500 --seed 1
 
-Owns: which states, events and conditions there are; how a scene is played and compared. tests/server/test_states.py
-plays scenes within the test's own process, without a peer.
+Owns: which states, events and conditions there are; how a scene is played and compared.
+tests/server/test_states.py plays scenes within the test's own process, without a peer.
 
-Invariants: scenes depend on the seed alone; a difference is told only if it comes again when everything has more time.
+Invariants: scenes depend on the seed alone; a difference is reported only if it recurs with longer timeouts.
 """
 
 from __future__ import annotations

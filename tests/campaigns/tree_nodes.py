@@ -1,7 +1,7 @@
-"""One server of a replication tree, with the link to whom it follows.
+"""One server of a replication tree, with the link to its primary.
 
-Owns: how it is started, told whom to follow, paused, and asked where it stands and what it holds.
-Must not know: which faults there are, what is compared.
+Owns: starting, reconfiguring and pausing it, and reading its offset and data. Must not know: which faults
+there are, what is compared.
 """
 
 from __future__ import annotations

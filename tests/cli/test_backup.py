@@ -1,4 +1,4 @@
-"""The words of `gossamer backup` and `gossamer restore`, and their exit status."""
+"""The arguments of `gossamer backup` and `gossamer restore`, and their exit status."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ def test_times_are_read_with_their_units(text: str, seconds: float) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "h", "-1h", "1y", "nan", "1e9"])
-def test_what_is_no_time_is_refused(text: str) -> None:
+def test_invalid_times_are_rejected(text: str) -> None:
     with pytest.raises(argparse.ArgumentTypeError):
         duration_s(text)
 
 
-def test_a_moment_without_a_zone_is_one_of_this_machine() -> None:
+def test_a_time_without_a_zone_is_local() -> None:
     here = datetime(2026, 11, 22, 7).astimezone()
     assert moment_ms("2026-11-22 07:00:00") == here.timestamp() * 1000
     assert moment_ms("2026-11-22T07:00:00Z") == 1795330800000
@@ -44,14 +44,14 @@ def test_a_moment_without_a_zone_is_one_of_this_machine() -> None:
         ["restore", "x", "127.0.0.1", "--to", "soon"],
     ],
 )
-def test_a_command_line_that_cannot_be_understood_ends_with_2(
-    words: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_usage_error_exits_with_2(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert main(words) == 2
     assert "usage:" in capsys.readouterr().err
 
 
-def test_no_backup_is_too_old_and_none_to_restore(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_empty_store_fails_the_age_check_and_has_nothing_to_restore(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     pytest.importorskip("zstandard", reason="zstandard is not installed")
     place = str(tmp_path)
     assert main(["backup", "list", place]) == 3
@@ -63,9 +63,7 @@ def test_no_backup_is_too_old_and_none_to_restore(tmp_path: Path, capsys: pytest
     assert "nothing to do" in capsys.readouterr().out
 
 
-def test_a_server_that_is_not_there_is_told_by_name(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_unreachable_server_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["backup", "127.0.0.1:1", str(tmp_path)]) == 1
     assert "127.0.0.1:1" in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == []

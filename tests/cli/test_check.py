@@ -13,7 +13,7 @@ SET = command(b"SET", b"k", b"v")
 
 
 @pytest.mark.parametrize("tool", ["check-rdb", "check-aof"])
-def test_help_tells_what_a_tool_takes(tool: str, capsys: pytest.CaptureFixture[str]):
+def test_help_lists_a_tools_arguments(tool: str, capsys: pytest.CaptureFixture[str]):
     assert main([tool, "--help"]) == main([tool, "-h"]) == 0
     assert f"usage: gossamer {tool}" in capsys.readouterr().out
 
@@ -35,14 +35,14 @@ def test_help_tells_what_a_tool_takes(tool: str, capsys: pytest.CaptureFixture[s
         ["check-rdb", "absent"],
     ],
 )
-def test_what_cannot_be_done_is_one_clear_line(words: list[str], capsys: pytest.CaptureFixture[str]):
+def test_a_failure_prints_one_clear_line(words: list[str], capsys: pytest.CaptureFixture[str]):
     assert main(words) == 1
     said = capsys.readouterr()
     assert said.out == ""
     assert said.err.startswith(f"gossamer {words[0]}: ")
 
 
-def test_fix_asks_on_standard_input_and_takes_its_end_for_a_no(tmp_path: Path):
+def test_fix_prompts_on_standard_input_and_treats_eof_as_no(tmp_path: Path):
     path = tmp_path / "appendonly.aof"
     path.write_bytes(SET + b"*3\r\n")
 

@@ -37,12 +37,12 @@ def line_of(*words: str) -> Line:
         (["rebalance"], "threshold", 2.0),
     ],
 )
-def test_an_option_counts_under_each_of_its_names(words: list[str], name: str, value: object) -> None:
+def test_every_alias_of_an_option_works(words: list[str], name: str, value: object) -> None:
     assert getattr(line_of(*words).options, name) == value
 
 
 @pytest.mark.parametrize("words", [["--foo"], ["--replicas"], ["--replicas", "x"], ["--weight", "a"], ["-x"]])
-def test_what_is_no_option_is_refused(words: list[str]) -> None:
+def test_unknown_options_are_rejected(words: list[str]) -> None:
     with pytest.raises(UsageError):
         line_of("create", *words)
 
@@ -54,7 +54,7 @@ def test_a_node_is_named_in_each_of_the_usual_ways(words: list[str]) -> None:
     assert (line.options.seeds, line.rest) == ([Address("h", 7000)], [])
 
 
-def test_the_words_of_a_called_command_are_left_alone() -> None:
+def test_the_arguments_of_a_called_command_are_left_alone() -> None:
     line = line_of("call", "h:1", "config", "get", "--yes", "-x", "--cluster-only-masters")
     assert line.rest == ["h:1", "config", "get", "--yes", "-x"]
     assert (line.options.only, line.options.yes) == ("primaries", False)
@@ -68,7 +68,7 @@ def test_passwords_come_from_the_environment_and_are_not_shown(monkeypatch: pyte
     assert "secret" not in repr(line.options)
 
 
-def test_wrong_words_end_with_the_status_of_redis_cli(capsys: pytest.CaptureFixture[str]) -> None:
+def test_bad_arguments_exit_with_the_status_of_redis_cli(capsys: pytest.CaptureFixture[str]) -> None:
     assert cluster(["nosuch"]) == 1
     assert cluster(["check"]) == 1
     assert cluster(["help"]) == 0

@@ -85,7 +85,7 @@ def test_an_option_that_is_harmless_to_ignore_gets_a_warning(name, line, capsys)
 
 
 @pytest.mark.parametrize("line", ["--dry-run a:1 DEL k", "a:1 --dry-run DEL k", "a:1 DEL k --dry-run"])
-def test_a_dry_run_of_cluster_call_counts_in_any_position(line):
+def test_a_dry_run_of_cluster_call_applies_in_any_position(line):
     arguments = parse("cluster call", line.split())
     assert (arguments.dry_run, arguments.rest) == (True, ["a:1", "DEL", "k"])
 

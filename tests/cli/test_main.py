@@ -13,7 +13,7 @@ from gossamer.cli.main import main
 HEAVY = ("gossamer.engine", "gossamer.server", "asyncio", "ssl", "socket")
 
 
-def test_version_tells_the_build_mode(capsys):
+def test_version_reports_the_build_mode(capsys):
     assert main(["--version"]) == 0
     said = capsys.readouterr().out
     assert said.startswith(f"gossamer {__version__}\n")
@@ -25,7 +25,7 @@ def test_help_lists_the_subcommands(capsys):
     assert "serve" in capsys.readouterr().out
 
 
-def test_an_unknown_word_is_an_error_of_use(capsys):
+def test_an_unknown_subcommand_is_a_usage_error(capsys):
     assert main(["sevre"]) == 2
     assert "no such subcommand: sevre" in capsys.readouterr().err
     assert main(["--port"]) == 2
@@ -48,7 +48,7 @@ def end_with_output(words, output):
 
 
 @pytest.mark.parametrize("words", [["--version"], ["--help"], ["check-rdb", "--help"], ["cli", "--help"]])
-def test_who_has_seen_enough_gets_no_traceback(words):
+def test_a_closed_pipe_prints_no_traceback(words):
     reader, writer = os.pipe()
     os.close(reader)
     status, said = end_with_output(words, writer)
@@ -56,7 +56,7 @@ def test_who_has_seen_enough_gets_no_traceback(words):
     assert (status != 0, said) == (True, "")
 
 
-def test_a_full_disk_is_told():
+def test_a_full_disk_is_reported():
     with open("/dev/full", "wb") as full:
         assert end_with_output(["--version"], full) == (
             1,

@@ -54,7 +54,7 @@ def test_the_version_is_one_that_other_programs_can_read(links: Path) -> None:
 
 
 @pytest.mark.parametrize(("name", "server"), [("redis-server", b"redis"), ("valkey-server", b"valkey")])
-def test_a_link_starts_a_server_that_answers_as_its_name_says(
+def test_a_symlink_starts_the_server_that_its_name_selects(
     links: Path, tmp_path: Path, name: str, server: bytes
 ) -> None:
     port = free_port()
@@ -70,7 +70,7 @@ def test_a_link_starts_a_server_that_answers_as_its_name_says(
             process.terminate()
 
 
-def test_links_are_made_again_but_nothing_else_is_replaced(
+def test_symlinks_are_recreated_but_nothing_else_is_replaced(
     links: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["link", str(links)]) == 0
@@ -97,6 +97,6 @@ def test_a_link_that_the_user_makes_for_redis_trib_manages_clusters(links: Path,
     assert (done.returncode, done.stderr[:30]) == (1, "Could not connect to Redis at ")
 
 
-def test_gossamer_server_tells_its_version_as_redis_server_does(links: Path) -> None:
+def test_gossamer_server_reports_its_version_as_redis_server_does(links: Path) -> None:
     (links / "gossamer-server").symlink_to(links.parent / "gossamer")
     assert said(links / "gossamer-server", "--version") == said(links / "redis-server", "--version")

@@ -96,7 +96,7 @@ def test_there_are_five_hundred_different_requests():
 
 @pytest.mark.peers
 @pytest.mark.parametrize("form", FORMS, ids=" ".join)
-def test_piped_output_and_status_are_theirs(program, pair, form, tmp_path):
+def test_piped_output_and_status_match_redis_cli(program, pair, form, tmp_path):
     empty(*pair)
     given = REQUESTS.read_bytes()
     one, other = (["-p", str(server.port), *form] for server in pair)
@@ -104,7 +104,7 @@ def test_piped_output_and_status_are_theirs(program, pair, form, tmp_path):
 
 
 @pytest.mark.peers
-def test_a_terminal_shows_what_theirs_shows(program, pair):
+def test_terminal_output_matches_redis_cli(program, pair):
     empty(*pair)
     words = [["-p", str(server.port)] for server in pair]
     assert difference(*both_in_terminal(words, program, REQUESTS)) == ""
@@ -112,7 +112,7 @@ def test_a_terminal_shows_what_theirs_shows(program, pair):
 
 @pytest.mark.peers
 @pytest.mark.parametrize(("words", "given"), OTHERS, ids=lambda value: str(value)[:60])
-def test_options_and_modes_do_what_theirs_do(program, pair, words, given, tmp_path):
+def test_options_and_modes_match_redis_cli(program, pair, words, given, tmp_path):
     elsewhere = {"-p", "-s", "-h", "-u", "--nosuch"} & set(words[:3])
     one, other = ([] if elsewhere else ["-p", str(server.port)] for server in pair)
     real, own = theirs([*one, *words], given, program), ours([*other, *words], tmp_path, given, program)
@@ -126,7 +126,7 @@ def test_options_and_modes_do_what_theirs_do(program, pair, words, given, tmp_pa
         assert own == real
 
 
-def test_options_before_cluster_do_not_become_words_of_a_called_command(monkeypatch):
+def test_options_before_cluster_do_not_become_arguments_of_a_called_command(monkeypatch):
     handed = []
 
     def take(words: list[str]) -> int:
@@ -138,7 +138,7 @@ def test_options_before_cluster_do_not_become_words_of_a_called_command(monkeypa
     assert handed == [["-a", "secret", "call", "127.0.0.1:7000", "ping"]]
 
 
-def test_a_read_only_target_takes_no_request_that_changes_it(servers, tmp_path, monkeypatch):
+def test_a_read_only_target_rejects_writes(servers, tmp_path, monkeypatch):
     names = tmp_path / "targets.toml"
     names.write_text(f'[orders]\nseeds = ["127.0.0.1:{servers[0].port}"]\nread-only = true\n')
     monkeypatch.setenv("GOSSAMER_TARGETS", str(names))
@@ -153,7 +153,7 @@ def test_a_read_only_target_takes_no_request_that_changes_it(servers, tmp_path, 
         assert ours(["@orders", *words_of(line)], tmp_path)[::2] == (0, b""), line
 
 
-def test_a_snapshot_is_fetched_whole(servers, tmp_path):
+def test_a_complete_snapshot_is_fetched(servers, tmp_path):
     port = str(servers[0].port)
     status, _, err = ours(["-p", port, "--rdb", str(tmp_path / "dump.rdb")], tmp_path)
     assert (status, b"success" in err) == (0, True)
@@ -161,7 +161,7 @@ def test_a_snapshot_is_fetched_whole(servers, tmp_path):
     assert not (tmp_path / "dump.rdb.part").exists()
 
 
-def test_the_biggest_keys_are_told_as_redis_cli_tells_them(servers, tmp_path):
+def test_bigkeys_output_matches_redis_cli(servers, tmp_path):
     port = str(servers[0].port)
     for mode in ("--bigkeys", "--memkeys"):
         own, real = ours(["-p", port, mode], tmp_path), theirs(["-p", port, mode])

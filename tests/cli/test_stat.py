@@ -1,4 +1,4 @@
-"""`gossamer stat` takes redis-stat's words and prints its columns."""
+"""`gossamer stat` takes redis-stat's arguments and prints its columns."""
 
 import csv
 import io
@@ -20,7 +20,7 @@ def understood(*words: str):
     return options_of(STAT.parse(list(words)))
 
 
-def test_the_words_of_redis_stat_are_understood() -> None:
+def test_the_arguments_of_redis_stat_are_accepted() -> None:
     options = understood(
         "10.0.0.1:6380", "10.0.0.2", "10.0.0.3/other", "5", "10", "-a", "secret", "--verbose"
     )
@@ -33,7 +33,7 @@ def test_the_words_of_redis_stat_are_understood() -> None:
     assert (options.interval_s, options.count, options.verbose) == (5, 10, True)
 
 
-def test_nothing_means_the_local_server_every_two_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_default_is_the_local_server_every_two_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("REDISCLI_AUTH", "from the environment")
     options = understood()
     assert str(options.targets[0]) == "127.0.0.1:6379" and options.interval_s == 2 and options.count == 0
@@ -45,9 +45,7 @@ def test_nothing_means_the_local_server_every_two_seconds(monkeypatch: pytest.Mo
     [["0"], ["1", "2", "3"], ["--daemon"], ["--es=host"], ["host:port"], ["--frob"], ["--server=x"]],
     ids=lambda words: words[-1],
 )
-def test_what_cannot_be_understood_is_an_error_of_use(
-    words: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_bad_arguments_are_a_usage_error(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert stat(words) == 1
     assert "Usage" in (said := capsys.readouterr().err) or "usage" in said
 
@@ -79,7 +77,7 @@ def test_lines_name_the_servers_and_what_is_wrong() -> None:
         assert done.stdout.count("critical:") == 1, "an alert is told once, not in every line"
 
 
-def test_who_cannot_be_reached_or_refuses_is_named() -> None:
+def test_unreachable_and_refusing_servers_are_named() -> None:
     port = free_port()
     done = run(f"127.0.0.1:{port}", "1", "1")
     assert (done.returncode, done.stdout) == (
@@ -98,7 +96,7 @@ def test_a_recording_is_replayed_as_the_same_lines(tmp_path) -> None:
     assert run("--replay", record, "--csv").stdout == live.stdout
 
 
-def test_a_daemon_goes_on_serving_the_page() -> None:
+def test_a_daemon_keeps_serving_the_page() -> None:
     import base64
     import urllib.request
 
@@ -116,7 +114,7 @@ def test_a_daemon_goes_on_serving_the_page() -> None:
             os.kill(process, 15)
 
 
-def test_it_never_uses_monitor_and_asks_little(tmp_path) -> None:
+def test_it_never_uses_monitor_and_sends_few_commands(tmp_path) -> None:
     with ServerProcess("gossamer") as server, server.client() as client:
         assert run(f"127.0.0.1:{server.port}", "0.2", "3").returncode == 0
         said = client.call("INFO", "commandstats").raw

@@ -1,4 +1,4 @@
-"""The shell at a terminal: what it completes, tells, asks and keeps."""
+"""The interactive shell: completion, hints, confirmations and history."""
 
 import gc
 import gzip
@@ -51,14 +51,14 @@ def test_commands_options_keys_and_fields_are_completed(shell):
     assert "KEEPTTL" in completed(shell, "set user:1 v k")
 
 
-def test_the_argument_that_is_due_is_told(shell):
+def test_the_next_argument_is_hinted(shell):
     assert shell.help_line("set ").startswith("SET key value ")
     assert shell.help_line("set k ").startswith("SET value ")
     assert shell.help_line("set k v EX ").startswith("SET seconds ")
     assert shell.help_line("nosuch ") == ""
 
 
-def test_what_destroys_is_asked_about(shell):
+def test_destructive_commands_ask_for_confirmation(shell):
     questions = []
 
     def no(question):
@@ -81,7 +81,7 @@ def test_the_history_keeps_no_password(tmp_path):
     assert (tmp_path / "history").stat().st_mode & 0o777 == 0o600
 
 
-def test_values_are_shown_by_what_they_are():
+def test_values_are_formatted_by_their_content():
     assert explain(b'{"a":[1]}') == '{\n  "a": [\n    1\n  ]\n}'
     assert explain(gzip.compress(b"[1]")).endswith("decompressed:\n[\n  1\n]")
     assert "not loaded" in explain(pickle.dumps({"a": print}))
@@ -119,7 +119,7 @@ def at_terminal(shell, history, gate=-1):
     return Person(start)
 
 
-def test_the_first_prompt_is_there_before_the_editor_and_keys_typed_meanwhile_count(shell, tmp_path):
+def test_the_first_prompt_appears_before_the_editor_loads_and_keeps_typed_keys(shell, tmp_path):
     gate, opener = os.pipe()
     person = at_terminal(shell, tmp_path / "history", gate)
     person.wait_for(f"127.0.0.1:{shell.address.port}> ")
@@ -132,7 +132,7 @@ def test_the_first_prompt_is_there_before_the_editor_and_keys_typed_meanwhile_co
     assert (tmp_path / "history").read_text() == "echo early-and-whole\n"
 
 
-def test_without_the_editor_there_is_a_prompt_all_the_same(shell, tmp_path, monkeypatch):
+def test_there_is_a_prompt_without_the_editor(shell, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "gossamer.ops.shell.terminal", None)
     person = at_terminal(shell, tmp_path / "history")
     person.wait_for("need prompt_toolkit")
@@ -142,7 +142,7 @@ def test_without_the_editor_there_is_a_prompt_all_the_same(shell, tmp_path, monk
     assert person.status() == 0
 
 
-def test_ctrl_c_ends_what_a_line_does_and_nothing_else(shell, tmp_path):
+def test_ctrl_c_interrupts_only_the_current_command(shell, tmp_path):
     person = at_terminal(shell, tmp_path / "history")
     prompt = f":{shell.address.port}"
     person.wait_for(prompt + "> ")

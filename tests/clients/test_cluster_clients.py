@@ -1,4 +1,4 @@
-"""redis-py, sync and async, and ioredis go on counting while slots move and primaries change."""
+"""redis-py, sync and async, and ioredis keep counting while slots move and primaries change."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def ioredis(port: int, end: Path) -> subprocess.Popen[str] | None:
     return subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, text=True)
 
 
-def test_clients_go_on_while_slots_move_and_primaries_change(tmp_path: Path) -> None:
+def test_clients_keep_working_while_slots_move_and_primaries_change(tmp_path: Path) -> None:
     with ClusterOfProcesses(
         ["gossamer"], shards=3, replicas=1, arguments=["--repl-diskless-sync-delay", "0"]
     ) as cluster:

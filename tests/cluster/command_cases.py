@@ -1,4 +1,6 @@
-"""CLUSTER commands to ask two servers in the same state: a list that covers each word, and any number by chance."""
+"""CLUSTER commands to send to two servers in the same state: a list that covers each subcommand, and random
+ones.
+"""
 
 from __future__ import annotations
 

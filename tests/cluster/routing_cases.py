@@ -1,4 +1,4 @@
-"""What is asked in every state of a slot: where do these requests run?"""
+"""The requests whose routing is checked in every state of a slot."""
 
 from __future__ import annotations
 

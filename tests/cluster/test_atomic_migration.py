@@ -146,7 +146,7 @@ def shown(client: WireClient, slot: int) -> list[object]:
     return [reply.plain() for reply in replies] + [client.call("CLUSTER", "SLOTS").plain()[0][0] > slot]
 
 
-def test_what_arrived_in_part_is_hidden_and_does_not_stay(cluster: ClusterOfProcesses) -> None:
+def test_a_partial_import_is_hidden_and_then_deleted(cluster: ClusterOfProcesses) -> None:
     slot, source = 200, cluster.node_id(0)
     with cluster.nodes[1].client() as client:
         client.call("FLUSHALL")
@@ -161,7 +161,7 @@ def test_what_arrived_in_part_is_hidden_and_does_not_stay(cluster: ClusterOfProc
         assert last_job(cluster, 1)[b"state"] == b"failed"
 
 
-def test_a_crash_leaves_nothing_that_arrived_in_part() -> None:
+def test_a_crash_leaves_no_partial_import() -> None:
     slot = 200
     options = ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
     with ClusterOfProcesses(["gossamer"], shards=2, replicas=1, arguments=options) as cluster:

@@ -100,7 +100,7 @@ def wait_for_keys(cluster: ClusterOfProcesses, count: int) -> None:
     wait_until(lambda: cluster.call(1, *words) == b":%d\r\n" % count, LONG_S, "the keys")
 
 
-def test_fields_that_arrive_do_not_expire(cluster: ClusterOfProcesses) -> None:
+def test_importing_fields_do_not_expire(cluster: ClusterOfProcesses) -> None:
     with as_source(cluster) as source:
         source.send("HSET", KEY, "kept", "1", "due", "2")
         source.send("HPEXPIREAT", KEY, 1000, "FIELDS", 2, "kept", "due")
@@ -110,7 +110,7 @@ def test_fields_that_arrive_do_not_expire(cluster: ClusterOfProcesses) -> None:
     assert cluster.call(1, "HKEYS", KEY) == b"*1\r\n$4\r\nkept\r\n"
 
 
-def test_keys_that_arrive_in_a_pause_do_not_expire(cluster: ClusterOfProcesses) -> None:
+def test_keys_imported_during_a_pause_do_not_expire(cluster: ClusterOfProcesses) -> None:
     with as_source(cluster) as source:
         assert cluster.call(1, "CLIENT", "PAUSE", 60_000, "WRITE") == OK
         source.send("SET", KEY, "1", "PXAT", 1000)
@@ -119,7 +119,7 @@ def test_keys_that_arrive_in_a_pause_do_not_expire(cluster: ClusterOfProcesses) 
     assert cluster.call(1, "GET", KEY) == b"$1\r\n1\r\n"
 
 
-def test_what_became_due_on_its_way_is_swept_afterwards(cluster: ClusterOfProcesses) -> None:
+def test_keys_that_expired_during_the_import_are_deleted_afterwards(cluster: ClusterOfProcesses) -> None:
     with as_source(cluster) as source:
         source.send("SET", KEY, "1", "PXAT", 1000)
         source.send("HSET", TAG + "hash", "f", "1")
@@ -130,7 +130,7 @@ def test_what_became_due_on_its_way_is_swept_afterwards(cluster: ClusterOfProces
 
 
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random", "volatile-random"])
-def test_keys_that_arrive_are_not_evicted(cluster: ClusterOfProcesses, policy: str) -> None:
+def test_importing_keys_are_not_evicted(cluster: ClusterOfProcesses, policy: str) -> None:
     assert cluster.call(1, "SET", "foo", "its own", "EX", 1000) == OK
     with as_source(cluster) as source:
         source.send("SET", KEY, "a", "EX", 1000)
@@ -152,7 +152,7 @@ def test_a_target_without_memory_gives_up(cluster: ClusterOfProcesses) -> None:
     assert cluster.call(1, "SET", "foo", "1") == OK
 
 
-def test_old_keys_of_the_target_do_not_mix_with_new_ones(cluster: ClusterOfProcesses) -> None:
+def test_old_keys_of_the_target_do_not_mix_with_imported_ones(cluster: ClusterOfProcesses) -> None:
     with cluster.nodes[1].client() as client:
         client.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(0))
         client.pipeline([("ASKING",), ("RPUSH", KEY, "old"), ("CLUSTER", "SETSLOT", SLOT, "STABLE")])
@@ -162,7 +162,7 @@ def test_old_keys_of_the_target_do_not_mix_with_new_ones(cluster: ClusterOfProce
         assert client.call("LRANGE", KEY, 0, -1).plain() == [b"new"]
 
 
-def test_a_slot_does_not_move_in_both_ways_at_once(cluster: ClusterOfProcesses) -> None:
+def test_a_slot_cannot_migrate_by_both_methods_at_once(cluster: ClusterOfProcesses) -> None:
     with as_source(cluster), as_target(cluster):
         reply = cluster.call(1, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(0))
         assert reply == b"-ERR Slot import in progress.\r\n"
@@ -170,7 +170,7 @@ def test_a_slot_does_not_move_in_both_ways_at_once(cluster: ClusterOfProcesses) 
         assert reply == b"-ERR Slot export in progress.\r\n"
 
 
-def test_a_source_that_sends_only_keys_is_alive(cluster: ClusterOfProcesses) -> None:
+def test_a_source_that_sends_only_keys_does_not_time_out(cluster: ClusterOfProcesses) -> None:
     assert cluster.call(1, "CONFIG", "SET", "repl-timeout", 1) == OK
     with as_source(cluster) as source:
         for _ in range(15):
@@ -189,7 +189,7 @@ def test_a_source_may_only_write_to_its_slots(cluster: ClusterOfProcesses) -> No
     assert cluster.call(1, "EXISTS", "foo") == b":0\r\n"
 
 
-def test_scripts_and_transactions_are_no_sources(cluster: ClusterOfProcesses) -> None:
+def test_scripts_and_transactions_cannot_start_an_import(cluster: ClusterOfProcesses) -> None:
     with cluster.nodes[1].client() as client:
         client.call("EVAL", "return redis.call(unpack(ARGV))", 0, *establish(cluster))
         client.pipeline([("MULTI",), establish(cluster), ("EXEC",)])
@@ -285,7 +285,7 @@ def test_the_target_runs_nothing_within_a_script(cluster: ClusterOfProcesses) ->
     assert cluster.call(1, "GET", KEY) == b"$1\r\n1\r\n"
 
 
-def test_what_was_granted_cannot_be_cancelled(cluster: ClusterOfProcesses) -> None:
+def test_a_granted_migration_cannot_be_cancelled(cluster: ClusterOfProcesses) -> None:
     with as_target(cluster) as target, cluster.nodes[0].client() as client:
         read_until(target, b"SNAPSHOT-EOF")
         target.send(*SYNC, "REQUEST-PAUSE")
@@ -299,7 +299,7 @@ def test_what_was_granted_cannot_be_cancelled(cluster: ClusterOfProcesses) -> No
         assert client.read().raw.startswith(b"-MOVED")
 
 
-def test_a_grant_that_comes_after_the_pause_is_void(cluster: ClusterOfProcesses) -> None:
+def test_a_grant_that_comes_after_the_pause_is_rejected(cluster: ClusterOfProcesses) -> None:
     with as_source(cluster) as source:
         source.send(*SYNC, "SNAPSHOT-EOF")
         source.send(*SYNC, "PAUSED")
@@ -320,7 +320,7 @@ def test_two_nodes_exchange_slots_at_the_same_time(cluster: ClusterOfProcesses) 
                 wait_for(cluster, index, *[b"success"] * 2 * count)
 
 
-def test_writes_behind_the_snapshot_begin_in_database_0() -> None:
+def test_writes_after_the_snapshot_begin_in_database_0() -> None:
     """Valkey 9.1 sends them without SELECT, in whichever database its snapshot ended."""
     with ClusterOfProcesses(["gossamer"], shards=2, arguments=["--cluster-databases", "2"]) as cluster:
         with cluster.nodes[0].client() as client:
@@ -342,7 +342,7 @@ def replicated() -> Iterator[ClusterOfProcesses]:
         yield cluster
 
 
-def test_a_shutdown_that_is_called_off_leaves_the_pause(replicated: ClusterOfProcesses) -> None:
+def test_a_cancelled_shutdown_keeps_the_migration_pause(replicated: ClusterOfProcesses) -> None:
     replicated.nodes[3].crash()  # it would follow its primary to the port of the test
     with as_target(replicated) as target, replicated.nodes[0].client() as client:
         read_until(target, b"SNAPSHOT-EOF")
@@ -388,7 +388,7 @@ def test_an_error_within_a_transaction_ends_the_import(cluster: ClusterOfProcess
         wait_for(cluster, 1, b"failed")
 
 
-def test_a_promoted_replica_keeps_a_lost_slot_that_was_emptied_and_filled_in_one_moment() -> None:
+def test_a_promoted_replica_keeps_a_lost_slot_that_was_emptied_and_filled_within_one_tick() -> None:
     options = ["--enable-debug-command", "yes"]
     with (
         ClusterOfProcesses(["gossamer"], 2, 1, options, compat="valkey:8.0") as cluster,

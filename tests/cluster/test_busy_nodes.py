@@ -7,7 +7,7 @@ import pytest
 from support.clusters import NODE_TIMEOUT_MS, ClusterOfProcesses
 
 
-def test_a_slow_script_is_no_standstill() -> None:
+def test_a_slow_script_does_not_count_as_a_stall() -> None:
     options = ["--busy-reply-threshold", "10"]
     with ClusterOfProcesses(["gossamer"], arguments=options) as cluster, cluster.nodes[0].client() as client:
         client.send("EVAL", "while true do end", 0)

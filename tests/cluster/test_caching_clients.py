@@ -1,5 +1,4 @@
-"""A client that keeps what it read, and forgets what it is told to forget, never believes something old while slots
-move between nodes: also not that a key does not exist."""
+"""A client-side cache that obeys invalidations is never stale while slots move, not even about a missing key."""
 
 from __future__ import annotations
 
@@ -10,6 +9,6 @@ from bench.cluster_routes import read_cached
 READS = int(os.environ.get("GOSSAMER_EXAMPLES", "0")) * 100 or 600
 
 
-def test_a_cache_is_never_old_while_slots_move() -> None:
+def test_a_cache_is_never_stale_while_slots_move() -> None:
     stale, moves = read_cached("gossamer", READS)
     assert stale == 0 and moves > 3

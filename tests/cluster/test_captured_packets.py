@@ -19,7 +19,7 @@ KINDS = {"ping", "pong", "publish", "mfstart", "auth-req", "auth-ack"}
 
 
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server"])
-def test_packets_of_real_nodes_go_both_ways(kind: str) -> None:
+def test_packets_of_real_nodes_round_trip(kind: str) -> None:
     try:
         cluster = ClusterOfProcesses([kind], shards=3, replicas=1, join=False)
     except ServerAbsent as absent:

@@ -1,4 +1,6 @@
-"""What clients are promised while slots move and primaries change; `make cluster-figures` is the same in full size."""
+"""The guarantees for clients while slots move and primaries change; `make cluster-figures` is the same in
+full size.
+"""
 
 from __future__ import annotations
 
@@ -23,25 +25,25 @@ from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
 
 
-def test_no_transaction_is_done_by_half_while_its_slot_moves() -> None:
+def test_no_transaction_is_half_applied_while_its_slot_moves() -> None:
     halves, done, refused = race(OURS, 20)
     assert halves == 0 and done and refused
 
 
-def test_nobody_waits_for_a_slot_that_has_left_or_a_cluster_that_is_down() -> None:
+def test_clients_are_unblocked_when_their_slot_leaves_or_the_cluster_is_down() -> None:
     _, hanging, told = waits(OURS, 20)
     assert hanging == 0 and {b"MOVED", b"CLUSTERDOWN"} <= told
 
 
-def test_who_waits_for_replicas_hears_that_the_primary_is_none_any_more() -> None:
+def test_wait_is_unblocked_when_the_primary_is_demoted() -> None:
     assert demotions(OURS, 2)[1:] == (0, {b"UNBLOCKED"})
 
 
-def test_messages_reach_all_nodes_and_sharded_ones_their_shard_alone() -> None:
+def test_messages_reach_all_nodes_and_sharded_ones_only_their_shard() -> None:
     assert channels_of(OURS, 3, 120) == (0, 0, 0)
 
 
-def test_a_failover_by_hand_or_at_the_end_of_a_primary_loses_no_answered_write() -> None:
+def test_a_manual_or_shutdown_failover_loses_no_acknowledged_write() -> None:
     rng = random.Random(1)
     with ClusterOfProcesses([OURS], replicas=1) as cluster:
         for shard, end in enumerate((by_hand, terminate)):
@@ -50,7 +52,7 @@ def test_a_failover_by_hand_or_at_the_end_of_a_primary_loses_no_answered_write()
 
 
 @pytest.mark.peers
-def test_no_confirmed_write_is_lost_in_a_cluster_of_three_makes() -> None:
+def test_no_confirmed_write_is_lost_in_a_cluster_of_three_implementations() -> None:
     kinds, compat = PAIRINGS["redis + valkey + gossamer"]
     with ClusterOfProcesses(kinds, replicas=1, compat=compat) as cluster:
         assert replace(cluster, 0, kill, Load(waits=True), random.Random(1)).confirmed_lost == 0
@@ -58,11 +60,11 @@ def test_no_confirmed_write_is_lost_in_a_cluster_of_three_makes() -> None:
 
 
 @pytest.mark.peers
-def test_ours_vote_for_a_replica_of_valkey_whose_primary_starts_again_among_them() -> None:
+def test_gossamer_votes_for_a_valkey_replica_whose_primary_restarts_as_gossamer() -> None:
     assert elections_of(OURS, "valkey-server", 1) == 1
 
 
-def test_a_primary_that_loads_for_longer_than_the_node_timeout_keeps_its_place() -> None:
+def test_a_primary_that_loads_for_longer_than_the_node_timeout_is_not_failed_over() -> None:
     options = ["--enable-debug-command", "yes"]
     with ClusterOfProcesses([OURS], replicas=1, arguments=options) as cluster:
         with cluster.nodes[0].client(timeout_s=60.0) as client:

@@ -58,7 +58,7 @@ def twins(request: pytest.FixtureRequest) -> Any:
         yield pair
 
 
-def test_a_node_answers_as_the_real_one_through_its_life(twins: Twins) -> None:
+def test_a_node_replies_like_the_real_one_through_its_lifecycle(twins: Twins) -> None:
     compare(twins, life())
 
 
@@ -73,6 +73,6 @@ def test_keys_with_braces_have_the_slots_that_the_real_server_gives(twins: Twins
         assert ours == real
 
 
-def test_commands_by_chance_find_no_difference(twins: Twins) -> None:
+def test_random_commands_find_no_difference(twins: Twins) -> None:
     compare(twins, by_chance(random.Random(SEED), RANDOM_COMMANDS))
     compare(twins, [["CLUSTER", "NODES"], ["CLUSTER", "SLOTS"], ["CLUSTER", "SHARDS"]])

@@ -118,7 +118,7 @@ def test_client_addresses_are_announced_and_withdrawn(valkey, node, observer):
     await_reply(valkey, observer, b"127.0.0.1:%d@" % valkey.nodes[node].port, "CLUSTER", "NODES")
 
 
-def test_the_target_takes_a_slot_that_only_the_source_gave_it(valkey):
+def test_the_target_claims_a_slot_whose_setslot_reached_only_the_source(valkey):
     with valkey.nodes[2].client() as subscriber:
         subscriber.call("SSUBSCRIBE", tag_of(5))
         open_slot(valkey, 5)

@@ -26,7 +26,7 @@ def cluster() -> Iterator[ClusterOfProcesses]:
         yield cluster
 
 
-def test_nodes_have_as_many_databases_as_they_are_told(cluster: ClusterOfProcesses) -> None:
+def test_nodes_have_the_configured_number_of_databases(cluster: ClusterOfProcesses) -> None:
     told = []
     for index, slot in ((0, 5), (1, 16000)):
         key = f"{{{tag_of(slot)}}}"

@@ -1,4 +1,4 @@
-"""What each cluster-* directive changes, where no other test shows it: in small worlds, and to a real node's eyes."""
+"""The effect of each cluster-* directive that no other test covers, in the simulator and as a real node sees it."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_blacklist_ttl() -> None:
 
 
 @pytest.mark.peers
-def test_valkey_forgets_whom_our_node_was_told_to() -> None:
+def test_cluster_forget_propagates_to_valkey() -> None:
     try:
         cluster = ClusterOfProcesses(["gossamer", "valkey-server", "gossamer"], compat="valkey:8.0")
     except ServerAbsent as absent:
@@ -91,7 +91,7 @@ def test_valkey_forgets_whom_our_node_was_told_to() -> None:
         assert cluster.call(0, "CLUSTER", "FORGET", gone) == cluster.call(1, "CLUSTER", "FORGET", gone)
 
 
-def test_a_node_that_all_forget_stays_away() -> None:
+def test_a_forgotten_node_does_not_rejoin() -> None:
     world = settled_world()
     *others, gone = world.processes
     for node in others:
@@ -133,7 +133,7 @@ def is_told(cluster: ClusterOfProcesses, index: int, line: bytes) -> bool:
 
 
 @pytest.mark.peers
-def test_what_is_announced_a_real_node_tells_its_clients() -> None:
+def test_a_real_node_gives_clients_the_announced_addresses() -> None:
     try:
         cluster = ClusterOfProcesses(["gossamer", "valkey-server"], shards=2, compat="valkey:8.0")
     except ServerAbsent as absent:

@@ -1,4 +1,6 @@
-"""Nodes of three makes speak TLS on the bus, and send clients to the kind of port that they came by."""
+"""Nodes of three implementations use TLS on the bus, and redirect clients to the same kind of port (TLS or
+plain).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ def asked(port: int, tls: bool, command: str) -> Any:
         return client.execute_command(command)
 
 
-def test_a_cluster_of_three_makes_over_tls(tmp_path: Path) -> None:
+def test_a_cluster_of_three_implementations_over_tls(tmp_path: Path) -> None:
     certificates = make_certificates(tmp_path)
     try:
         cluster = ClusterOfProcesses(KINDS, compat="redis:7.0", certificates=certificates)

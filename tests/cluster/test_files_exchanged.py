@@ -1,4 +1,4 @@
-"""nodes.conf goes from a real server to Gossamer and back: ids, epochs, slots on their way, names and shards stay."""
+"""nodes.conf goes from a real server to Gossamer and back: ids, epochs, open slots, names and shards stay."""
 
 from __future__ import annotations
 
@@ -71,7 +71,9 @@ def test_each_reads_the_file_that_the_other_wrote(compat: str, is_replica: bool)
 
 @pytest.mark.parametrize("target", [0, 1], ids=["ours", "theirs"])
 @pytest.mark.parametrize("compat", PEERS)
-def test_an_unheard_claim_is_given_up_by_ours_and_read_by_theirs(compat: str, target: int) -> None:
+def test_an_unconfirmed_claim_is_withdrawn_by_gossamer_and_readable_by_peers(
+    compat: str, target: int
+) -> None:
     try:
         cluster = ClusterOfProcesses(["gossamer", PEERS[compat]], shards=2, compat=compat)
     except ServerAbsent as absent:

@@ -1,4 +1,4 @@
-"""What a stranger, a confused node or a damaged packet can do to a node: in a small world, packet by packet."""
+"""Unknown nodes, confused nodes and damaged packets cannot harm a node: simulated, packet by packet."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def seen(process: Process, by: Process) -> Node:
     return by.state.nodes[process.state.myself.node_id]
 
 
-def test_a_node_that_answers_in_place_of_another_changes_nothing_of_it(world: World) -> None:
+def test_a_node_at_anothers_address_does_not_change_its_entry(world: World) -> None:
     one, other, third = world.processes[:3]
     node = seen(other, one)
     before = node.config_epoch, node.slots
@@ -39,7 +39,7 @@ def test_a_node_that_answers_in_place_of_another_changes_nothing_of_it(world: Wo
     assert not node.has_address()
 
 
-def test_a_stranger_that_repeats_itself_is_met_once(world: World) -> None:
+def test_a_repeated_meet_starts_one_handshake(world: World) -> None:
     node = world.processes[0]
     known = len(node.state.order)
     for _ in range(100):
@@ -71,7 +71,7 @@ def test_a_node_whose_id_would_break_the_file_does_not_join(world: World) -> Non
     assert newcomer not in node.state.order
 
 
-def test_writes_go_on_when_the_replica_of_a_manual_failover_is_forgotten(world: World) -> None:
+def test_writes_resume_when_the_replica_of_a_manual_failover_is_forgotten(world: World) -> None:
     primary, replica = world.processes[0], world.processes[3]
     link = seen(replica, primary).link
     assert link is not None
@@ -82,7 +82,7 @@ def test_writes_go_on_when_the_replica_of_a_manual_failover_is_forgotten(world: 
     assert primary.held_until_ms == 0
 
 
-def test_a_primary_hands_over_to_the_replica_that_has_most(world: World) -> None:
+def test_a_primary_hands_over_to_the_replica_that_has_most_data(world: World) -> None:
     primary, replica = world.processes[0], world.processes[3]
     primary.machine.core.now_ms = world.now
     assert stepping_down.ask(primary.machine.core, False)
@@ -91,11 +91,11 @@ def test_a_primary_hands_over_to_the_replica_that_has_most(world: World) -> None
     assert primary.state.myself.primary is seen(replica, primary)
 
 
-def test_damaged_packets_upset_nobody_and_strangers_change_nothing() -> None:
+def test_damaged_packets_do_no_harm_and_unknown_nodes_change_nothing() -> None:
     assert fuzz(4000, 5) > 2000
 
 
-def test_a_restarted_primary_serves_only_when_it_has_heard_most_of_the_others(world: World) -> None:
+def test_a_restarted_primary_serves_only_after_it_has_reached_a_majority(world: World) -> None:
     alone = world.processes[0]
     others = [process for process in world.processes if process is not alone]
     alone.crash()
@@ -107,7 +107,7 @@ def test_a_restarted_primary_serves_only_when_it_has_heard_most_of_the_others(wo
         assert not alone.state.is_ok
 
 
-def test_an_open_slot_goes_on_with_the_successor_of_either_side(world: World) -> None:
+def test_an_open_slot_continues_with_the_successor_of_either_side(world: World) -> None:
     source, target, successor = world.processes[0], world.processes[1], world.processes[4]
     for process, action, other in ((target, b"importing", source), (source, b"migrating", target)):
         process.machine.core.now_ms = world.now
@@ -133,7 +133,7 @@ def test_the_slots_of_a_primary_that_steps_down_are_served_without_a_gap(world: 
     assert looker.state.owners[5] is seen(successor, looker)
 
 
-def test_members_that_are_down_do_not_keep_a_node_from_the_others(world: World) -> None:
+def test_dead_nodes_do_not_delay_connecting_to_the_others(world: World) -> None:
     node = world.processes[0]
     for number in range(25):
         dead = Node(b"%040d" % number, PRIMARY, world.now)

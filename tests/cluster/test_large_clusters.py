@@ -6,7 +6,7 @@ from sim.cluster.scale import ScaleWorld
 from sim.cluster.scale_runs import Recovery
 
 
-def test_hearsay_spares_pings() -> None:
+def test_gossip_reduces_pings() -> None:
     """Without it each of 60 nodes would PING the 59 others every half node timeout: eight a second."""
     world = ScaleWorld(60, 0, 15_000)
     world.know_one_another()
@@ -17,7 +17,7 @@ def test_hearsay_spares_pings() -> None:
     assert (world.sent - before) / 2 / 4 / 60 < 6
 
 
-def test_a_quarter_of_the_primaries_dies_and_every_shard_comes_back_in_a_moment() -> None:
+def test_every_shard_recovers_quickly_when_a_quarter_of_the_primaries_dies() -> None:
     """Within one node timeout: nobody waits for the end of an attempt, or for hearsay to get around."""
     recovery = Recovery(24, 25, "ours", node_timeout_ms=3000)
     assert recovery.killed == 6
@@ -25,7 +25,7 @@ def test_a_quarter_of_the_primaries_dies_and_every_shard_comes_back_in_a_moment(
     assert 0 <= recovery.recovered_s <= 3
 
 
-def test_a_chain_of_meetings_makes_one_cluster() -> None:
+def test_a_chain_of_meets_makes_one_cluster() -> None:
     world = ScaleWorld(30, 0, 3000)
     world.start()
     world.meet_in_a_chain()

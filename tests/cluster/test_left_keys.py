@@ -14,7 +14,7 @@ SLOT = 7
 
 
 @pytest.mark.parametrize("comes_back", [False, True])
-def test_keys_of_a_lost_slot_go_unless_they_came_back(comes_back: bool) -> None:
+def test_keys_of_a_lost_slot_are_deleted_unless_they_were_imported_again(comes_back: bool) -> None:
     world = World(1, Observer(), shards=3, replicas=1)
     world.start_whole()
     source, target, _, replica = world.processes[:4]
@@ -34,7 +34,7 @@ def test_keys_of_a_lost_slot_go_unless_they_came_back(comes_back: bool) -> None:
     assert holds(replica, SLOT) == comes_back
 
 
-def test_a_tick_looks_at_few_slots_and_all_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_tick_checks_few_slots_and_eventually_all(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(1, Observer(), shards=3, replicas=1)
     world.start_whole()
     core = world.processes[3].machine.core
@@ -48,7 +48,9 @@ def test_a_tick_looks_at_few_slots_and_all_have_their_turn(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("source_knew", [False, True])
-def test_keys_stay_if_their_source_wins_the_slot_back_unaware(source_knew: bool) -> None:
+def test_keys_are_kept_if_their_source_wins_the_slot_back_without_knowing_of_the_move(
+    source_knew: bool,
+) -> None:
     world = World(1, Observer(), shards=3, replicas=1)
     world.start_whole()
     source, target = world.processes[:2]
@@ -94,7 +96,7 @@ def test_the_only_copy_stays_after_a_restart_or_a_failover(fails_over: bool) -> 
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_an_unheard_setslot_does_not_undo_a_failover(seed: int) -> None:
+def test_a_setslot_in_a_partition_does_not_undo_a_failover(seed: int) -> None:
     world = World(seed, Observer(), shards=3, replicas=1)
     world.start_whole()
     source, target, _, _, replica = world.processes[:5]

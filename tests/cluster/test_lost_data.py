@@ -9,7 +9,7 @@ KEY = "{06S}a"  # in slot 0
 NO_FAILOVER = ("--cluster-replica-no-failover", "yes")
 
 
-def test_a_replica_that_was_started_again_keeps_the_data_that_its_primary_lost() -> None:
+def test_a_replica_that_restarted_keeps_the_data_that_its_primary_lost() -> None:
     with ClusterOfProcesses(["gossamer"], shards=3, replicas=1) as cluster:
         primary, replica = cluster.nodes[0], cluster.nodes[3]
         with primary.client() as client:

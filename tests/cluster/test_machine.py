@@ -1,4 +1,4 @@
-"""The machine of a node in single moments that worlds of the simulator have shown."""
+"""The cluster state machine in specific situations that the simulator has found."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def world() -> World:
     return world
 
 
-def test_who_follows_a_replica_follows_its_primary_instead(world: World) -> None:
+def test_a_sub_replica_switches_to_the_primary(world: World) -> None:
     primary, replica, last = (world.processes[index] for index in (0, 3, 6))
     middle = world.node_of(replica, last)
     assert middle is not None
@@ -33,7 +33,7 @@ def test_who_follows_a_replica_follows_its_primary_instead(world: World) -> None
 
 
 @pytest.mark.parametrize("is_cut_off", [True, False])
-def test_a_primary_that_stood_still_takes_no_writes_before_it_has_heard_of_most(
+def test_a_stalled_primary_accepts_no_writes_before_it_has_reached_a_majority(
     world: World, is_cut_off: bool
 ) -> None:
     primary, *others = world.processes
@@ -49,7 +49,7 @@ def test_a_primary_that_stood_still_takes_no_writes_before_it_has_heard_of_most(
     assert not primary.state.is_ok or not is_cut_off
 
 
-def test_what_others_said_before_a_primary_stood_still_proves_nothing(world: World) -> None:
+def test_packets_from_before_a_stall_are_ignored(world: World) -> None:
     primary, *others = world.processes
     primary.paused = True
     world.run_until(world.now + world.node_timeout_ms // 4)  # they send, and nobody reads
@@ -62,7 +62,7 @@ def test_what_others_said_before_a_primary_stood_still_proves_nothing(world: Wor
         world.run_until(world.now + 200)
 
 
-def test_a_node_of_redis_7_0_tells_strangers_its_hostname(world: World) -> None:
+def test_a_redis_7_0_node_sends_its_hostname_to_unknown_nodes(world: World) -> None:
     state = world.processes[0].state
     state.myself.hostname = b"here.example"
     core = world.processes[0].machine.core
@@ -71,7 +71,7 @@ def test_a_node_of_redis_7_0_tells_strangers_its_hostname(world: World) -> None:
     assert [extension.text() for extension in gossip.extensions_for(core, None)] == [b"here.example"]
 
 
-def test_all_nodes_of_a_shard_call_it_by_one_name() -> None:
+def test_all_nodes_of_a_shard_have_the_same_shard_id() -> None:
     world = World(1, Observer(), shards=3, replicas=1)
     world.found()
     world.run_until(world.now + 6000)
@@ -85,7 +85,7 @@ def test_all_nodes_of_a_shard_call_it_by_one_name() -> None:
         assert [len(nodes) for nodes in shards_of(process.state)] == [2, 2, 2]
 
 
-def test_a_replica_that_starts_serves_reads_before_it_has_heard_of_anybody(world: World) -> None:
+def test_a_starting_replica_serves_reads_before_any_packet_arrives(world: World) -> None:
     primary, replica = world.processes[0], world.processes[3]
     for process in world.processes:
         process.crash()
@@ -99,7 +99,7 @@ def test_a_replica_that_starts_serves_reads_before_it_has_heard_of_anybody(world
     assert not replica.state.is_ok, "now it knows that they are gone"
 
 
-def test_a_replica_that_was_started_again_takes_over_with_the_data_that_its_primary_lost(
+def test_a_replica_that_restarted_takes_over_with_the_data_that_its_primary_lost(
     world: World,
 ) -> None:
     primary, replica, other = (world.processes[index] for index in (0, 3, 6))
@@ -116,7 +116,7 @@ def test_a_replica_that_was_started_again_takes_over_with_the_data_that_its_prim
     assert replica.version.writes() == {(0, 1)}
 
 
-def test_meeting_a_node_again_helps_where_the_first_time_got_no_connection(world: World) -> None:
+def test_a_repeated_meet_retries_a_failed_connection(world: World) -> None:
     teller, stranger = world.processes[0], Process(world, 9)
     world.at_ip[stranger.ip] = stranger
     world.processes.append(stranger)
@@ -132,7 +132,7 @@ def test_meeting_a_node_again_helps_where_the_first_time_got_no_connection(world
     assert len(stranger.state.order) == len(world.processes)
 
 
-def test_the_time_between_two_ticks_is_no_standstill_with_any_node_timeout(world: World) -> None:
+def test_the_tick_interval_is_not_a_stall_with_any_node_timeout(world: World) -> None:
     for process in world.processes:
         process.state.settings.node_timeout_ms = 1
     world.run_until(world.now + 1000)
@@ -140,7 +140,9 @@ def test_the_time_between_two_ticks_is_no_standstill_with_any_node_timeout(world
 
 
 @pytest.mark.parametrize("is_cut_off", [True, False])
-def test_a_short_standstill_gives_a_primary_no_more_time_alone(world: World, is_cut_off: bool) -> None:
+def test_a_short_stall_does_not_extend_the_writes_of_a_partitioned_primary(
+    world: World, is_cut_off: bool
+) -> None:
     primary, *others = world.processes
     if is_cut_off:
         ways = [(primary.index, other.index) for other in others]
@@ -154,7 +156,7 @@ def test_a_short_standstill_gives_a_primary_no_more_time_alone(world: World, is_
 
 
 @pytest.mark.parametrize("is_redis_70", [True, False])
-def test_all_forget_whom_one_was_told_to_since_redis_7_2(world: World, is_redis_70: bool) -> None:
+def test_cluster_forget_propagates_since_redis_7_2(world: World, is_redis_70: bool) -> None:
     teller, *others, gone = world.processes
     if is_redis_70:
         teller.state.settings.compat = REDIS_70
@@ -165,11 +167,11 @@ def test_all_forget_whom_one_was_told_to_since_redis_7_2(world: World, is_redis_
     assert {world.node_of(gone, other) is not None for other in others} == {is_redis_70}
 
 
-def test_a_node_tries_to_save_an_epoch_before_it_tells_it() -> None:
+def test_a_node_tries_to_save_an_epoch_before_it_sends_it() -> None:
     assert Run(4451).violations == []
 
 
-def test_a_new_node_that_gets_slots_does_not_wait_as_one_from_a_minority() -> None:
+def test_a_new_node_that_gets_slots_has_no_rejoin_delay() -> None:
     world = World(1, Observer(), shards=1, replicas=1)
     world.node_timeout_ms = 15_000
     node = world.processes[0]

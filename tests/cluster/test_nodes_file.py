@@ -48,7 +48,7 @@ def cluster(compat: Compat) -> State:
 
 
 @pytest.mark.parametrize("compat", [REDIS_70, REDIS_72, VALKEY_80], ids=str)
-def test_what_is_written_is_read_again(compat: Compat) -> None:
+def test_the_file_round_trips(compat: Compat) -> None:
     text = file_text(cluster(compat))
     state = read_file(text, NOW_MS)
     assert state is not None
@@ -64,7 +64,7 @@ def test_a_name_without_a_hostname_leaves_two_commas() -> None:
     assert b" ::1:7001@17001 " in file_text(cluster(REDIS_70)), "7.0 would take a field for the hostname"
 
 
-def test_a_file_that_was_cut_is_refused_so_that_no_vote_is_given_twice() -> None:
+def test_a_truncated_file_is_rejected_so_that_no_vote_is_cast_twice() -> None:
     text = file_text(cluster(REDIS_72))
     assert read_file(b"", NOW_MS) is None
     for size in range(1, text.rindex(b"lastVoteEpoch")):
@@ -85,7 +85,7 @@ def test_a_file_that_was_cut_is_refused_so_that_no_vote_is_given_twice() -> None
         f"{'d' * 40} 10.0.0.1:1@2 myself,master - 0 0 0 connected",
     ],
 )
-def test_a_line_that_makes_no_sense_is_named(line: str) -> None:
+def test_an_invalid_line_is_named(line: str) -> None:
     with pytest.raises(ConfigError, match="corrupted cluster config file"):
         read_file(file_text(cluster(REDIS_72)) + line.encode() + b"\n", NOW_MS)
 

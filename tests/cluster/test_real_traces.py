@@ -1,7 +1,7 @@
-"""Our machine in the place of real nodes: it hears what each of them heard when a primary failed, and decides alike.
+"""Replays the packets that real nodes received when a primary failed: our state machine makes the same decisions.
 
-`traces/` has three runs of six nodes, recorded by `support/cluster_trace.py`: of Redis 7.0, of Valkey 8.0, and of both
-with nodes of Gossamer among them.
+`traces/` has three runs of six nodes, recorded by `support/cluster_trace.py`: of Redis 7.0, of Valkey 8.0,
+and of both with nodes of Gossamer among them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reports of who does not reach a node: they count for their time, once for each reporter."""
+"""Failure reports count once per reporter, and expire."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from gossamer.cluster.reports import PARTS, Reports
 LASTS_MS = 30_000
 
 
-def test_reports_count_once_and_for_their_time() -> None:
+def test_reports_count_once_and_expire() -> None:
     """Against a dictionary of times; a report may be dropped a sixteenth of its time too early or too late."""
     rng = random.Random(1)
     reports = Reports()

@@ -1,4 +1,4 @@
-"""A small campaign: the machine in worlds where things go wrong, and a few broken machines that must be detected.
+"""A small campaign: the state machine in simulated worlds with faults, and a few mutants that must be detected.
 
 The full size is `make clusters`.
 """
@@ -36,7 +36,7 @@ def test_a_world_that_once_broke_a_rule(seed: int) -> None:
     assert Run(seed).violations == []
 
 
-def test_a_seed_is_one_history() -> None:
+def test_a_seed_is_deterministic() -> None:
     once, again = Run(7), Run(7)
     assert (once.story(), once.rules.trace) == (again.story(), again.rules.trace)
 
@@ -49,7 +49,7 @@ def test_interrupted_moves_end_with_each_key_at_one_primary() -> None:
 
 
 @pytest.mark.skipif(build.compiled(), reason="what stands in for the engine is none")
-def test_interrupted_atomic_migrations_need_no_mending() -> None:
+def test_interrupted_atomic_migrations_need_no_repair() -> None:
     for seed in range(0, 8 * len(STATES), 5):  # every state, side and protocol, with a failover and without
         run = AtomicRun(seed)
         assert run.interrupted
@@ -58,22 +58,22 @@ def test_interrupted_atomic_migrations_need_no_mending() -> None:
 
 @pytest.mark.skipif(build.compiled(), reason="functions of compiled modules cannot be broken from outside")
 @pytest.mark.parametrize("name", [*QUICKLY_DETECTED, *STAGED])
-def test_a_broken_node_is_convicted(name: str) -> None:
+def test_a_broken_node_is_detected(name: str) -> None:
     assert detect(name, range(40)).seed >= 0
 
 
 @pytest.mark.parametrize("scene", SCENES)
-def test_the_sound_node_passes_a_scene(scene: Scene) -> None:
+def test_the_correct_node_passes_a_scene(scene: Scene) -> None:
     stage = Stage(scene, 0)
     assert stage.violations == [], "\n".join(stage.story())
 
 
-def test_an_exception_convicts_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exception_does_not_count_as_a_detection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(VARIANTS, "falls over", [(WorldBackend, "connect", lambda original: None)])
     assert detect("falls over", range(1)).seed < 0
 
 
-def test_there_are_enough_broken_nodes() -> None:
+def test_there_are_enough_mutants() -> None:
     assert len(VARIANTS) >= 25
 
 

@@ -1,4 +1,6 @@
-"""Replicas know which slots are on their way, as in Valkey 8, so that whoever takes over goes on with the move."""
+"""Replicas know the migrating and importing slots, as in Valkey 8, so that a promoted one continues the
+migration.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,7 @@ def owners(cluster: ClusterOfProcesses, index: int) -> list[object]:
         return [[*row[:2], row[2][2]] for row in client.call("CLUSTER", "SLOTS").plain()]
 
 
-def test_replicas_hear_of_a_move_before_it_begins(cluster: ClusterOfProcesses) -> None:
+def test_setslot_reaches_replicas_before_it_takes_effect(cluster: ClusterOfProcesses) -> None:
     ids = [cluster.node_id(index) for index in range(4)]
     for source, target in ((0, 1), (1, 0)):
         slot = 5 if source == 0 else 16000
@@ -73,7 +75,7 @@ def test_without_its_replica_a_slot_does_not_begin_to_move(cluster: ClusterOfPro
     assert open_slots(cluster, 2) == []
 
 
-def test_a_snapshot_tells_replicas_what_is_on_its_way(cluster: ClusterOfProcesses) -> None:
+def test_a_snapshot_carries_the_open_slots_to_replicas(cluster: ClusterOfProcesses) -> None:
     ids = [cluster.node_id(index) for index in range(4)]
     for source, target, slot in ((0, 1, 7), (1, 0, 16001)):
         assert cluster.call(target, "CLUSTER", "SETSLOT", slot, "IMPORTING", ids[source]) == b"+OK\r\n"

@@ -36,7 +36,7 @@ def founded(shards: int, replicated: int) -> World:
     return world
 
 
-def test_two_shards_fail_over_by_hand_only() -> None:
+def test_two_shards_only_fail_over_manually() -> None:
     world = founded(2, 2)
     replica = world.processes[2]
     world.processes[0].crash()
@@ -60,7 +60,7 @@ def test_a_third_primary_with_one_slot_gives_two_shards_a_majority() -> None:
 # -- cluster-voters -----------------------------------------------------------------------------------------
 
 
-def test_a_new_list_counts_beside_the_former_one_for_a_while() -> None:
+def test_the_previous_voter_list_still_applies_for_a_while() -> None:
     world = World(1, Observer(), shards=1, replicas=2)
     world.start_whole()
     world.run_until(world.now + 4000)
@@ -80,7 +80,7 @@ def test_a_new_list_counts_beside_the_former_one_for_a_while() -> None:
 
 @pytest.mark.peers
 @pytest.mark.parametrize("first", ["gossamer", "redis-server"])
-def test_replicas_elect_one_of_them_unless_their_primary_is_of_another_make(first: str) -> None:
+def test_replicas_elect_one_of_themselves_unless_their_primary_is_another_implementation(first: str) -> None:
     try:
         cluster = ClusterOfProcesses([first, "gossamer", "gossamer"], shards=1, replicas=2)
     except ServerAbsent as absent:

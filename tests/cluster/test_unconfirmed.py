@@ -1,4 +1,6 @@
-"""The target of an atomic migration ends with its claim on disk, which all, some or no other nodes have heard."""
+"""The target of an atomic migration crashes with its claim on disk, after all, some or no other nodes
+received it.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +87,7 @@ class Move:
 
 @pytest.mark.parametrize("has_replica", [True, False])
 @pytest.mark.parametrize("first_start_ms", [0, 500, 1200])
-def test_a_claim_that_nobody_heard_is_given_up(has_replica: bool, first_start_ms: int) -> None:
+def test_a_claim_that_no_node_received_is_withdrawn(has_replica: bool, first_start_ms: int) -> None:
     move = Move((), has_replica)
     move.wait(LONG_MS)
     assert move.source.serves(MOVED)
@@ -102,7 +104,7 @@ def test_a_claim_that_nobody_heard_is_given_up(has_replica: bool, first_start_ms
 @pytest.mark.parametrize("down_ms", [0, 1000, LONG_MS])
 @pytest.mark.parametrize("has_replica", [True, False])
 @pytest.mark.parametrize("hearer", [SOURCE, THIRD, SOURCES_REPLICA, TARGETS_REPLICA])
-def test_a_claim_that_one_node_heard_loses_nothing(hearer: int, has_replica: bool, down_ms: int) -> None:
+def test_a_claim_that_one_node_received_loses_nothing(hearer: int, has_replica: bool, down_ms: int) -> None:
     move = Move((hearer,), has_replica)
     move.wait(down_ms)
     move.target.start()
@@ -110,7 +112,7 @@ def test_a_claim_that_one_node_heard_loses_nothing(hearer: int, has_replica: boo
     assert hearer != SOURCE or owner is not move.source
 
 
-def test_a_late_witness_does_not_bring_a_claim_back() -> None:
+def test_a_late_update_does_not_restore_a_withdrawn_claim() -> None:
     move = Move((SOURCES_REPLICA,), has_replica=False)
     witness = move.world.processes[SOURCES_REPLICA]
     witness.crash()
@@ -122,7 +124,7 @@ def test_a_late_witness_does_not_bring_a_claim_back() -> None:
     assert move.owner_in_the_end() is move.source
 
 
-def test_a_target_in_doubt_helps_to_replace_a_dead_source() -> None:
+def test_a_target_that_is_verifying_its_claim_helps_to_replace_a_dead_source() -> None:
     move = Move((), has_replica=False)
     move.wait(LONG_MS)
     move.write()
@@ -168,7 +170,7 @@ def test_the_emptied_replica_of_a_dead_source_does_not_win_the_slot(seed: int) -
 
 
 @pytest.mark.parametrize("server", [SOURCE, SOURCES_REPLICA])
-def test_the_doubt_waits_for_a_source_without_address_and_for_its_successor(server: int) -> None:
+def test_verification_waits_for_a_source_without_address_and_for_its_successor(server: int) -> None:
     move = Move((), has_replica=False)
     move.wait(LONG_MS)
     if server == SOURCES_REPLICA:
@@ -187,7 +189,7 @@ def test_the_doubt_waits_for_a_source_without_address_and_for_its_successor(serv
     assert move.owner_in_the_end().index == server
 
 
-def test_the_doubt_lasts_while_the_data_set_loads(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_verification_waits_while_the_data_set_loads(monkeypatch: pytest.MonkeyPatch) -> None:
     move = Move((), has_replica=False)
     move.wait(LONG_MS)
     move.target.start()

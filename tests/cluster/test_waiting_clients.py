@@ -1,4 +1,4 @@
-"""Clients that wait, listen or watch while slots move hear what the real servers tell them, to the byte."""
+"""Blocked, subscribed and watching clients get the real servers' replies while slots move, byte for byte."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def told_when_a_key_goes_ahead(node: StillNode) -> list[bytes]:
 
 
 @pytest.mark.parametrize("compat", PEERS)
-def test_a_consumer_is_sent_after_its_stream(compat: str) -> None:
+def test_a_blocked_consumer_is_redirected_when_its_stream_migrates(compat: str) -> None:
     try:
         twins = Twins(compat, lambda members: nodes(members, compat))
     except ServerAbsent as absent:
@@ -77,7 +77,7 @@ def test_a_consumer_is_sent_after_its_stream(compat: str) -> None:
 
 
 @pytest.mark.parametrize("compat", PEERS)
-def test_whoever_waits_for_a_slot_that_leaves_is_told_where_to_go(compat: str) -> None:
+def test_blocked_clients_are_redirected_when_their_slot_leaves(compat: str) -> None:
     options = ["--cluster-require-full-coverage", "no"]
     try:
         twins = Twins(compat, lambda members: nodes(members, compat), options)

@@ -54,7 +54,7 @@ def sample(kind: int) -> Message:
 
 
 @pytest.mark.parametrize("kind", [PING, FAIL, PUBLISH, PUBLISHSHARD, UPDATE, MFSTART, MODULE])
-def test_a_packet_survives_both_ways(kind: int) -> None:
+def test_a_packet_round_trips(kind: int) -> None:
     packet = encode(sample(kind))
     assert frame_bytes(packet, 0) == len(packet)
     assert encode(decode(packet)) == packet
@@ -69,7 +69,7 @@ def test_a_light_packet_is_sixteen_bytes_and_the_message() -> None:
     assert (decode(packet).channel, decode(packet).payload) == (message.channel, message.payload)
 
 
-def test_a_header_has_the_documented_places() -> None:
+def test_a_header_has_the_documented_offsets() -> None:
     packet = encode(sample(PING))
     assert packet[:4] == b"RCmb"
     assert packet[40:80] == ME and packet[2128:2168] == OTHER
@@ -77,7 +77,7 @@ def test_a_header_has_the_documented_places() -> None:
     assert int.from_bytes(packet[2250:2252], "big") == 0x8123
 
 
-def test_a_packet_of_another_length_is_refused_and_the_link_stays() -> None:
+def test_a_packet_of_the_wrong_length_is_rejected_and_the_link_stays_open() -> None:
     for kind in (PING, FAIL, PUBLISH, UPDATE, MFSTART, MODULE):
         packet = bytearray(encode(sample(kind)) + b"x")
         packet[4:8] = len(packet).to_bytes(4, "big")
@@ -87,18 +87,18 @@ def test_a_packet_of_another_length_is_refused_and_the_link_stays() -> None:
 
 
 @pytest.mark.parametrize("head", [b"RCmc", b"GET / HTTP/1.1", b"RCmb" + bytes(4) + bytes(8), b"X"])
-def test_bytes_that_are_no_packets_close_the_link(head: bytes) -> None:
+def test_garbage_closes_the_link(head: bytes) -> None:
     with pytest.raises(BadStream):
         frame_bytes(head.ljust(14, b"\0") if len(head) > 4 else head, 0)
 
 
-def test_the_length_is_asked_for_until_the_kind_of_header_is_known() -> None:
+def test_the_frame_length_is_unknown_until_the_header_type_has_arrived() -> None:
     packet = encode(sample(PING))
     for size in range(14):
         assert frame_bytes(packet[:size], 0) == 0
 
 
-def test_damaged_packets_raise_nothing_but_what_is_promised() -> None:
+def test_damaged_packets_raise_only_the_documented_exceptions() -> None:
     chance = random.Random(1)
     packets = [encode(sample(kind)) for kind in (PING, FAIL, PUBLISH, UPDATE, MODULE)]
     refused = 0

@@ -1,4 +1,4 @@
-"""Commands on bits without a server: what they say to events, AOF and replicas, and the operations of Redis 8.2."""
+"""Commands on bits without a server: their events and propagation, and the operations of Redis 8.2."""
 
 import pytest
 
@@ -26,7 +26,7 @@ EFFECTS = [
 ]
 
 
-def test_each_command_says_what_it_did() -> None:
+def test_each_command_reports_its_changes() -> None:
     caller = Caller((bitmaps.COMMANDS, strings.COMMANDS), REDIS_70)
     caller.state.notify_mask |= 1 << 11  # misses
     for line, events, propagated, changes in EFFECTS:
@@ -110,9 +110,7 @@ def test_no_bit_is_set_beyond_the_limit() -> None:
         ("i64", -(2**63), -(2**63)),
     ],
 )
-def test_what_lies_too_far_below_a_field_is_saturated_as_the_real_servers_do(
-    kind: str, value: int, held: int
-) -> None:
+def test_a_large_underflow_saturates_as_in_the_real_servers(kind: str, value: int, held: int) -> None:
     caller = Caller((bitmaps.COMMANDS,), REDIS_70)
     caller.line(f"BITFIELD k OVERFLOW SAT SET {kind} 0 {value}")
     assert caller.line(f"BITFIELD k GET {kind} 0") == [held]

@@ -27,7 +27,7 @@ def dumped(caller: Caller, key: str) -> bytes:
 
 
 @pytest.mark.parametrize(("compat", "version"), [(REDIS_70, 10), (REDIS_72, 11), (VALKEY_80, 11)])
-def test_a_payload_states_the_version_of_the_server_that_is_answered_as(compat: Compat, version: int) -> None:
+def test_a_payload_has_the_rdb_version_of_the_emulated_server(compat: Compat, version: int) -> None:
     caller = Caller(GROUPS, compat)
     caller.line("SET k v")
     assert dumped(caller, "k")[-10:-8] == bytes([version, 0])
@@ -72,7 +72,7 @@ def test_a_stream_comes_back_with_its_groups() -> None:
     assert value_content(restored) == value_content(stream)
 
 
-def test_a_relative_expiry_is_propagated_as_a_moment() -> None:
+def test_a_relative_expiry_is_propagated_as_an_absolute_time() -> None:
     caller = Caller(GROUPS)
     caller.call("RESTORE", "k", "5000", PAYLOAD, "REPLACE")
     moment = str(NOW_MS + 5000).encode()
@@ -84,7 +84,7 @@ def test_a_relative_expiry_is_propagated_as_a_moment() -> None:
     assert caller.session.db.expire_time(b"j") == NOW_MS + 1
 
 
-def test_a_moment_that_has_passed_restores_nothing_but_may_replace() -> None:
+def test_an_expiry_in_the_past_restores_nothing_but_may_replace() -> None:
     caller = Caller(GROUPS)
     assert caller.call("RESTORE", "k", "1000", PAYLOAD, "ABSTTL") == b"OK"
     assert (caller.events, caller.modified) == ([], [])
@@ -95,7 +95,7 @@ def test_a_moment_that_has_passed_restores_nothing_but_may_replace() -> None:
     assert not caller.session.db.exists(b"k")
 
 
-def test_idle_time_and_frequency_are_taken_as_the_policy_keeps_them() -> None:
+def test_idle_time_and_frequency_are_applied_according_to_the_policy() -> None:
     caller = Caller(GROUPS)
     caller.call("RESTORE", "k", "0", PAYLOAD, "IDLETIME", "50")
     assert caller.session.db.access_field(b"k") == (NOW_MS // 1000 - 50) & 0xFFFFFF
@@ -121,7 +121,7 @@ def test_idle_time_and_frequency_are_taken_as_the_policy_keeps_them() -> None:
         (["n", "0", with_sum(b"\x05\x01m\x0b\x00")], b"ERR Bad data format"),
     ],
 )
-def test_what_cannot_be_restored_says_why(arguments: list[bytes | str], error: bytes) -> None:
+def test_a_failed_restore_gives_the_reason(arguments: list[bytes | str], error: bytes) -> None:
     caller = Caller(GROUPS)
     caller.line("SET k v")
     with pytest.raises(CommandError) as caught:
@@ -129,7 +129,7 @@ def test_what_cannot_be_restored_says_why(arguments: list[bytes | str], error: b
     assert caught.value.message == error
 
 
-def test_a_payload_of_another_make_is_taken() -> None:
+def test_a_payload_of_another_implementation_is_accepted() -> None:
     """Valkey 9 writes version 80; a hash with expiring fields keeps its fields."""
     caller = Caller(GROUPS)
     body = b"\x16\x01\x01f\x01v" + b"\xff" * 8 + b"\x50\x00"
@@ -140,7 +140,9 @@ def test_a_payload_of_another_make_is_taken() -> None:
 @pytest.mark.parametrize(
     ("compat", "version", "kind"), [(REDIS_70, 12, 24), (REDIS_72, 12, 24), (VALKEY_80, 80, 22)]
 )
-def test_expiring_fields_travel_in_a_payload_that_knows_them(compat: Compat, version: int, kind: int) -> None:
+def test_expiring_fields_use_a_payload_version_that_supports_them(
+    compat: Compat, version: int, kind: int
+) -> None:
     caller = Caller((*GROUPS, hash_expiry.COMMANDS), compat)
     caller.line("HSET k a 1 b 2")
     caller.line("HPEXPIRE k 500 FIELDS 1 a")
@@ -156,7 +158,7 @@ def test_expiring_fields_travel_in_a_payload_that_knows_them(compat: Compat, ver
 @pytest.mark.parametrize(
     ("compat", "lazily", "told"), [(REDIS_70, 1, b"DEL"), (VALKEY_80, 1, b"UNLINK"), (VALKEY_80, 0, b"DEL")]
 )
-def test_a_payload_whose_time_is_over_removes_what_it_was_to_replace(
+def test_an_expired_payload_deletes_the_key_that_it_replaces(
     compat: Compat, lazily: int, told: bytes
 ) -> None:
     caller = Caller(GROUPS, compat)

@@ -1,4 +1,4 @@
-"""Commands on places without a server: what they say to events, AOF and replicas, and the order of results."""
+"""Geo commands without a server: their events and propagation, and the order of results."""
 
 import pytest
 
@@ -27,7 +27,7 @@ EFFECTS = [
 
 
 @pytest.mark.parametrize("compat", [REDIS_70, VALKEY_80])
-def test_each_command_says_what_the_real_server_says(compat: Compat) -> None:
+def test_each_command_replies_like_the_real_server(compat: Compat) -> None:
     caller = Caller((geo.COMMANDS, zsets.COMMANDS), compat)
     for line, events, propagated, changes in EFFECTS:
         dirty = caller.state.dirty
@@ -38,7 +38,7 @@ def test_each_command_says_what_the_real_server_says(compat: Compat) -> None:
         assert (line, sent, caller.state.dirty - dirty) == (line, propagated, changes)
 
 
-def test_results_come_nearest_first_as_far_as_they_are_counted() -> None:
+def test_results_are_nearest_first_with_count() -> None:
     caller = Caller((geo.COMMANDS,))
     for number in range(100):
         caller.line(f"GEOADD g {13 + (number * 37 % 100) / 1000} 38 m{number * 37 % 100}")

@@ -1,4 +1,4 @@
-"""Fields that expire, without a server: replies, what is absent when, and what watches, events and followers hear."""
+"""Hash field expiry without a server: replies, when fields disappear, WATCH, events and propagation."""
 
 import pytest
 
@@ -61,7 +61,7 @@ def test_each_field_has_its_own_answer(caller: Caller) -> None:
         ("HPEXPIREAT h 1700000000005 FIELDS 1 a", 1_700_000_000_005),
     ],
 )
-def test_followers_hear_the_absolute_time(caller: Caller, line: str, time_ms: int) -> None:
+def test_the_absolute_time_is_propagated(caller: Caller, line: str, time_ms: int) -> None:
     caller.line("HSET h a 1")
     assert caller.line(line) == [1]
     assert caller.propagated == [[b"HPEXPIREAT", b"h", b"%d" % time_ms, b"FIELDS", b"1", b"a"]]
@@ -72,7 +72,7 @@ def test_followers_hear_the_absolute_time(caller: Caller, line: str, time_ms: in
     assert caller.line("HPTTL h FIELDS 1 a") == [time_ms - START_MS]
 
 
-def test_only_fields_that_were_set_are_told(caller: Caller) -> None:
+def test_only_fields_that_were_set_are_propagated(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2 c 3")
     caller.line("HPEXPIREAT h 1700000000500 FIELDS 1 a")
     assert caller.line("HPEXPIREAT h 1700000000400 NX FIELDS 3 a b x") == [0, 1, -2]
@@ -93,7 +93,7 @@ def test_conditions(caller: Caller, option: str, plain: int, shorter: int, equal
         assert caller.line(f"HEXPIRE h {seconds} {option} FIELDS 2 a b") == [answer, plain]
 
 
-def test_a_time_that_is_over_takes_the_field(caller: Caller) -> None:
+def test_an_expiry_in_the_past_deletes_the_field(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2 c 3")
     assert caller.line("HPEXPIREAT h 5 FIELDS 2 a b") == [2, 2]
     assert caller.propagated == [[b"HDEL", b"h", b"a", b"b"]]
@@ -103,7 +103,7 @@ def test_a_time_that_is_over_takes_the_field(caller: Caller) -> None:
     assert caller.content() == {}
 
 
-def test_a_replica_keeps_a_field_whose_time_is_over(caller: Caller) -> None:
+def test_a_replica_keeps_an_expired_field(caller: Caller) -> None:
     caller.line("HSET h a 1")
     caller.state.expires_now = False
     caller.state.hides_expired = False
@@ -152,13 +152,13 @@ def test_refusals(caller: Caller, line: str, message: str) -> None:
     assert caller.content() == before
 
 
-def test_the_last_time_that_the_file_format_holds_can_be_set(caller: Caller) -> None:
+def test_the_latest_expiry_that_rdb_can_store_is_accepted(caller: Caller) -> None:
     caller.line("HSET h a 1")
     assert caller.line(f"HPEXPIREAT h {LAST_REDIS_EXPIRE_MS} FIELDS 1 a") == [1]
     assert caller.line("HPEXPIRETIME h FIELDS 1 a") == [LAST_REDIS_EXPIRE_MS]
 
 
-def test_hpersist_ends_it(caller: Caller) -> None:
+def test_hpersist_removes_the_expiry(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2")
     caller.line("HEXPIRE h 10 FIELDS 1 a")
     assert caller.line("HPERSIST h FIELDS 3 a b x") == [1, -1, -2]
@@ -174,7 +174,7 @@ def test_hpersist_ends_it(caller: Caller) -> None:
 
 @pytest.mark.parametrize("size", [6, 400, 3000])
 @pytest.mark.parametrize("is_replica", [False, True])
-def test_a_due_field_is_absent_for_every_command(caller: Caller, size: int, is_replica: bool) -> None:
+def test_an_expired_field_is_absent_for_every_command(caller: Caller, size: int, is_replica: bool) -> None:
     filled(caller, size)
     later(caller, 100)
     assert caller.line("HLEN h") == size, "a field lives through its last millisecond"
@@ -225,7 +225,7 @@ def test_a_replica_hides_and_never_removes(caller: Caller) -> None:
     assert caller.line("HDEL h f0 f2 f4") == 3
 
 
-def test_a_hash_of_due_fields_alone_is_empty_on_a_replica(caller: Caller) -> None:
+def test_a_hash_of_only_expired_fields_is_empty_on_a_replica(caller: Caller) -> None:
     filled(caller, 3, 1)
     later(caller, 1000)
     caller.state.expires_now = False
@@ -237,7 +237,7 @@ def test_a_hash_of_due_fields_alone_is_empty_on_a_replica(caller: Caller) -> Non
     assert caller.line("HSCAN h 0") == [b"0", []]
 
 
-def test_hset_makes_a_field_stay_and_hincrby_does_not(caller: Caller) -> None:
+def test_hset_removes_the_expiry_and_hincrby_keeps_it(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2 c 3 d 4")
     caller.line("HEXPIRE h 10 FIELDS 4 a b c d")
     assert caller.line("HSET h a 5") == 0
@@ -252,7 +252,7 @@ def test_hset_makes_a_field_stay_and_hincrby_does_not(caller: Caller) -> None:
 
 
 @pytest.mark.parametrize("size", [6, 3000])
-def test_a_field_that_was_due_begins_anew(caller: Caller, size: int) -> None:
+def test_an_expired_field_is_recreated_from_scratch(caller: Caller, size: int) -> None:
     filled(caller, size)
     later(caller, 1000)
     assert caller.line(f"HINCRBY h f{size - 2} 5") == 5
@@ -263,7 +263,7 @@ def test_a_field_that_was_due_begins_anew(caller: Caller, size: int) -> None:
     assert caller.line("HLEN h") == size // 2 + 3
 
 
-def test_what_a_lookup_removes_is_told(caller: Caller) -> None:
+def test_lazy_expiry_of_fields_is_propagated(caller: Caller) -> None:
     filled(caller, 6)
     later(caller, 101)
     caller.line("HGET h f1")
@@ -275,7 +275,7 @@ def test_what_a_lookup_removes_is_told(caller: Caller) -> None:
     assert caller.expired_fields == []
 
 
-def test_the_key_goes_with_the_last_field(caller: Caller) -> None:
+def test_the_key_is_deleted_with_its_last_field(caller: Caller) -> None:
     filled(caller, 4, 1)
     later(caller, 101)
     assert caller.line("HSET h x 1") == 1
@@ -287,7 +287,7 @@ def test_the_key_goes_with_the_last_field(caller: Caller) -> None:
 
 
 @pytest.mark.parametrize("size", [4, 3000])
-def test_the_cycle_removes_due_fields(caller: Caller, size: int) -> None:
+def test_active_expiry_removes_fields(caller: Caller, size: int) -> None:
     filled(caller, size)
     later(caller, 100)
     sweep(caller)
@@ -303,7 +303,7 @@ def test_the_cycle_removes_due_fields(caller: Caller, size: int) -> None:
     assert value.length() == size // 2
 
 
-def test_the_cycle_takes_the_key_with_the_last_field(caller: Caller) -> None:
+def test_active_expiry_deletes_the_key_with_its_last_field(caller: Caller) -> None:
     filled(caller, 5, 1)
     later(caller, 500)
     sweep(caller)
@@ -312,7 +312,7 @@ def test_the_cycle_takes_the_key_with_the_last_field(caller: Caller) -> None:
     assert caller.session.db.used_bytes() == Caller(GROUPS).session.db.used_bytes()
 
 
-def test_times_that_were_put_off_are_obeyed(caller: Caller) -> None:
+def test_postponed_expiry_times_are_respected(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2")
     caller.line("HPEXPIRE h 100 FIELDS 1 a")
     caller.line("HPEXPIRE h 500 FIELDS 2 a b")
@@ -331,7 +331,7 @@ def test_times_that_were_put_off_are_obeyed(caller: Caller) -> None:
 @pytest.mark.parametrize(
     "removal", ["DEL h", "FLUSHDB", "FLUSHALL", "HDEL h a b", "HSET h a 1 b 2", "RENAME k h"]
 )
-def test_a_hash_that_is_gone_is_forgotten(caller: Caller, removal: str) -> None:
+def test_a_deleted_hash_leaves_the_expiry_index(caller: Caller, removal: str) -> None:
     caller.line("HSET h a 1 b 2")
     caller.line("HEXPIRE h 10 FIELDS 2 a b")
     caller.line("HSET k a 1")
@@ -344,7 +344,7 @@ def test_a_hash_that_is_gone_is_forgotten(caller: Caller, removal: str) -> None:
 
 
 @pytest.mark.parametrize("size", [4, 400])
-def test_times_follow_a_key_that_is_moved_or_copied(caller: Caller, size: int) -> None:
+def test_expiry_times_follow_a_key_that_is_moved_or_copied(caller: Caller, size: int) -> None:
     filled(caller, size)
     caller.line("RENAME h g")
     caller.line("COPY g c")
@@ -362,7 +362,7 @@ def test_times_follow_a_key_that_is_moved_or_copied(caller: Caller, size: int) -
     assert [databases[i].timed_hashes.count() for i in (0, 1)] == [0, 0]
 
 
-def test_sort_does_not_see_a_due_field(caller: Caller) -> None:
+def test_sort_does_not_see_an_expired_field(caller: Caller) -> None:
     caller.line("HSET w1 f 5 g 1")
     caller.line("HPEXPIRE w1 10 FIELDS 1 f")
     caller.session.db.set_string(b"x", b"1", 0, False)
@@ -425,7 +425,7 @@ def test_hsetex_conditions_hold_for_all_fields_or_none(caller: Caller) -> None:
     assert caller.line("HSETEX h FXX FIELDS 1 a 3") == 0
 
 
-def test_hsetex_with_a_time_that_is_over_removes(caller: Caller) -> None:
+def test_hsetex_with_an_expiry_in_the_past_deletes(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2")
     assert caller.line("HSETEX h EXAT 1 FIELDS 2 a 9 x 9") == 1
     assert caller.propagated == [[b"HDEL", b"h", b"a"]]
@@ -436,7 +436,7 @@ def test_hsetex_with_a_time_that_is_over_removes(caller: Caller) -> None:
     assert caller.content() == {}
 
 
-def test_hgetdel_takes_fields_and_with_the_last_the_key(caller: Caller) -> None:
+def test_hgetdel_deletes_fields_and_the_key_with_the_last_one(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2 c 3")
     assert caller.line("HGETDEL h FIELDS 3 a x a") == [b"1", None, None]
     assert caller.propagated == [[b"HDEL", b"h", b"a"]]

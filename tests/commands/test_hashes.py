@@ -1,4 +1,4 @@
-"""Hash commands without a server: replies, and what they say to watches, events, AOF and replicas."""
+"""Hash commands without a server: replies, WATCH, events and propagation."""
 
 import pytest
 
@@ -52,7 +52,7 @@ def test_hsetnx_never_overwrites(caller: Caller) -> None:
     assert caller.line("HGET h a") == b"1"
 
 
-def test_the_last_field_takes_the_key_with_it(caller: Caller) -> None:
+def test_removing_the_last_field_deletes_the_key(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2")
     assert caller.line("HDEL h a x") == 1
     assert caller.events == [(b"hdel", b"h")]
@@ -124,7 +124,7 @@ def test_a_missing_hash_reads_as_empty(caller: Caller) -> None:
 
 
 @pytest.mark.parametrize("entries", [0, 128])
-def test_reading_is_the_same_in_both_forms(caller: Caller, entries: int) -> None:
+def test_reading_is_the_same_in_both_encodings(caller: Caller, entries: int) -> None:
     caller.limits.hash_max_listpack_entries = entries
     caller.line("HSET h a 1 number 12 b two")
     assert sorted(caller.line("HKEYS h")) == [b"a", b"b", b"number"]  # type: ignore[call-overload]

@@ -1,4 +1,4 @@
-"""HyperLogLog commands without a server: what they say, what they keep, what they refuse."""
+"""HyperLogLog commands without a server: propagation, stored bytes and errors."""
 
 import pytest
 
@@ -29,7 +29,7 @@ def new_caller() -> Caller:
     return Caller((hyperloglog.COMMANDS, strings.COMMANDS))
 
 
-def test_each_command_says_what_the_real_server_says() -> None:
+def test_each_command_replies_like_the_real_server() -> None:
     caller = new_caller()
     for line, events, changes, reply in EFFECTS:
         dirty = caller.state.dirty
@@ -58,7 +58,7 @@ def test_an_estimate_beyond_64_bits_is_answered_and_stored() -> None:
     assert caller.call("GET", "h") == b"HYLL" + bytes(11) + b"\x80" + registers
 
 
-def test_a_dense_one_is_changed_in_place() -> None:
+def test_a_dense_hyperloglog_is_changed_in_place() -> None:
     caller = new_caller()
     caller.call("PFADD", "h", *[f"element {n}" for n in range(5000)])
     assert caller.line("PFDEBUG ENCODING h") == b"dense"
@@ -73,7 +73,7 @@ def test_a_dense_one_is_changed_in_place() -> None:
 
 
 @pytest.mark.parametrize("change", ["APPEND h x", "SETRANGE h 0 X", "SETRANGE h 4 \x07"])
-def test_a_dense_one_that_another_command_broke_is_refused(change: str) -> None:
+def test_a_dense_hyperloglog_that_another_command_corrupted_is_rejected(change: str) -> None:
     caller = new_caller()
     caller.call("PFADD", "h", *[f"element {n}" for n in range(5000)])
     caller.line("PFADD h another")
@@ -86,7 +86,7 @@ def test_a_dense_one_that_another_command_broke_is_refused(change: str) -> None:
     "line", ["PFADD h x", "PFCOUNT h", "PFCOUNT h k", "PFMERGE d h", "PFDEBUG TODENSE h"]
 )
 @pytest.mark.parametrize("runs", [b"", b"\x7f", b"\x00" * 100, b"\xff" * 4000])
-def test_a_corrupted_one_is_refused_and_stays_as_it_is(line: str, runs: bytes) -> None:
+def test_a_corrupted_hyperloglog_is_rejected_and_unchanged(line: str, runs: bytes) -> None:
     caller = new_caller()
     damaged = b"HYLL\x01" + bytes(10) + b"\x80" + runs
     caller.call("SET", "h", damaged)

@@ -95,7 +95,7 @@ def test_sort_keeps_the_last_destination_and_is_not_fooled_by_values() -> None:
     assert [position for position, _ in sort_keys(b"SORT src STORE".split())] == [1]
 
 
-def test_migrate_takes_its_key_or_those_behind_keys() -> None:
+def test_migrate_uses_its_key_argument_or_those_after_keys() -> None:
     assert [p for p, _ in migrate_keys(b"MIGRATE h 1 k 0 10 COPY".split(b" "))] == [3]
     assert [p for p, _ in migrate_keys(b"MIGRATE h 1  0 10 AUTH KEYS KEYS a b".split(b" "))] == [9, 10]
     assert migrate_keys(b"MIGRATE h 1 k 0 10 KEYS a".split(b" ")) == []

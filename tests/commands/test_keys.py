@@ -1,4 +1,4 @@
-"""Key commands without a server: what they say to events, AOF and replicas, as the real servers were seen to."""
+"""Key commands without a server: their events and propagation, as observed on the real servers."""
 
 import pytest
 
@@ -69,7 +69,7 @@ def say(caller: Caller, line: str) -> None:
         caller.line(line)
 
 
-def test_each_command_says_what_the_real_server_says() -> None:
+def test_each_command_replies_like_the_real_server() -> None:
     caller = Caller(GROUPS, REDIS_70)
     caller.state.notify_mask = NOTIFY_ALL | NOTIFY_NEW | NOTIFY_KEY_MISS
     for line, events, propagated in EFFECTS:
@@ -81,7 +81,7 @@ def test_each_command_says_what_the_real_server_says() -> None:
 
 
 @pytest.mark.parametrize("command", ["RENAME {} new", "RENAMENX {} new", "COPY {} new", "MOVE {} 1"])
-def test_expire_time_and_encoding_travel_with_the_key(command: str) -> None:
+def test_expire_time_and_encoding_move_with_the_key(command: str) -> None:
     for key, make in (
         ("string", ["SET string 1", "APPEND string 2"]),
         ("long", ["SET long " + "x" * 3000, "APPEND long y"]),
@@ -103,7 +103,7 @@ def test_expire_time_and_encoding_travel_with_the_key(command: str) -> None:
         assert db.exists(key.encode()) == command.startswith("COPY")
 
 
-def test_a_copy_is_another_value() -> None:
+def test_a_copy_is_independent() -> None:
     caller = Caller(GROUPS)
     caller.line("SADD s " + " ".join(f"member:{n}" for n in range(200)))
     caller.line("COPY s t")
@@ -136,7 +136,7 @@ def test_swapdb_exchanges_keys_and_leaves_clients_where_they_are() -> None:
     assert caller.line("GET here") == b"1"
 
 
-def test_keys_does_not_show_what_is_due() -> None:
+def test_keys_hides_expired_keys() -> None:
     caller = Caller(GROUPS)
     caller.line("MSET a 1 b 1 c 1")
     caller.line("PEXPIRE b 5")
@@ -169,7 +169,7 @@ def test_scan_goes_through_everything_in_steps_of_about_count() -> None:
     assert 10 <= steps <= 25
 
 
-def test_scan_removes_what_is_due_and_filters_by_type() -> None:
+def test_scan_removes_expired_keys_and_filters_by_type() -> None:
     caller = Caller(GROUPS)
     caller.line("SET old v PX 5")
     caller.line("SET new v")
@@ -182,9 +182,7 @@ def test_scan_removes_what_is_due_and_filters_by_type() -> None:
 @pytest.mark.parametrize(
     ("policy", "references"), [("allkeys-lru", 1), ("volatile-lfu", 1), ("allkeys-random", 2147483647)]
 )
-def test_small_integers_are_not_shared_where_eviction_asks_for_their_last_use(
-    policy: str, references: int
-) -> None:
+def test_small_integers_are_not_shared_under_lru_eviction(policy: str, references: int) -> None:
     caller = Caller(GROUPS)
     caller.line("SET n 1")
     caller.state.limits.maxmemory_policy = POLICIES[policy.encode()]

@@ -5,7 +5,7 @@ import random
 from fuzz.payload_fuzz import Fuzzer, campaign, real_bodies
 
 
-def test_damaged_payloads_are_refused_or_make_sound_values() -> None:
+def test_damaged_payloads_are_refused_or_give_valid_values() -> None:
     fuzzer = campaign(3000, seed=1)
     assert fuzzer.refused > 500
     assert {name.split()[0] for name in fuzzer.taken} == {"string", "list", "set", "hash", "zset", "stream"}
@@ -20,6 +20,6 @@ def test_payloads_of_every_encoding_are_in_the_collection() -> None:
     assert Fuzzer(random.Random(1)).library_body[0] == 245
 
 
-def test_without_the_deep_check_doubled_members_are_taken_and_do_no_harm() -> None:
+def test_without_the_deep_check_duplicate_members_are_accepted_and_harmless() -> None:
     fuzzer = campaign(400, seed=3, deep=False)
     assert fuzzer.taken["hash listpack"] > 5 and fuzzer.taken["set listpack"] > 5

@@ -1,4 +1,4 @@
-"""Set commands without a server: replies, and what they say to watches, events, AOF and replicas."""
+"""Set commands without a server: replies, WATCH, events and propagation."""
 
 import pytest
 from hypothesis import given
@@ -31,7 +31,7 @@ def encoding(caller: Caller, key: bytes) -> bytes | None:
     return caller.session.db.encoding(key)
 
 
-def test_sadd_says_nothing_when_nothing_is_new(caller: Caller) -> None:
+def test_sadd_without_new_members_reports_no_change(caller: Caller) -> None:
     fill(caller, "s", "a", "b")
     assert caller.events == [(b"new", b"s"), (b"sadd", b"s")]
     assert caller.line("SADD s a b") == 0
@@ -49,7 +49,7 @@ def test_every_member_counts_as_a_change(caller: Caller) -> None:
     assert caller.state.dirty == 11
 
 
-def test_the_last_member_takes_the_key_with_it(caller: Caller) -> None:
+def test_removing_the_last_member_deletes_the_key(caller: Caller) -> None:
     fill(caller, "s", "a", "b")
     assert caller.line("SREM s a x") == 1
     assert caller.events == [(b"srem", b"s")]
@@ -58,7 +58,7 @@ def test_the_last_member_takes_the_key_with_it(caller: Caller) -> None:
     assert caller.content() == {}
 
 
-def test_smove_takes_from_one_and_gives_to_the_other(caller: Caller) -> None:
+def test_smove_moves_a_member(caller: Caller) -> None:
     fill(caller, "s", "a", "b")
     assert caller.line("SMOVE s d a") == 1
     assert caller.events == [(b"srem", b"s"), (b"new", b"d"), (b"sadd", b"d")]
@@ -72,7 +72,7 @@ def test_smove_takes_from_one_and_gives_to_the_other(caller: Caller) -> None:
     assert caller.modified == [b"s"]
 
 
-def test_spop_tells_replicas_which_member_went(caller: Caller) -> None:
+def test_spop_propagates_the_removed_member(caller: Caller) -> None:
     fill(caller, "s", "a", "b")
     taken = caller.line("SPOP s")
     assert caller.propagated == [[b"SREM", b"s", taken]]
@@ -96,7 +96,7 @@ def test_spop_of_everything_removes_the_key(lazily: int, removed: bytes) -> None
 
 
 @pytest.mark.parametrize(("compat", "commands"), [(REDIS_70, 1200), (REDIS_72, 2), (VALKEY_80, 2)])
-def test_spop_of_many_is_propagated_in_pieces(compat: Compat, commands: int) -> None:
+def test_spop_of_many_is_propagated_in_batches(compat: Compat, commands: int) -> None:
     caller = Caller(GROUPS, compat)
     everything = [f"m{number}" for number in range(1500)]
     fill(caller, "s", *everything)
@@ -121,7 +121,7 @@ def test_spop_of_many_is_propagated_in_pieces(compat: Compat, commands: int) -> 
         (REDIS_72, "m", 100, 90, b"listpack"),
     ],
 )
-def test_few_that_stay_after_spop_begin_a_new_set(
+def test_spop_of_most_members_rebuilds_the_set(
     compat: Compat, prefix: str, size: int, count: int, form: bytes
 ) -> None:
     caller = Caller(GROUPS, compat)
@@ -135,7 +135,7 @@ MEMBERS = st.lists(st.one_of(st.integers(0, 12).map(str), st.sampled_from("abcde
 
 
 @given(st.lists(MEMBERS, min_size=1, max_size=4), st.sampled_from([REDIS_70, REDIS_72]), st.booleans())
-def test_set_algebra_is_that_of_sets(groups: list[list[str]], compat: Compat, store: bool) -> None:
+def test_set_operations_match_python_sets(groups: list[list[str]], compat: Compat, store: bool) -> None:
     caller = Caller(GROUPS, compat)
     caller.limits.set_max_listpack_entries = 6
     keys = [f"s{number}" for number in range(len(groups))]
@@ -160,13 +160,13 @@ def test_set_algebra_is_that_of_sets(groups: list[list[str]], compat: Compat, st
     assert caller.call("SINTERCARD", str(len(keys)), *keys, "LIMIT", "2") == min(2, len(expected["SINTER"]))
 
 
-def test_an_empty_result_says_nothing_where_nothing_was(caller: Caller) -> None:
+def test_an_empty_result_on_a_missing_key_reports_no_change(caller: Caller) -> None:
     fill(caller, "s", "a")
     assert caller.line("SINTERSTORE d s nothing") == 0
     assert caller.modified == []
 
 
-def test_a_stored_result_forgets_the_expire_time(caller: Caller) -> None:
+def test_a_stored_result_clears_the_expire_time(caller: Caller) -> None:
     fill(caller, "s", "a")
     fill(caller, "d", "b")
     caller.session.db.set_expire(b"d", 1_800_000_000_000)
@@ -242,7 +242,7 @@ COMMAND_LINES = st.tuples(
 
 
 @given(st.lists(COMMAND_LINES, max_size=25), st.sampled_from([REDIS_70, REDIS_72]))
-def test_a_key_changes_if_and_only_if_it_is_said_so(
+def test_a_change_is_reported_if_and_only_if_the_key_changed(
     lines: list[tuple[str, list[str]]], compat: Compat
 ) -> None:
     caller = Caller((sets.COMMANDS,), compat)

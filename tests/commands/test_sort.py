@@ -1,4 +1,4 @@
-"""SORT by number: whole numbers take a shorter way, and the order is the same."""
+"""SORT by number: integers use a fast path, which gives the same order."""
 
 import random
 
@@ -27,7 +27,7 @@ def test_elements_are_ordered_by_number_and_then_by_their_bytes(
 
 @pytest.mark.parametrize("others", [[], [b"3.5"]])
 @pytest.mark.parametrize("options", ["", " DESC", " BY nosort", " BY nosort DESC"])
-def test_a_window_is_a_part_of_the_whole(others: list[bytes], options: str) -> None:
+def test_limit_returns_a_slice_of_the_full_result(others: list[bytes], options: str) -> None:
     numbers = random.Random(2)
     elements = [b"%d" % numbers.randrange(-3000, 3000) for _ in range(5000)] + others
     caller = Caller((lists.COMMANDS, sort.COMMANDS))

@@ -46,7 +46,7 @@ def test_keepref_deletes_and_leaves_references(caller: Caller) -> None:
     assert caller.line("XLEN s") == 1
 
 
-def test_delref_takes_references_along_also_dangling_ones(caller: Caller) -> None:
+def test_delref_also_deletes_references_even_dangling_ones(caller: Caller) -> None:
     assert caller.line("XDELEX s DELREF IDS 1 2-0") == [1]
     assert caller.propagated == [
         [b"XACK", b"s", b"g", b"2-0"],
@@ -77,7 +77,7 @@ def test_xackdel_acknowledges_and_deletes(caller: Caller) -> None:
     assert (pending(caller, "g"), pending(caller, "h")) == ([b"3-0"], [b"2-0"])
 
 
-def test_xackdel_acked_keeps_what_others_owe(caller: Caller) -> None:
+def test_xackdel_acked_keeps_entries_that_other_groups_have_pending(caller: Caller) -> None:
     assert caller.line("XACKDEL s g ACKED IDS 1 2-0") == [2]
     assert caller.propagated == [[b"XACK", b"s", b"g", b"2-0"]]
     assert caller.line("XACKDEL s h ACKED IDS 1 2-0") == [1]
@@ -89,7 +89,7 @@ def test_xackdel_delref(caller: Caller) -> None:
     assert (pending(caller, "g"), pending(caller, "h")) == ([b"3-0"], [])
 
 
-def test_where_there_is_nothing(caller: Caller) -> None:
+def test_missing_keys_and_entries(caller: Caller) -> None:
     assert caller.line("XDELEX nokey DELREF IDS 2 1-0 2-0") == [-1, -1]
     assert caller.line("XACKDEL nokey g IDS 1 1-0") == [-1]
     assert caller.line("XACKDEL s nogroup IDS 1 1-0") == [-1]

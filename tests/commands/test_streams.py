@@ -1,4 +1,4 @@
-"""Commands on streams: what they reply, what they tell of, and what AOF and replicas see of them."""
+"""Stream commands: replies, events and propagation."""
 
 import pytest
 
@@ -53,7 +53,7 @@ def with_group(compat: Compat = REDIS_72) -> StreamCaller:
     return server
 
 
-def test_a_generated_id_is_told_as_it_was_generated() -> None:
+def test_a_generated_id_is_propagated() -> None:
     server = caller()
     assert server.line("XADD s * f v") == NOW + b"-0"
     assert told(server) == ["XADD s 1700000000000-0 f v"]
@@ -71,7 +71,7 @@ def test_the_clock_may_go_back() -> None:
     assert server.line("XADD s * f v") == b"1700000000009-6"
 
 
-def test_approximate_trimming_is_told_exactly() -> None:
+def test_approximate_trimming_is_propagated_exactly() -> None:
     server = caller()
     server.limits.stream_node_max_entries = 2
     for number in range(1, 8):
@@ -103,7 +103,7 @@ def test_approximate_trimming_is_told_exactly() -> None:
         ("XINFO STREAM no", b"ERR no such key"),
     ],
 )  # fmt: skip
-def test_a_fault_is_named_as_redis_names_it(line: str, message: bytes) -> None:
+def test_errors_match_redis(line: str, message: bytes) -> None:
     server = with_group()
     with pytest.raises(CommandError) as caught:
         server.line(line)
@@ -136,7 +136,7 @@ def test_redis_8_8_propagates_a_consumer_that_gets_no_entry(ending: str) -> None
     assert told(server) == []
 
 
-def test_what_a_group_is_told_without_acknowledgement() -> None:
+def test_propagation_of_reads_with_noack() -> None:
     server = with_group()
     server.line("XREADGROUP GROUP g c NOACK STREAMS s >")
     assert told(server) == ["XGROUP CREATECONSUMER s g c", "XGROUP SETID s g 3-1 ENTRIESREAD 3"]
@@ -155,7 +155,7 @@ def test_a_deleted_entry_is_null_in_the_history_and_leaves_with_a_claim() -> Non
     assert server.line("XACK s g 1-1 2-1 3-1") == 2
 
 
-def test_autoclaim_goes_on_where_it_stopped() -> None:
+def test_autoclaim_continues_where_it_stopped() -> None:
     server = with_group()
     server.line("XREADGROUP GROUP g c STREAMS s >")
     assert server.line("XAUTOCLAIM s g d 0 0 COUNT 2 JUSTID") == [b"3-1", [b"1-1", b"2-1"], []]
@@ -172,7 +172,7 @@ def test_since_72_a_consumer_that_finds_nothing_is_created_all_the_same(compat: 
     assert isinstance(consumers, list) and len(consumers) == created
 
 
-def test_who_waits_for_what_comes_next_waits_beyond_the_last_id() -> None:
+def test_blocking_on_dollar_waits_for_ids_after_the_last() -> None:
     server = with_group()
     argv = [b"XREAD", b"BLOCK", b"0", b"STREAMS", b"s", b"$"]
     function = server.commands[b"xread"].function
@@ -191,7 +191,7 @@ def test_streams_are_a_map_in_resp3(protocol: int) -> None:
     assert reply.startswith(b"*1\r\n*2\r\n$1\r\ns\r\n" if protocol == 2 else b"%1\r\n$1\r\ns\r\n")
 
 
-def test_the_lag_is_unknown_behind_a_gap() -> None:
+def test_the_lag_is_unknown_after_a_gap() -> None:
     server = with_group()
     server.line("XADD s 4-1 f v")
     server.line("XDEL s 2-1")

@@ -1,4 +1,4 @@
-"""String commands without a server: what they say to events, AOF and replicas, as the real servers were seen to."""
+"""String commands without a server: their events and propagation, as observed on the real servers."""
 
 import pytest
 
@@ -41,7 +41,7 @@ EFFECTS = [
 ]
 
 
-def test_each_command_says_what_the_real_server_says() -> None:
+def test_each_command_replies_like_the_real_server() -> None:
     caller = Caller((strings.COMMANDS,), REDIS_70)
     for line, events, propagated in EFFECTS:
         dirty = caller.state.dirty
@@ -53,7 +53,7 @@ def test_each_command_says_what_the_real_server_says() -> None:
         assert (caller.state.dirty > dirty) == bool(events)
 
 
-def test_valkey_removes_the_key_instead_of_setting_what_is_over_already() -> None:
+def test_valkey_deletes_the_key_instead_of_setting_an_expiry_in_the_past() -> None:
     caller = Caller((strings.COMMANDS,), VALKEY_80)
     assert caller.raw("SET", "a", "1", "PXAT", "1") == b"+OK\r\n"
     assert caller.events == [] and caller.propagated is None

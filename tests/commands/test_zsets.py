@@ -1,4 +1,4 @@
-"""Sorted-set commands without a server: replies, and what they say to watches, events, AOF and replicas."""
+"""Sorted-set commands without a server: replies, WATCH, events and propagation."""
 
 import pytest
 
@@ -24,14 +24,14 @@ def caller() -> Caller:
     return calling()
 
 
-def test_zadd_counts_what_is_new_and_with_ch_what_changed(caller: Caller) -> None:
+def test_zadd_counts_new_members_and_with_ch_changed_ones(caller: Caller) -> None:
     assert caller.line("ZADD z 1 a 2 b") == 2
     assert caller.line("ZADD z 1 a 3 b 4 c") == 1
     assert caller.line("ZADD z CH 1 a 5 b 6 d") == 2
     assert caller.events == [(b"zadd", b"z")]
 
 
-def test_zadd_that_changes_nothing_says_nothing(caller: Caller) -> None:
+def test_zadd_that_changes_nothing_reports_no_change(caller: Caller) -> None:
     caller.line("ZADD z 1 a")
     dirty = caller.state.dirty
     for line in (
@@ -61,7 +61,7 @@ def test_a_bad_score_anywhere_changes_nothing(caller: Caller) -> None:
     assert caller.line("ZCARD z") == 0
 
 
-def test_the_last_member_takes_the_key_along(caller: Caller) -> None:
+def test_removing_the_last_member_deletes_the_key(caller: Caller) -> None:
     removing = {
         "ZREM z a": b"zrem",
         "ZPOPMIN z": b"zpopmin",
@@ -77,7 +77,7 @@ def test_the_last_member_takes_the_key_along(caller: Caller) -> None:
         assert not caller.session.db.exists(b"z")
 
 
-def test_pops_are_told_to_replicas_without_the_choice_of_a_key(caller: Caller) -> None:
+def test_multi_key_pops_are_propagated_with_the_chosen_key(caller: Caller) -> None:
     told = {
         "BZPOPMIN none z 0": [b"ZPOPMIN", b"z"],
         "BZPOPMAX z 0": [b"ZPOPMAX", b"z"],
@@ -90,7 +90,7 @@ def test_pops_are_told_to_replicas_without_the_choice_of_a_key(caller: Caller) -
         assert caller.propagated == [effect]
 
 
-def test_a_blocking_pop_waits_for_its_keys_or_answers_null_where_it_must_not(caller: Caller) -> None:
+def test_a_blocking_pop_waits_for_its_keys_or_returns_null_where_it_cannot_block(caller: Caller) -> None:
     assert raw(caller, "BZPOPMIN a b 0.5") == b""
     assert caller.session.block_keys == [b"a", b"b"]
     assert caller.session.block_timeout_ms == 500
@@ -186,7 +186,7 @@ def test_bounds_of_scores_are_read_as_by_strtod(text: bytes, score: float, exclu
 
 
 @pytest.mark.parametrize("text", [b"nan", b"1 ", b"1x", b"((1", b"[1", b"1_0", b"--1", b"e5", b"."])
-def test_what_strtod_leaves_unread_is_no_bound(text: bytes) -> None:
+def test_a_bound_with_trailing_characters_is_rejected(text: bytes) -> None:
     with pytest.raises(CommandError):
         parse_score_bound(Caller(()).session, text)
 
@@ -228,7 +228,7 @@ def test_samples(entries: int) -> None:
 @pytest.mark.parametrize(
     ("compat", "encoding"), [(REDIS_70, b"listpack"), (REDIS_72, b"listpack"), (VALKEY_80, b"skiplist")]
 )
-def test_a_long_member_that_is_not_added_changes_the_encoding_of_valkey_alone(
+def test_a_long_member_that_is_not_added_changes_the_encoding_only_in_valkey(
     compat: Compat, encoding: bytes
 ) -> None:
     caller = Caller((zsets.COMMANDS,), compat)

@@ -29,7 +29,7 @@ class Directories(ConfigBackend):
 
 
 @pytest.mark.parametrize("compat", VERSIONS)
-def test_no_version_knows_a_name_twice(compat):
+def test_no_version_has_a_duplicate_directive(compat):
     names = [name for d in directives_of(compat) for name in (d.name, d.alias) if name]
     assert len(names) == len(set(names))
 
@@ -72,7 +72,7 @@ def test_a_bug_in_a_listener_leaves_no_value_behind():
     assert (config.settings.timeout, config.settings.maxclients) == (0, 10000)
 
 
-def test_a_listener_that_refuses_undoes_every_pair_and_is_asked_again():
+def test_a_listener_that_refuses_undoes_every_pair_and_is_called_again():
     config = Config()
     seen = []
 
@@ -136,7 +136,7 @@ def test_appendonly_cannot_be_set_while_loading():
         Config().set([(b"appendonly", b"yes")], loading=True)
 
 
-def test_passwords_are_not_for_logs():
+def test_passwords_are_not_logged():
     argv = [b"CONFIG", b"SET", b"timeout", b"1", b"RequirePass", b"x", b"masterauth", b"y"]
     assert Config().sensitive_positions(argv) == [5, 7]
 

@@ -45,7 +45,7 @@ def loaded(text, files=()):
     return config
 
 
-def test_the_last_line_of_a_directive_counts():
+def test_the_last_line_of_a_directive_wins():
     assert loaded(b"timeout 1\nTimeout 2\n").number("timeout") == 2
 
 
@@ -73,7 +73,7 @@ def test_an_included_file_reports_its_own_line():
     assert (caught.value.number, caught.value.line) == (2, b"hz x")
 
 
-def test_compat_decides_about_the_names_of_all_lines():
+def test_compat_applies_to_the_directives_of_all_lines():
     config = start([b"f.conf", b"--compat", b"valkey:8.0"], Files({b"/work/f.conf": b"primaryauth x\n"}))
     assert (config.compat, config.text("masterauth")) == (VALKEY_80, b"x")
     with pytest.raises(
@@ -165,7 +165,7 @@ def test_a_rewritten_file_gives_the_same_configuration(compat):
     assert again.get([b"*"]) == config.get([b"*"])
 
 
-def test_lines_that_no_value_stands_behind_stay():
+def test_lines_without_a_corresponding_value_are_kept():
     old = b'include x\nrename-command a b\nloadmodule m\nuser u on\nforeign "open\n'
     content = rewritten(loaded(b""), old)
     assert content.startswith(

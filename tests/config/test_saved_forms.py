@@ -78,18 +78,18 @@ def test_a_refused_line_is_explained_beneath_the_usual_message(line, hint):
     assert before == "" and hint in after
 
 
-def test_a_comment_after_a_user_is_named_without_the_password():
+def test_a_comment_after_a_user_is_reported_without_the_password():
     acl, errors = users_of(b"\nuser app on >secret +get # the shop\n")
     assert b"line 2: A comment cannot follow" in errors and b"secret" not in errors
     assert b"app" not in acl.users
 
 
-def test_a_word_that_is_no_rule_is_named_by_its_position():
+def test_an_invalid_rule_is_reported_by_its_position():
     errors = users_of(b"user app on secret +get\n")[1]
     assert b"Word 4 is not a rule" in errors and b"secret" not in errors
 
 
-def test_users_behind_a_zero_byte_are_not_dropped_silently():
+def test_users_after_a_zero_byte_are_not_dropped_silently():
     assert users_of(b"user app on\n\0user default off\n")[1]
 
 

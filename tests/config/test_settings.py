@@ -53,7 +53,7 @@ def test_a_setting_follows_the_directive_and_a_refused_change_leaves_it() -> Non
     assert (values.repl_timeout, values.hz) == (7, 10)
 
 
-def test_the_defaults_are_those_of_the_version_also_for_what_it_does_not_know() -> None:
+def test_the_defaults_are_those_of_the_version_also_for_directives_that_it_lacks() -> None:
     for compat in (REDIS_70, VALKEY_80):
         config = Config(compat)
         for name in NAMES:

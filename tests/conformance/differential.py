@@ -1,6 +1,6 @@
 """The differential harness: one random sequence of commands, two servers, every reply compared to the byte.
 
-Owns: how a sequence is carried out on a target, what of the end state is compared, how a difference is told.
+Owns: how a sequence is carried out on a target, what of the end state is compared, how a difference is reported.
 Must not know: what commands there are (groups/) and which differences are allowed (comparison.py).
 Invariants: both targets start empty and with the same settings; a step is over on a target before the next
 one of another client begins; nothing is compared that time or chance may change.
@@ -10,7 +10,7 @@ it:
 
     from conformance.arguments import Group, about_one_key, command, count, key, many, member, options, pair
 
-    def spop_law(replies):                       # judges ONE server's replies to the snippet below
+    def spop_law(replies):                       # checks ONE server's replies to the snippet below
         before, taken, after, _ = (set(map(bytes, r.plain())) if r.items() else set() for r in replies)
         assert taken <= before and after == before - taken
 
@@ -21,7 +21,7 @@ it:
     ]
     GROUP = Group("zsets", COMMANDS, config=SMALL_ENCODINGS)
 
-Strategies for arguments stand in arguments.py: `key`, `value`, `member`, `field`, `score`, `integer` (every
+Strategies for arguments are in arguments.py: `key`, `value`, `member`, `field`, `score`, `integer` (every
 edge and much that is no integer), `floating`, `index`, `count`, `seconds`, `pattern`, `either`, `optional`,
 `options`, `many`, `counted` (numkeys), and any hypothesis strategy of bytes. A command whose choice is random
 goes into `about_one_key(..., ("DEL", key))`. Blocking commands need `Group(clients=3)` and `command(...,

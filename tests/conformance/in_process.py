@@ -1,7 +1,7 @@
 """Gossamer inside the test's own process as a target: the whole path from bytes to bytes, without a listener.
 
-Owns: a Server whose loop turns only when a client waits, and its clients. What it is good for: a
-debugger, coverage, and a server that is not ready to be started as a process.
+Owns: a Server whose loop runs only when a client waits, and its clients. What it is good for: a debugger,
+coverage, and a server that is not ready to be started as a process.
 """
 
 from __future__ import annotations

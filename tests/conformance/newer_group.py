@@ -1,4 +1,4 @@
-"""Commands that came with later servers than those that are installed: for what they tell, not for comparison."""
+"""Commands newer than the installed servers: used to check propagation, not for comparison."""
 
 from conformance.arguments import (
     SMALL_ENCODINGS,

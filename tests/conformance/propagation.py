@@ -1,9 +1,8 @@
-"""What a server tells its AOF: Gossamer's feed of writes beside the append only file that a real server writes.
+"""Propagation: Gossamer's feed of writes beside the append only file that a real server writes.
 
-Owns: the two ways to listen, and when two streams mean the same.
-Must not know: which commands there are.
-Invariant: a stream is a list of effects in order; MULTI and EXEC stand in it as effects of no database, SELECT
-does not: each effect bears its database.
+Owns: capturing both, and when two streams mean the same. Must not know: which commands there are. Invariant:
+a stream is a list of effects in order; MULTI and EXEC appear in it as effects of no database, SELECT does
+not: each effect carries its database.
 """
 
 from __future__ import annotations

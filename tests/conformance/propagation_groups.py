@@ -1,6 +1,6 @@
-"""Sequences that bring out what a server tells of its own accord or in another form than it was told.
+"""Sequences in which a server propagates on its own initiative, or rewrites a command.
 
-They are for the streams alone: replies here may depend on the moment at which a key goes.
+Only the propagated streams are compared: replies here may depend on when a key expires.
 """
 
 from pathlib import Path

@@ -51,7 +51,7 @@ def test_a_plain_server_answers_as_the_real_one(compat: str, allowed: str) -> No
             assert client.call(*line.split(" ")).raw == peer.call(*line.split(" ")).raw, line
 
 
-def test_what_is_shut_is_so_before_login_and_in_a_transaction(compat: str) -> None:
+def test_disabled_commands_are_also_disabled_before_login_and_in_a_transaction(compat: str) -> None:
     ours, theirs = started(compat, "--requirepass", "secret")
     with ours, theirs, ours.client() as client, theirs.client() as peer:
         for line in (
@@ -66,7 +66,7 @@ def test_what_is_shut_is_so_before_login_and_in_a_transaction(compat: str) -> No
             assert client.call(*line.split(" ")).raw == peer.call(*line.split(" ")).raw, line
 
 
-def test_a_file_that_names_them_is_taken(compat: str, tmp_path) -> None:
+def test_a_config_file_that_names_them_is_accepted(compat: str, tmp_path) -> None:
     path = tmp_path / "server.conf"
     path.write_text(FILE)
     ours, theirs = started(compat, "--include", str(path))

@@ -1,8 +1,8 @@
-"""Access rules against the real servers: every command of the table, categories, files, and clients that must go.
+"""Access rules against the real servers: every command of the table, categories, files, and disconnected clients.
 
 Random rules and requests are groups/acl.py's. Here: for each command a plausible request by its arity and key
-specifications, tried as a user who may run it, who may not run it, who may not touch its keys (not at all, not for
-reading, not for writing), and who may not use its channels.
+specifications, tried as a user who may run it, who may not run it, who may not touch its keys (not at all,
+not for reading, not for writing), and who may not use its channels.
 """
 
 from __future__ import annotations
@@ -272,7 +272,7 @@ def test_a_server_does_not_start_with_a_bad_acl_file(compat: str) -> None:
         "user",
     ],
 )
-def test_a_server_says_why_it_does_not_start_with_its_users(compat: str, lines: str) -> None:
+def test_a_server_explains_why_its_users_prevent_the_start(compat: str, lines: str) -> None:
     told = []
     for kind in ("gossamer", "peer"):
         server = server_with(kind, compat, "server.conf")
@@ -371,7 +371,7 @@ def test_config_rewrite_writes_the_users(compat: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("compat", BY_NAME)
-def test_clients_of_users_that_lost_their_rights_must_go(compat: str) -> None:
+def test_clients_of_users_that_lost_their_rights_are_disconnected(compat: str) -> None:
     """By SETUSER, DELUSER and LOAD: who is closed, who stays."""
     outcome = []
     files = {
@@ -409,7 +409,7 @@ def test_clients_of_users_that_lost_their_rights_must_go(compat: str) -> None:
 
 
 @pytest.mark.parametrize("compat", BY_NAME)
-def test_a_waiting_command_is_looked_at_again_when_it_could_go_on(compat: str, targets: Pair) -> None:
+def test_a_blocked_command_is_checked_again_when_it_is_unblocked(compat: str, targets: Pair) -> None:
     """Since 7.2 a blocked client's rules count when it is served, before that when it began to wait."""
     outcome = []
     for target in targets(compat):
@@ -431,7 +431,7 @@ def test_a_waiting_command_is_looked_at_again_when_it_could_go_on(compat: str, t
 @pytest.mark.parametrize(
     "compat", [name for name in BY_NAME if name != "redis:8.8"]
 )  # which forgets the keys
-def test_a_queued_command_is_looked_at_again_by_exec(compat: str, targets: Pair) -> None:
+def test_a_queued_command_is_checked_again_by_exec(compat: str, targets: Pair) -> None:
     outcome = []
     for target in targets(compat):
         control = target.control()

@@ -60,7 +60,7 @@ def pair(*arguments: str) -> tuple[ServerProcess, ServerProcess]:
     return ServerProcess("gossamer", ["--compat", "redis:7.0", *arguments]), theirs
 
 
-def test_a_running_server_takes_the_bounds_of_every_directive_and_serves_on() -> None:
+def test_a_running_server_accepts_the_bounds_of_every_directive_and_keeps_serving() -> None:
     ours, theirs = pair()
     different = []
     with ours, theirs, ours.client() as our_client, theirs.client() as their_client:
@@ -121,7 +121,7 @@ GREATEST = {
 }
 
 
-def test_the_greatest_values_of_directives_with_several_numbers_are_taken_both_ways() -> None:
+def test_the_maxima_of_directives_with_several_numbers_are_accepted_in_file_and_command() -> None:
     arguments = []
     for name, words in GREATEST.items():
         arguments += [f"--{name}", *words.split(" ")]

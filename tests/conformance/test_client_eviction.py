@@ -1,4 +1,6 @@
-"""`maxmemory-clients`: who is closed when clients' buffers hold too much, on Gossamer and on the real servers."""
+"""`maxmemory-clients`: which clients are closed when clients' buffers hold too much, on Gossamer and on the
+real servers.
+"""
 
 from __future__ import annotations
 
@@ -96,7 +98,7 @@ def test_a_transaction_that_grows(bench: Bench) -> None:
     wait_until(gone(bench, "transaction"))
 
 
-def test_replies_that_nobody_reads(bench: Bench) -> None:
+def test_unread_replies(bench: Bench) -> None:
     bench.control.call("SET", "k", b"v" * MEGABYTE)
     client = bench.client("unread")
     for _ in range(40):
@@ -119,7 +121,7 @@ def test_watches_and_subscriptions_count(bench: Bench) -> None:
         wait_until(gone(bench, command))
 
 
-def test_who_said_so_is_spared(bench: Bench) -> None:
+def test_no_evict_clients_are_not_evicted(bench: Bench) -> None:
     client = bench.client("spared")
     client.call("CLIENT", "NO-EVICT", "ON")
     hold(client, LIMIT + MEGABYTE)
@@ -129,7 +131,7 @@ def test_who_said_so_is_spared(bench: Bench) -> None:
     assert bench.evicted() == 0
 
 
-def test_the_largest_go_first_and_no_more_than_must(bench: Bench) -> None:
+def test_the_largest_clients_are_evicted_first_and_no_more_than_needed(bench: Bench) -> None:
     bench.set("maxmemory-clients", 0)
     sizes = {"small": 100_000, "medium": 500_000, "large": 2_500_000}
     for name, size in sizes.items():

@@ -1,4 +1,4 @@
-"""COMMAND DOCS states the same facts as the real server; only the prose is our own."""
+"""COMMAND DOCS has the same metadata as the real server; only the prose is our own."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def documented(reply: Reply) -> dict[str, Reply]:
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("compat", BY_NAME)
-def test_the_documentation_states_the_real_facts(compat: str, protocol: int, servers: ServerPool) -> None:
+def test_the_command_docs_have_the_real_metadata(compat: str, protocol: int, servers: ServerPool) -> None:
     try:
         server = servers.get("peer", compat)
     except ServerAbsent as absent:

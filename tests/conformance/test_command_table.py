@@ -1,4 +1,4 @@
-"""The declared command table says of every command what the real server's COMMAND says."""
+"""The declared command table matches the real server's COMMAND output."""
 
 from __future__ import annotations
 

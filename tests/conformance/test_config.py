@@ -285,9 +285,7 @@ SPECIAL_VALUES = {
 
 
 @pytest.mark.parametrize("name", sorted(SPECIAL_VALUES))
-def test_special_values_are_taken_as_the_peer_takes_them(
-    client: WireClient, config: Config, name: str
-) -> None:
+def test_special_values_are_parsed_like_the_peer(client: WireClient, config: Config, name: str) -> None:
     for word in SPECIAL_VALUES[name]:
         if differs_as_documented(config.compat, name, word):
             continue
@@ -442,7 +440,7 @@ def our_complaint(arguments: list[str], directory: Path, compat: Compat, stdin: 
 
 
 @pytest.mark.parametrize("content", FILES, ids=repr)
-def test_a_file_is_refused_in_the_words_of_the_peer(compat: Compat, tmp_path: Path, content: str) -> None:
+def test_a_file_is_refused_with_the_peers_message(compat: Compat, tmp_path: Path, content: str) -> None:
     (tmp_path / "f.conf").write_bytes(content.encode())
     arguments = ["f.conf", *LISTEN_NOWHERE]
     try:
@@ -453,7 +451,7 @@ def test_a_file_is_refused_in_the_words_of_the_peer(compat: Compat, tmp_path: Pa
 
 
 @pytest.mark.parametrize("arguments", COMMAND_LINES, ids=" ".join)
-def test_a_command_line_is_refused_in_the_words_of_the_peer(
+def test_a_command_line_is_refused_with_the_peers_message(
     compat: Compat, tmp_path: Path, arguments: list[str]
 ) -> None:
     (tmp_path / "f.conf").write_bytes(b"")
@@ -467,7 +465,7 @@ def test_a_command_line_is_refused_in_the_words_of_the_peer(
     assert our_complaint([*first, *arguments, *nowhere], tmp_path, compat) == their
 
 
-def test_standard_input_stands_between_the_file_and_the_options(compat: Compat, tmp_path: Path) -> None:
+def test_standard_input_is_applied_between_the_file_and_the_options(compat: Compat, tmp_path: Path) -> None:
     (tmp_path / "f.conf").write_bytes(b"timeout 1\n")
     for arguments in (["-", "--port", "0"], ["f.conf", "--port", "0", "-"], ["f.conf", "-"], ["-"]):
         stdin = b"hz 5\nhz x\n"

@@ -1,4 +1,4 @@
-"""The differential harness itself: it is silent about equal servers and speaks up about different ones."""
+"""The differential harness itself: it passes equal servers and reports different ones."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_two_equal_servers_answer_alike(servers: ServerPool, protocol: int, clie
         ("RPUSH l a", "the content differs"),
     ],
 )
-def test_different_servers_are_told_apart(servers: ServerPool, line: str, shows: str) -> None:
+def test_different_servers_are_distinguished(servers: ServerPool, line: str, shows: str) -> None:
     redis, valkey = target(servers, "redis:7.0"), target(servers, "valkey:8.0")
     with pytest.raises(AssertionError, match=shows):
         assert_same(redis, valkey, Group("harness", []), sequence(line), 2)
@@ -57,7 +57,7 @@ def test_a_different_push_of_another_client_is_seen(servers: ServerPool) -> None
     assert_same(redis, redis, Group("harness", [], clients=2), steps, 3)
 
 
-def test_a_broken_law_is_told(servers: ServerPool) -> None:
+def test_a_violated_invariant_is_reported(servers: ServerPool) -> None:
     def never(_replies: object) -> None:
         raise AssertionError("never holds")
 

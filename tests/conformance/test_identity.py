@@ -1,4 +1,4 @@
-"""Who a server says it is: HELLO on a primary and a replica, and Valkey that poses as Redis."""
+"""How a server identifies itself: HELLO on a primary and a replica, and Valkey that poses as Redis."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_a_server_names_itself_as_the_real_one(compat: str, settings: list[str])
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_hello_tells_the_role(compat: str) -> None:
+def test_hello_reports_the_role(compat: str) -> None:
     told = []
     for start in (start_gossamer, start_peer):
         try:

@@ -90,14 +90,12 @@ def test_key_sizes_are_those_of_redis(both: Both) -> None:
 
 @pytest.mark.parametrize("sections", HEADINGS, ids=lambda sections: "+".join(sections))
 @pytest.mark.parametrize("compat", RELEASES)
-def test_a_request_names_the_sections_that_it_names_there(
-    compat: str, sections: list[str], both: Both
-) -> None:
+def test_info_arguments_select_the_same_sections(compat: str, sections: list[str], both: Both) -> None:
     found = [re.findall(rb"# .*\r", client.call("INFO", *sections).plain()) for client in both(compat)]
     assert found[0] == found[1]
 
 
-def test_errors_that_scripts_make_up_share_a_count_from_some_number_on(both: Both) -> None:
+def test_custom_script_errors_share_a_counter_above_a_limit(both: Both) -> None:
     found = []
     for client in both("valkey:8.0"):
         script = "return redis.error_reply(ARGV[1])"
@@ -117,7 +115,7 @@ def figures(client: WireClient, *sections: str) -> dict[str, str]:
     return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
 
 
-def test_the_event_loop_tells_how_busy_it_is() -> None:
+def test_the_event_loop_reports_its_load() -> None:
     with (
         start_gossamer("valkey:8.0", "--appendonly", "yes", "--hz", "100") as server,
         server.client() as client,
@@ -145,7 +143,7 @@ def test_the_event_loop_tells_how_busy_it_is() -> None:
         assert 0 < found["eventloop_duration_aof_sum"] < total
 
 
-def test_a_snapshot_under_way_tells_how_far_it_is() -> None:
+def test_a_running_snapshot_reports_its_progress() -> None:
     with start_gossamer("redis:7.0") as server, server.client() as client:
         client.call("DEBUG", "POPULATE", "3000")
         assert figures(client, "persistence")["current_save_keys_total"] == "0"

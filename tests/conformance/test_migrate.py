@@ -1,4 +1,4 @@
-"""MIGRATE between Gossamer and the real servers, and against a target that misbehaves, told apart from none of them."""
+"""MIGRATE between Gossamer and the real servers, and against a misbehaving target: the behaviour is the same."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_every_value_moves_to_the_other_server(peer: str, direction: str, server
     assert pending[0] == 1
 
 
-def test_a_server_that_answers_as_another_version_moves_keys_to_the_oldest(servers: ServerPool) -> None:
+def test_a_server_that_emulates_another_version_moves_keys_to_the_oldest(servers: ServerPool) -> None:
     """The RDB version that is written decides, not the version that is answered as."""
     old = server_of(servers, "peer", "redis:7.0")
     old.control().call("FLUSHALL")
@@ -287,7 +287,7 @@ def test_a_target_sees_and_causes_what_it_does_with_the_real_server(compat: str,
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_what_is_refused_is_refused_in_the_same_words(compat: str, targets: Pair) -> None:
+def test_errors_have_the_same_messages(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     wrong = []
     for target in (ours, theirs):
@@ -359,7 +359,7 @@ def test_connections_are_counted(servers: ServerPool) -> None:
     target.close()
 
 
-def test_the_target_gets_the_shortest_life_of_a_key(targets: Pair) -> None:
+def test_the_target_gets_the_shortest_ttl_of_a_key(targets: Pair) -> None:
     ours, _ = targets("redis:7.0")
     assert isinstance(ours, ProcessTarget)
     target = ScriptedServer([[OK] * 2])

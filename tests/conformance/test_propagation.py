@@ -1,4 +1,4 @@
-"""The stream of effects that AOF and replicas rest on is the one that a real server writes into its AOF."""
+"""The stream of effects that AOF and replicas depend on is the one that a real server writes into its AOF."""
 
 from __future__ import annotations
 
@@ -50,14 +50,12 @@ def check(listening: Listening, group: Group) -> None:
 
 @pytest.mark.parametrize("name", DATA_GROUPS)
 @pytest.mark.rotating
-def test_random_sequences_are_told_as_the_real_server_tells_them(listening: Listening, name: str) -> None:
+def test_random_sequences_propagate_like_the_real_server(listening: Listening, name: str) -> None:
     check(listening, load(name))
 
 
 @pytest.mark.parametrize("group", [FORMS_GROUP, SERVED_GROUP], ids=lambda group: str(group.name))
-def test_what_a_server_does_on_its_own_is_told_as_the_real_server_tells_it(
-    listening: Listening, group: Group
-) -> None:
+def test_server_initiated_changes_propagate_like_the_real_server(listening: Listening, group: Group) -> None:
     check(listening, group)
 
 
@@ -99,7 +97,7 @@ def is_removal(effect: Effect) -> bool:
 
 
 @pytest.mark.parametrize("lazily", ["yes", "no"])
-def test_keys_that_expire_unasked_are_told_alone(listening: Listening, lazily: str) -> None:
+def test_actively_expired_keys_are_propagated_on_their_own(listening: Listening, lazily: str) -> None:
     commands: list[Sequence[str | bytes]] = [("CONFIG", "SET", "lazyfree-lazy-expire", lazily)]
     for database in ("1", "0"):
         commands += [("SELECT", database), *(("SET", key, b"value", "PX", "1") for key in KEYS)]
@@ -113,7 +111,7 @@ def test_keys_that_expire_unasked_are_told_alone(listening: Listening, lazily: s
 
 
 @pytest.mark.parametrize("lazily", ["yes", "no"])
-def test_keys_that_are_evicted_are_told_alone(listening: Listening, lazily: str) -> None:
+def test_evicted_keys_are_propagated_on_their_own(listening: Listening, lazily: str) -> None:
     commands: list[Sequence[str | bytes]] = [("CONFIG", "SET", "lazyfree-lazy-eviction", lazily)]
     for database in ("1", "0"):
         commands += [("SELECT", database), *(("SET", key, b"value") for key in KEYS)]

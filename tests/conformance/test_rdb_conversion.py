@@ -19,7 +19,9 @@ EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "1"))
     ("source", "target", "name"),
     [("redis-server", "valkey-server", "valkey-8"), ("valkey-server", "redis-server", "redis-7.0")],
 )
-def test_a_data_set_goes_over_to_the_other_make(source: str, target: str, name: str, tmp_path: Path) -> None:
+def test_a_data_set_converts_to_the_other_implementation(
+    source: str, target: str, name: str, tmp_path: Path
+) -> None:
     theirs, ours = tmp_path / "theirs", tmp_path / "ours"
     theirs.mkdir()
     ours.mkdir()
@@ -43,7 +45,7 @@ def test_a_data_set_goes_over_to_the_other_make(source: str, target: str, name: 
                 assert content(other) == wanted, f"seed {seed}"
 
 
-def test_random_data_sets_of_every_make_go_over_to_all_others_or_are_accounted_for() -> None:
+def test_random_data_sets_convert_between_all_implementations_or_losses_are_reported() -> None:
     """`make conversions` takes a thousand."""
     with Campaign() as campaign:
         if len(campaign.servers) < 2:

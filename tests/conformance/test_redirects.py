@@ -26,7 +26,7 @@ def test_a_replica_redirects_the_same_requests(compat):
 
 
 @pytest.mark.parametrize("start", [start_gossamer, start_peer])
-def test_a_failover_redirects_blocked_clients_and_ends_a_wait_that_it_meets(start):
+def test_a_failover_redirects_blocked_clients_and_ends_a_running_wait(start):
     with (
         start("valkey:9.1") as primary,
         start_peer("valkey:9.1") as replica,

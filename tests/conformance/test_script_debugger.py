@@ -1,4 +1,6 @@
-"""Sessions of the debugger of scripts, as `redis-cli --ldb` speaks it, are those of the real servers byte for byte."""
+"""Sessions of the debugger of scripts, as `redis-cli --ldb` uses it, are those of the real servers byte for
+byte.
+"""
 
 from __future__ import annotations
 

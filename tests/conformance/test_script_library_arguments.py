@@ -1,4 +1,4 @@
-"""What the libraries of scripts say to arguments that are missing, wrong, or nearly right."""
+"""How the Lua libraries handle arguments that are missing, wrong, or nearly right."""
 
 from __future__ import annotations
 

@@ -118,7 +118,7 @@ def answers(subject: Subject, change: Callable[[Subject, bool], None]) -> list[l
 @pytest.mark.parametrize("state", STATES)
 @pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.rotating
-def test_a_transaction_meets_the_state_in_which_it_runs(compat: str, state: str) -> None:
+def test_a_transaction_sees_the_server_state_at_exec(compat: str, state: str) -> None:
     found = []
     for kind, options in ((PROGRAMS[compat], OPTIONS), ("gossamer", [*OPTIONS, "--compat", compat])):
         try:

@@ -98,7 +98,7 @@ def test_payloads_with_groups_pass_both_ways(compat: str, targets: Pair) -> None
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_the_commands_of_a_stream_build_it_anew_on_the_real_server(compat: str, targets: Pair) -> None:
+def test_the_commands_of_a_stream_build_it_again_on_the_real_server(compat: str, targets: Pair) -> None:
     from gossamer.base.limits import Limits
     from gossamer.datatypes.streams import Stream
     from gossamer.rdb.payload import restore

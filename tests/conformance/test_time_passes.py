@@ -1,4 +1,4 @@
-"""What happens when time runs out: blocked commands give up, keys expire, pauses end; as on the real server."""
+"""What happens when time runs out: blocked commands time out, keys expire, pauses end; as on the real server."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def with_client(target: Target, protocol: int, scene: Callable[[Client], list[by
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("line", BLOCKING)
 @pytest.mark.parametrize("compat", RELEASES)
-def test_a_blocked_command_gives_up_alike(compat: str, line: str, protocol: int, targets: Pair) -> None:
+def test_a_blocked_command_times_out_alike(compat: str, line: str, protocol: int, targets: Pair) -> None:
     def scene(client: Client) -> list[bytes]:
         started = time.monotonic()
         alone = client.call(*line.split()).raw
@@ -71,7 +71,7 @@ def test_an_expired_key_is_gone_and_its_event_is_published(compat: str, protocol
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_keys_that_nobody_asks_for_expire_too(compat: str, targets: Pair) -> None:
+def test_keys_expire_without_being_accessed(compat: str, targets: Pair) -> None:
     for target in targets(compat):
         control = target.control()
         control.call("FLUSHALL")
@@ -107,7 +107,7 @@ def test_an_expired_key_reads_as_absent_before_it_is_removed(compat: str, target
 
 @pytest.mark.parametrize("mode", ["WRITE", "ALL"])
 @pytest.mark.parametrize("compat", RELEASES)
-def test_a_pause_holds_back_and_ends(compat: str, mode: str, targets: Pair) -> None:
+def test_a_pause_delays_requests_and_ends(compat: str, mode: str, targets: Pair) -> None:
     def scene_on(target: Target) -> Callable[[Client], list[bytes]]:
         def scene(client: Client) -> list[bytes]:
             other = target.connect()

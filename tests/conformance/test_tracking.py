@@ -31,7 +31,7 @@ def heard(client: WireClient, count: int = 1) -> list[bytes]:
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_a_client_of_resp2_hears_of_another_ones_keys(compat: str) -> None:
+def test_a_resp2_client_receives_redirected_invalidations(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         reader, listener, writer = server.client(), server.client(), server.client()
         number = int(str(listener.call("CLIENT", "ID").value))
@@ -51,7 +51,7 @@ def test_a_client_of_resp2_hears_of_another_ones_keys(compat: str) -> None:
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_a_client_learns_that_its_listener_is_gone(compat: str) -> None:
+def test_a_client_is_notified_when_its_redirect_target_is_gone(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         reader, listener, writer = server.client(3), server.client(3), server.client()
         number = listener.call("CLIENT", "ID").value
@@ -69,7 +69,7 @@ def test_a_client_learns_that_its_listener_is_gone(compat: str) -> None:
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_a_key_that_expires_is_told(compat: str) -> None:
+def test_an_expired_key_is_invalidated(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         reader, prefix_listener, writer = server.client(3), server.client(3), server.client()
         reader.call("CLIENT", "TRACKING", "ON")
@@ -105,7 +105,7 @@ def test_the_table_keeps_to_its_limit_and_info_counts_it(compat: str) -> None:
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-def test_a_broadcast_names_all_keys_of_a_prefix_but_ones_own(compat: str) -> None:
+def test_a_broadcast_has_all_keys_of_a_prefix_except_the_clients_own_writes(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         listener, writer = server.client(3), server.client(3)
         listener.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "k", "PREFIX", "z", "NOLOOP")

@@ -1,4 +1,4 @@
-"""WAIT and WAITAOF of a server that stands alone, step by step beside the real one."""
+"""WAIT and WAITAOF of a standalone server, step by step beside the real one."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_waitaof_ends_when_the_file_is_synced() -> None:
     assert shown[2] == b"*2\r\n:1\r\n:0\r\n"
 
 
-def test_waitaof_gives_up_where_nothing_is_synced_and_when_the_file_is_turned_off() -> None:
+def test_waitaof_times_out_where_nothing_is_synced_and_when_the_file_is_turned_off() -> None:
     def scene(server: ServerProcess) -> list[object]:
         writer, other = server.client(), server.client()
         writer.call("CONFIG", "SET", "appendfsync", "no", "appendonly", "yes")

@@ -1,4 +1,4 @@
-"""Who is served when several clients wait for lists: short scenes, played on Gossamer and on the real server.
+"""Which client is served when several block on lists: short scenes, played on Gossamer and on the real server.
 
 A scene is a list of steps `client: command`; client 0 never waits.
 """
@@ -79,7 +79,7 @@ def played(target: Target, steps: list[str], protocol: int) -> list[list[list[by
 @pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("scene", SCENES)
-def test_waiting_clients_are_served_as_by_the_real_server(
+def test_blocked_clients_are_served_as_by_the_real_server(
     scene: str, protocol: int, compat: str, targets: Pair
 ) -> None:
     ours, theirs = targets(compat)

@@ -1,4 +1,4 @@
-"""Who is served when clients wait for streams: short scenes, played on Gossamer and on the real server.
+"""Which client is served when several block on streams: short scenes, played on Gossamer and on the real server.
 
 A scene is a list of steps `client: command`; client 0 never waits.
 """
@@ -101,7 +101,7 @@ SCENES = {
 @pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("scene", SCENES)
-def test_waiting_clients_are_served_as_by_the_real_server(
+def test_blocked_clients_are_served_as_by_the_real_server(
     scene: str, protocol: int, compat: str, targets: Pair
 ) -> None:
     if compat == "redis:7.0" and scene in NOT_REDIS_70:
@@ -132,7 +132,7 @@ def test_a_wait_ends_as_with_the_real_server(command: str, protocol: int, compat
 
 @pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("command", ["XREAD BLOCK 0 STREAMS k 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS k >"])
-def test_who_waited_is_given_as_many_entries_as_by_the_real_server(
+def test_a_blocked_reader_gets_as_many_entries_as_from_the_real_server(
     command: str, compat: str, targets: Pair
 ) -> None:
     given = []

@@ -46,7 +46,7 @@ def test_every_handle_keeps_its_value_while_the_arena_grows_and_drains(sizes: ra
             )
 
 
-def test_pages_go_back_whichever_values_are_removed() -> None:
+def test_pages_are_freed_whichever_values_are_removed() -> None:
     arena = Arena()
     handles = [arena.add(bytes(500)) for _ in range(5000)]
     for handle in handles:

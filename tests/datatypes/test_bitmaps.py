@@ -1,4 +1,4 @@
-"""Bits and fields of bits, against the same said in plain integers."""
+"""Bits and bit fields, checked against plain integers."""
 
 import pytest
 from hypothesis import given
@@ -43,7 +43,7 @@ def test_the_first_bit_of_a_value_is_found(value: bytes, bit: int, start: int) -
 
 @pytest.mark.parametrize("operation", [BITOP_AND, BITOP_OR, BITOP_XOR, BITOP_AND_NOT])
 @given(left=data, right=data)
-def test_the_shorter_string_counts_as_continued_by_zeros(operation: int, left: bytes, right: bytes) -> None:
+def test_the_shorter_string_is_padded_with_zeros(operation: int, left: bytes, right: bytes) -> None:
     size = max(len(left), len(right))
     a, b = (int.from_bytes(value.ljust(size, b"\0"), "big") for value in (left, right))
     expected = {BITOP_AND: a & b, BITOP_OR: a | b, BITOP_XOR: a ^ b, BITOP_AND_NOT: a & ~b}[operation]

@@ -1,4 +1,4 @@
-"""Places on the grid: encoding, distances, and that no place inside a shape is missed."""
+"""Geohashes: encoding, distances, and that no position inside a shape is missed."""
 
 import math
 
@@ -26,20 +26,20 @@ latitudes = st.floats(-LATITUDE_MAX, LATITUDE_MAX)
 
 
 @given(st.integers(0, (1 << 31) - 1))  # more than the 26 bits that a coordinate has
-def test_spread_bits_gather_again(index: int) -> None:
+def test_deinterleaving_reverses_interleaving(index: int) -> None:
     assert gathered(spread(index)) == index
     assert gathered(spread(index) << 1) == 0
 
 
 @given(longitudes, latitudes)
-def test_a_place_reads_back_within_a_cell(longitude: float, latitude: float) -> None:
+def test_a_position_decodes_within_one_cell(longitude: float, latitude: float) -> None:
     bits = encode(longitude, latitude)
     assert abs(longitude_of(bits) - longitude) <= 360 / 2**26
     assert abs(latitude_of(bits) - latitude) <= 2 * LATITUDE_MAX / 2**26
     assert bits_of(float(bits)) == bits or bits >> 52  # the cell of the last longitudes is beyond 52 bits
 
 
-def test_known_places() -> None:
+def test_known_positions() -> None:
     palermo, catania = encode(13.361389, 38.115556), encode(15.087269, 37.502669)
     assert (palermo, catania) == (3479099956230698, 3479447370796909)
     assert geohash_text(float(palermo)) == b"sqc8b49rny0"
@@ -48,7 +48,7 @@ def test_known_places() -> None:
 
 
 @pytest.mark.parametrize("score", [-1.0, 1.5, 1e19, -1e19, 1e300, math.inf, -math.inf, 2.0**63])
-def test_any_score_is_some_place(score: float) -> None:
+def test_any_score_decodes_to_a_position(score: float) -> None:
     bits = bits_of(score)
     assert abs(longitude_of(bits)) <= LONGITUDE_MAX
     assert abs(latitude_of(bits)) <= LATITUDE_MAX
@@ -63,7 +63,7 @@ def test_any_score_is_some_place(score: float) -> None:
     st.floats(0.0, 1.0),
     st.booleans(),
 )
-def test_no_place_inside_a_shape_is_outside_its_cover(
+def test_no_position_inside_a_shape_is_outside_its_cover(
     longitude: float, latitude: float, size: float, angle: float, part: float, is_box: bool
 ) -> None:
     shape = Shape()
@@ -91,7 +91,7 @@ def test_the_cells_of_a_cover_are_few_and_distinct_enough(
     assert all(low < high for low, high in zip(cover.lows, cover.highs, strict=True))
 
 
-def test_opposite_places_have_a_distance_or_none_but_no_error() -> None:
+def test_antipodes_have_a_distance_or_none_but_no_error() -> None:
     assert distance(0.0, 0.0, 180.0, 0.0) == pytest.approx(math.pi * 6372797.560856)
     for step in range(200):
         latitude = step * 0.4
@@ -99,7 +99,7 @@ def test_opposite_places_have_a_distance_or_none_but_no_error() -> None:
 
 
 @given(longitudes, latitudes, longitudes, latitudes, st.floats(0.0, 2.1e7), st.booleans())
-def test_what_is_passed_over_without_trigonometry_is_outside(
+def test_points_skipped_by_the_fast_check_are_outside(
     longitude: float, latitude: float, there_x: float, there_y: float, size: float, is_box: bool
 ) -> None:
     shape = Shape()

@@ -91,7 +91,7 @@ def test_fields_are_updated_together_up_to_the_first_that_is_out_of_order() -> N
     assert value.items() == [b"a", b"one", b"b", b"2", b"c", b""]
 
 
-def test_the_threshold_of_fields_makes_a_hash_large_for_good() -> None:
+def test_the_threshold_of_fields_makes_a_hash_large_permanently() -> None:
     value = Hash(limits_of(entries=3))
     for field in (b"a", b"b", b"c"):
         value.set(field, b"1")
@@ -117,7 +117,7 @@ def test_a_long_field_or_value_makes_a_hash_large(field: bytes, text: bytes) -> 
 @pytest.mark.parametrize(
     ("compat", "encoding"), [(REDIS_70, b"listpack"), (REDIS_72, b"hashtable"), (VALKEY_80, b"hashtable")]
 )
-def test_since_72_the_pairs_of_one_command_decide_the_form(compat: Compat, encoding: bytes) -> None:
+def test_since_72_the_pairs_of_one_command_decide_the_encoding(compat: Compat, encoding: bytes) -> None:
     value = Hash(limits_of(compat=compat))
     value.expect(129)
     assert value.encoding() == encoding
@@ -127,7 +127,7 @@ def test_repeated_fields_show_in_the_count() -> None:
     assert Hash.from_pairs([b"a", b"1", b"a", b"2"], limits_of()).length() == 1
 
 
-def test_packed_bytes_from_elsewhere_obey_the_own_thresholds() -> None:
+def test_loaded_listpacks_obey_the_local_thresholds() -> None:
     packed = Hash.from_pairs([b"a", b"1", b"b", b"2"], limits_of()).packed()
     assert packed is not None
     value = Hash.from_packed(packed, limits_of(entries=1))
@@ -137,7 +137,7 @@ def test_packed_bytes_from_elsewhere_obey_the_own_thresholds() -> None:
 
 
 @pytest.mark.parametrize("entries", [0, 128])
-def test_random_fields_come_from_the_hash_and_all_as_likely(entries: int) -> None:
+def test_random_fields_come_from_the_hash_and_are_uniform(entries: int) -> None:
     value = Hash(limits_of(entries))
     for number in range(20):
         value.set(b"f%d" % number, b"v%d" % number)

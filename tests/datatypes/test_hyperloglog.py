@@ -63,7 +63,7 @@ changes = st.lists(
 
 
 @given(changes)
-def test_both_forms_hold_the_highest_rank_of_each_register(ranks: list[tuple[int, int]]) -> None:
+def test_both_encodings_hold_the_highest_rank_of_each_register(ranks: list[tuple[int, int]]) -> None:
     expected = bytearray(REGISTERS)
     sparse = EMPTY
     dense = opened(dense_of(EMPTY, ZEROS))
@@ -108,12 +108,12 @@ def test_the_estimate_is_near_the_truth(count: int) -> None:
     assert abs(int(estimate(dense.getvalue())) - count) <= count * 0.025
 
 
-def test_a_union_counts_what_either_has() -> None:
+def test_a_union_counts_the_elements_of_both() -> None:
     left, right = (dense_of(EMPTY, bytes(ranks) + ZEROS[3:]) for ranks in ([1, 5, 0], [2, 3, 0]))
     assert registers_of(larger_registers(left, right))[:3] == bytes([2, 5, 0])
 
 
-def test_every_two_ranks_give_the_larger_whatever_their_neighbours_are() -> None:
+def test_the_union_keeps_the_larger_rank_whatever_the_neighbours_are() -> None:
     rng = random.Random(1)
     for pair in range(64 * 64):
         ranks = [(rng.randrange(64), rng.randrange(64)) for _ in range(8)]
@@ -168,7 +168,7 @@ def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
         (b"hyll\x01" + bytes(11), 18),
     ],
 )
-def test_what_only_looks_like_one_is_none(head: bytes, size: int) -> None:
+def test_a_lookalike_string_is_not_a_hyperloglog(head: bytes, size: int) -> None:
     assert not is_hyperloglog(head, size)
 
 
@@ -187,7 +187,7 @@ def test_what_only_looks_like_one_is_none(head: bytes, size: int) -> None:
     ],
     ids=lambda runs: f"{len(runs)} bytes",
 )
-def test_cve_2025_32023_runs_that_do_not_make_all_registers_are_refused(runs: bytes) -> None:
+def test_cve_2025_32023_runs_that_do_not_cover_all_registers_are_refused(runs: bytes) -> None:
     with pytest.raises(CorruptedHyperLogLog):
         registers_of(STALE_HEAD + runs)
     with pytest.raises(CorruptedHyperLogLog):
@@ -197,7 +197,7 @@ def test_cve_2025_32023_runs_that_do_not_make_all_registers_are_refused(runs: by
 
 
 @given(st.binary(max_size=200), st.integers(0, REGISTERS - 1), st.integers(1, 51))
-def test_damaged_runs_are_refused_or_give_a_sound_string(runs: bytes, register: int, rank: int) -> None:
+def test_damaged_runs_are_refused_or_give_a_valid_string(runs: bytes, register: int, rank: int) -> None:
     try:
         data = sparse_raise(STALE_HEAD + runs, register, rank, 3000)
         assert is_hyperloglog(data, len(data))

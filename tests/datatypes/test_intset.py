@@ -42,7 +42,7 @@ def test_removing_the_widest_value_keeps_the_width() -> None:
 
 
 @given(st.sets(numbers, min_size=1, max_size=8), st.data())
-def test_damage_is_refused_or_leaves_a_sound_intset(content: set[int], data: st.DataObject) -> None:
+def test_damage_is_refused_or_leaves_a_valid_intset(content: set[int], data: st.DataObject) -> None:
     sound = intset.encode(sorted(content))
     damaged = bytearray(sound)
     damaged[data.draw(st.integers(0, len(sound) - 1))] ^= 1 << data.draw(st.integers(0, 7))

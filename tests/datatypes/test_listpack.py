@@ -51,7 +51,7 @@ def test_entries_returns_what_encode_was_given(items: list[bytes]) -> None:
 
 
 @given(element_lists)
-def test_walking_backwards_meets_the_same_positions(items: list[bytes]) -> None:
+def test_walking_backwards_visits_the_same_positions(items: list[bytes]) -> None:
     lp = listpack.encode(items)
     forwards, backwards = [], []
     pos = listpack.first(lp)
@@ -92,7 +92,7 @@ def test_every_edit_gives_the_encoding_of_the_edited_list(
 
 
 @given(element_lists, elements, st.integers(0, 2))
-def test_find_meets_the_first_equal_element_that_is_not_skipped(
+def test_find_returns_the_first_equal_element_that_is_not_skipped(
     items: list[bytes], element: bytes, skip: int
 ) -> None:
     lp = listpack.encode(items)
@@ -139,7 +139,7 @@ def test_the_count_is_unknown_from_65535_elements_on() -> None:
 
 
 @given(element_lists, st.data())
-def test_damage_is_refused_or_leaves_a_sound_listpack(items: list[bytes], data: st.DataObject) -> None:
+def test_damage_is_refused_or_leaves_a_valid_listpack(items: list[bytes], data: st.DataObject) -> None:
     lp = listpack.encode([item[:200] for item in items])
     damaged = bytearray(lp)
     index = data.draw(st.integers(0, len(lp) - 1))
@@ -157,7 +157,7 @@ def test_damage_is_refused_or_leaves_a_sound_listpack(items: list[bytes], data: 
 
 
 @given(st.binary(max_size=60))
-def test_no_bytes_make_validate_read_outside(body: bytes) -> None:
+def test_validate_never_reads_out_of_bounds(body: bytes) -> None:
     lp = (len(body) + 7).to_bytes(4, "little") + b"\xff\xff" + body + b"\xff"
     try:
         listpack.validate(lp)

@@ -1,4 +1,4 @@
-"""Two tables of any sizes share what two sets of their keys share."""
+"""The intersection of two tables of any sizes matches that of Python sets."""
 
 import random
 
@@ -16,7 +16,7 @@ def table_of(keys: list[bytes]) -> PackedTable:
 
 @pytest.mark.parametrize("size", [0, 1, 9, 60, 500, 1700])
 @pytest.mark.parametrize("other_size", [0, 3, 17, 64, 130, 777, 2500])
-def test_what_is_common_is_what_sets_have_in_common(size: int, other_size: int) -> None:
+def test_intersection_matches_python_sets(size: int, other_size: int) -> None:
     chance = random.Random(size * 10_000 + other_size)
     names = [b"key:%d" % number for number in range(max(size, other_size) * 3 // 2)]
     names[::7] = [name * 60 for name in names[::7]]  # some are too long for a bucket

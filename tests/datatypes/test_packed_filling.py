@@ -1,4 +1,4 @@
-"""Filling at once is filling one by one."""
+"""Bulk filling gives the same table as adding one by one."""
 
 import struct
 
@@ -8,7 +8,7 @@ from gossamer.datatypes.packed_table import PackedTable, all_keys, fill_empty
 
 
 @pytest.mark.parametrize("size", [0, 1, 8, 9, 64, 65, 1000])
-def test_filling_at_once_leaves_what_adding_one_by_one_leaves(size: int) -> None:
+def test_bulk_filling_equals_adding_one_by_one(size: int) -> None:
     keys = [b"key:%d" % number for number in range(size)]
     if size == 1000:
         keys[500] = b"long" * 100  # held by reference

@@ -1,4 +1,6 @@
-"""The packed table against a dict, and what only it promises: the walk, the account, the sweep, fair chance."""
+"""The packed table against a dict, and its own guarantees: scanning, memory accounting, expiry sweeps, fair
+sampling.
+"""
 
 import operator
 from dataclasses import dataclass
@@ -194,7 +196,7 @@ def test_an_empty_table_is_charged_as_a_new_one() -> None:
 
 @given(st.integers(0, 400), st.lists(st.integers(-60, 60), max_size=60), st.randoms(use_true_random=False))
 @settings(max_examples=60, deadline=None)
-def test_a_scan_sees_every_key_that_stays_whatever_comes_and_goes(
+def test_a_scan_sees_every_stable_key_during_inserts_and_deletes(
     size: int, changes: list[int], random
 ) -> None:
     table = PackedTable(0)
@@ -250,7 +252,7 @@ def test_every_entry_is_drawn_equally_often(size: int) -> None:
     assert chi_square <= degrees + 6 * (2 * degrees) ** 0.5 + 1e-9
 
 
-def test_a_sweep_finds_every_due_key_and_then_costs_nothing() -> None:
+def test_a_sweep_finds_every_expired_key_and_then_costs_nothing() -> None:
     table = PackedTable(3)
     for n in range(2000):
         table.find(b"%d" % n)
@@ -270,7 +272,7 @@ def test_a_sweep_finds_every_due_key_and_then_costs_nothing() -> None:
     check_invariants(table)
 
 
-def test_a_sweep_that_is_cut_up_misses_no_key_that_shrinking_moves_back() -> None:
+def test_an_interrupted_sweep_misses_no_key_that_shrinking_moves_back() -> None:
     for start in range(0, 60, 7):
         table = PackedTable(3)
         for n in range(400):
@@ -287,7 +289,7 @@ def test_a_sweep_that_is_cut_up_misses_no_key_that_shrinking_moves_back() -> Non
         assert sorted(due) == sorted({b"%d" % n for n in range(1, 400, 2)})
 
 
-def test_a_key_found_twice_in_a_row_is_where_it_was_after_every_kind_of_change() -> None:
+def test_a_repeated_lookup_is_correct_after_every_kind_of_change() -> None:
     table = PackedTable(3)
     key = b"the same object"
     for n in range(20):
@@ -312,7 +314,7 @@ def test_a_key_found_twice_in_a_row_is_where_it_was_after_every_kind_of_change()
 
 
 @pytest.mark.parametrize("size", [1, 16, 17, 512])
-def test_a_payload_of_the_same_length_takes_the_place_of_the_old_one_and_no_more(size: int) -> None:
+def test_a_payload_of_the_same_length_is_overwritten_in_place(size: int) -> None:
     table = PackedTable(3)
     wanted = {key: key * size for key in (b"a", b"b", b"c")}
     for key, payload in wanted.items():

@@ -16,7 +16,7 @@ def test_the_first_are_the_smallest_in_order(keys: list[float], count: int) -> N
     assert [keys[at] for at in order[:count]] == sorted(keys)[:count]
 
 
-def test_equal_keys_stand_as_the_real_servers_leave_them() -> None:
+def test_equal_keys_are_ordered_like_the_real_servers() -> None:
     keys = [float(n % 3) for n in range(12)]
     order = list(range(12))
     sort_first(keys, order, 5)

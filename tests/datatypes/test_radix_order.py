@@ -19,6 +19,6 @@ def test_numbers_come_out_as_a_stable_sort_leaves_them(numbers: list[float]) -> 
 
 
 @given(st.lists(st.integers(-(2**63), 2**63 - 1) | st.integers(-300, 300)))
-def test_integers_come_out_sorted_and_know_where_they_stood(numbers: list[int]) -> None:
+def test_integers_come_out_sorted_with_their_original_positions(numbers: list[int]) -> None:
     keys, order = sorted_with_positions(vec[i64]([i64(number) for number in numbers]))
     assert list(keys) == sorted(numbers) == [numbers[position] for position in order]

@@ -135,7 +135,7 @@ class Twin:
 
 @pytest.mark.parametrize("pool", SCORE_POOLS)
 @pytest.mark.parametrize("seed", range(2))
-def test_random_edits_keep_order_ranks_and_cuts(pool: str, seed: int) -> None:
+def test_random_edits_keep_order_ranks_and_range_bounds(pool: str, seed: int) -> None:
     twin = Twin(random.Random(seed), SCORE_POOLS[pool])
     for step in range(2500):
         twin.edit(growing=step % 1000 < 700)

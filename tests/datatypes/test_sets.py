@@ -34,7 +34,9 @@ def as_set(value: Set) -> set[bytes]:
     st.sampled_from([(512, 128), (4, 6), (6, 4), (0, 0)]),
     st.lists(st.tuples(st.booleans(), MEMBER), max_size=60),
 )
-def test_a_set_is_a_set(compat: Compat, bounds: tuple[int, int], steps: list[tuple[bool, bytes]]) -> None:
+def test_a_set_behaves_like_a_python_set(
+    compat: Compat, bounds: tuple[int, int], steps: list[tuple[bool, bytes]]
+) -> None:
     limits = limits_of(compat, *bounds)
     value = Set(limits)
     model: set[bytes] = set()
@@ -101,11 +103,11 @@ def numbers(count: int) -> list[bytes]:
         (REDIS_72, [b"1", b"a" * 65], b"hashtable"),
     ],
 )
-def test_the_form_follows_the_members(compat: Compat, members: list[bytes], encoding: bytes) -> None:
+def test_the_encoding_follows_the_members(compat: Compat, members: list[bytes], encoding: bytes) -> None:
     assert filled(limits_of(compat), members).encoding() == encoding
 
 
-def test_no_form_is_taken_back_by_removing() -> None:
+def test_removing_never_converts_the_encoding_back() -> None:
     value = filled(limits_of(), [b"1", b"a"])
     value.remove(b"a")
     assert value.encoding() == b"listpack"
@@ -118,7 +120,7 @@ def test_no_form_is_taken_back_by_removing() -> None:
     ("expected", "member", "encoding"),
     [(512, b"1", b"intset"), (513, b"1", b"hashtable"), (128, b"a", b"listpack"), (129, b"a", b"hashtable")],
 )
-def test_since_72_the_members_of_one_command_decide_the_form(
+def test_since_72_the_members_of_one_command_decide_the_encoding(
     expected: int, member: bytes, encoding: bytes
 ) -> None:
     assert Set.new_for(member, expected, limits_of()).encoding() == encoding
@@ -133,7 +135,7 @@ def test_repeated_members_show_in_the_count() -> None:
 
 
 @pytest.mark.parametrize("members", [numbers(20), [*numbers(19), b"x"], [*numbers(19), b"x" * 100]])
-def test_random_members_come_from_the_set_and_all_as_likely(members: list[bytes]) -> None:
+def test_random_members_come_from_the_set_and_are_uniform(members: list[bytes]) -> None:
     value = filled(limits_of(), members)
     rng = Random64(2)
     counts = dict.fromkeys(members, 0)

@@ -74,12 +74,12 @@ def test_an_id_is_read_as_redis_reads_it(text: bytes, expected: tuple[int, int])
         b"\xd9\xa1", b"0" * 127 + b"7", b"5-*", b"$", b">",
     ],
 )  # fmt: skip
-def test_what_spells_no_id_is_refused(text: bytes) -> None:
+def test_invalid_ids_are_rejected(text: bytes) -> None:
     with pytest.raises(NotAnId):
         parse_id(text, 0, True)
 
 
-def test_the_ends_stand_for_ids_unless_strict() -> None:
+def test_minus_and_plus_are_ids_unless_strict() -> None:
     assert (parse_id(b"-", 0, False), parse_id(b"+", 0, False)) == (ID_MIN, ID_MAX)
 
 
@@ -98,7 +98,7 @@ def node_of(stream: Stream) -> list[bytes]:
     return listpack.entries(stream.node_listpack(0))
 
 
-def test_entries_with_the_fields_of_the_first_hold_values_alone() -> None:
+def test_entries_with_the_master_fields_store_only_values() -> None:
     stream = Stream()
     stream.append(make_id(1, 1), [b"a", b"x"], 0, 2, LIMITS)
     stream.append(make_id(1, 2), [b"a", b"y"], 0, 2, LIMITS)
@@ -115,7 +115,7 @@ def test_a_deleted_entry_stays_with_a_flag() -> None:
     assert stream.max_deleted_id == make_id(1, 0)
 
 
-def test_a_node_goes_with_its_last_live_entry() -> None:
+def test_a_node_is_freed_with_its_last_live_entry() -> None:
     stream = filled(1, 2, 3, 4)
     for number in (1, 3, 2):
         stream.delete(make_id(number, 0))
@@ -129,7 +129,7 @@ def test_deleted_entries_fill_a_node_too() -> None:
     assert [id_of(node) for node in stream.nodes] == [make_id(1, 0), make_id(9, 0)]
 
 
-def test_a_count_that_outgrows_its_byte_keeps_the_node_sound() -> None:
+def test_a_count_that_outgrows_its_byte_keeps_the_node_valid() -> None:
     limits = Limits()
     limits.stream_node_max_entries = 0
     stream = Stream()
@@ -157,7 +157,7 @@ def test_deleting_finds_its_entry_where_added_ones_widen_the_count(settled_at: i
     assert check_node(stream.node_id(0), stream.node_listpack(0), 0).live == 126
 
 
-def test_trimming_narrows_the_flags_of_a_foreign_node_and_spares_a_copy() -> None:
+def test_trimming_narrows_the_flags_of_a_foreign_node_and_leaves_a_copy_unchanged() -> None:
     content = listpack.encode(b"3 0 1 f 0 1000 0 0 a 4 1000 0 1 b 4 2 0 2 c 4".split())
     content = content.replace(b"\xc3\xe8\x02", b"\xc0\x02\x02")  # the flags 2 in two bytes
     stream = Stream()

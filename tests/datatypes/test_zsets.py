@@ -58,7 +58,7 @@ def content(value: ZSet) -> list[tuple[bytes, float]]:
     return list(zip(members, scores, strict=True))
 
 
-def test_members_stand_by_score_then_by_bytes(form: str) -> None:
+def test_members_are_ordered_by_score_then_by_bytes(form: str) -> None:
     value = zset_of(form, {b"b": 1.0, b"a": 1.0, b"": 1.0, b"z": -INFINITY, b"\xff": 0.5, b"10": INFINITY})
     assert [member for member, _ in content(value)] == [b"z", b"\xff", b"", b"a", b"b", b"10"]
     assert [value.rank(member) for member, _ in content(value)] == list(range(6))
@@ -88,7 +88,7 @@ def test_infinities_of_both_signs_do_not_add_up(form: str) -> None:
     assert value.score(b"m") == INFINITY
 
 
-def test_cuts_count_what_stands_before(form: str) -> None:
+def test_a_range_bound_counts_the_members_before_it(form: str) -> None:
     value = zset_of(form, {b"a": 1.0, b"b": 2.0, b"c": 2.0, b"d": 3.0})
     assert [value.cut(BEFORE_SCORE, score, b"") for score in (-INFINITY, 1.0, 2.0, 2.5, INFINITY)] == [
         0,
@@ -164,7 +164,7 @@ def test_a_large_set_holds_members_of_any_length() -> None:
     assert content(value) == [(b"y", 0.0)]
 
 
-def test_building_from_entries_orders_them_and_picks_the_form() -> None:
+def test_building_from_entries_orders_them_and_picks_the_encoding() -> None:
     limits = Limits()
     small = ZSet.from_entries([b"b", b"a", b"c"], [1.0, 1.0, -1.0], limits)
     assert content(small) == [(b"c", -1.0), (b"a", 1.0), (b"b", 1.0)]
@@ -216,7 +216,7 @@ def test_scores_are_spelled_as_each_server_packs_them(score: float, redis: bytes
     assert packed_score_text(score, VALKEY_80) == valkey
 
 
-def test_the_packed_form_is_member_and_score_in_turn() -> None:
+def test_the_listpack_alternates_members_and_scores() -> None:
     value = zset_of("listpack", {b"b": 2.0, b"a": 1.5})
     assert value.packed() == listpack.encode([b"a", b"1.5", b"b", b"2"])
     again = ZSet.from_packed(listpack.encode([b"a", b"1.5", b"b", b"2"]), Limits())
@@ -245,7 +245,7 @@ def test_few_and_many_members_are_put_in_one_order(size: int) -> None:
 
 
 @pytest.mark.parametrize("length", [0, 1, 2, 3, 9, 17, 18, 60])
-def test_every_cut_of_a_listpack_counts_the_scores_before_it(length: int) -> None:
+def test_every_range_bound_of_a_listpack_counts_the_scores_before_it(length: int) -> None:
     rng = random.Random(length)
     choices = [-INFINITY, -19.99, 0.0, 1e-9, 3.0, 1e300, *[1.7e9 + rng.random() for _ in range(length // 2)]]
     entries = {b"%d" % rng.getrandbits(30): rng.choice(choices) for _ in range(length)}

@@ -1,4 +1,6 @@
-"""The dashboard and the alert rules in deploy/ speak of metrics that the monitor exports; Prometheus answers them."""
+"""The dashboard and the alert rules in deploy/ use only metrics that the monitor exports; Prometheus
+evaluates them.
+"""
 
 import contextlib
 import json

@@ -17,7 +17,7 @@ DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 PACKAGE = str(Path(gossamer.__file__).resolve().parents[1])
 
 
-def test_the_unit_of_systemd_starts_a_server_that_says_when_it_is_ready(tmp_path: Path) -> None:
+def test_the_systemd_unit_starts_a_server_that_notifies_readiness(tmp_path: Path) -> None:
     text = (DEPLOY / "systemd" / "gossamer.service").read_text()
     command = next(line.partition("=")[2] for line in text.splitlines() if line.startswith("ExecStart="))
     port = free_port()

@@ -106,7 +106,7 @@ def test_the_tools_accept_the_directory(tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_root_leaves_a_store_to_its_owner_and_others_learn_whose_it_is(tmp_path, monkeypatch):
+def test_root_leaves_a_store_to_its_owner_and_others_are_shown_the_owner(tmp_path, monkeypatch):
     gossamer.open(tmp_path).close()
     for file in [tmp_path, *tmp_path.rglob("*")]:
         os.chown(file, 4711, 4711)

@@ -72,7 +72,7 @@ def test_a_client_survives_forks_and_a_crash_and_may_be_dropped(tmp_path):
     wait_until(lambda: not is_served(tmp_path), 30, "the end of the server")
 
 
-def test_serve_takes_the_directory_over_and_gives_it_back(tmp_path):
+def test_serve_takes_over_the_directory_and_releases_it(tmp_path):
     with gossamer.open(tmp_path, databases=32, db=20, compat="valkey:8.0") as client:
         client.set("a", 1)
         for words, reason in (

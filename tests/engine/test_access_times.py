@@ -1,10 +1,10 @@
-"""What renews a key's idle time: reads of every client but those that said CLIENT NO-TOUCH ON."""
+"""What renews a key's idle time: reads of every client but those that sent CLIENT NO-TOUCH ON."""
 
 from gossamer.base.clock import ManualClock
 from support.engines import EngineClient, new_engine
 
 
-def test_no_touch_is_over_for_everybody_when_it_is_over() -> None:
+def test_no_touch_does_not_outlast_its_clients_command() -> None:
     clock = ManualClock()
     engine = new_engine(clock)
     quiet, other = EngineClient(engine), EngineClient(engine)
@@ -23,7 +23,7 @@ def test_no_touch_is_over_for_everybody_when_it_is_over() -> None:
     assert idle_after(quiet) == 0
 
 
-def test_touch_touches_for_a_quiet_client_too() -> None:
+def test_touch_updates_access_times_for_a_no_touch_client_too() -> None:
     clock = ManualClock()
     quiet = EngineClient(new_engine(clock))
     quiet.call("SET", "k", "1")

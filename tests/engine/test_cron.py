@@ -1,4 +1,4 @@
-"""What the timers of an engine tell of their work."""
+"""What an engine's periodic tasks report."""
 
 from gossamer.engine.cron import Cron
 from gossamer.engine.memory import MemoryAccount
@@ -6,7 +6,7 @@ from gossamer.server.assembly import assemble_engine
 from support.engines import EngineClient, Ticking
 
 
-def test_the_latency_monitor_hears_of_a_slow_expire_cycle() -> None:
+def test_the_latency_monitor_records_a_slow_expire_cycle() -> None:
     engine = assemble_engine(Ticking())
     client = EngineClient(engine)
     client.call("CONFIG", "SET", "latency-monitor-threshold", 100)

@@ -35,7 +35,7 @@ def client():
 
 
 @pytest.mark.parametrize("state", FREEZES)
-def test_reads_end_and_nothing_expires(client, state):
+def test_reads_terminate_and_nothing_expires(client, state):
     engine = client.engine
     engine.effects.feeds.append(feed := Tape())
     FREEZES[state](client)

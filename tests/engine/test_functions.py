@@ -82,7 +82,7 @@ def test_the_metatable_of_the_globals_can_be_seen_and_not_changed() -> None:
 
 
 @pytest.mark.parametrize("compat", COMPATS)
-def test_a_script_may_not_ask_a_stream_to_wait_before_7_4(compat: Compat) -> None:
+def test_a_script_may_not_block_on_a_stream_before_7_4(compat: Compat) -> None:
     call = make_call(compat)
     reply = call("EVAL", "return redis.call('xread', 'BLOCK', 0, 'STREAMS', 's', '$')", "1", "s")
     if not compat.since_74:
@@ -92,7 +92,7 @@ def test_a_script_may_not_ask_a_stream_to_wait_before_7_4(compat: Compat) -> Non
 
 
 @pytest.mark.parametrize("compat", COMPATS)
-def test_a_script_gets_a_set_that_is_not_sorted_in_order(compat: Compat) -> None:
+def test_a_script_gets_an_unordered_set_sorted(compat: Compat) -> None:
     call = make_call(compat)
     call("SADD", "s", "b", "aa", "c", "a")
     assert (
@@ -101,7 +101,7 @@ def test_a_script_gets_a_set_that_is_not_sorted_in_order(compat: Compat) -> None
     )
 
 
-def test_flags_are_told_in_one_order() -> None:
+def test_flags_are_listed_in_a_fixed_order() -> None:
     call = make_call()
     flags = "'allow-stale', 'allow-oom', 'no-writes'"
     code = f"redis.register_function{{function_name='f', callback=function() end, flags={{{flags}}}}}"

@@ -1,4 +1,4 @@
-"""The bounded twins of Lua's library functions: they answer as the library does, only never without end."""
+"""The interruptible versions of Lua's library functions give the same results as the originals."""
 
 import random
 from typing import Any
@@ -144,7 +144,7 @@ def test_sorting_many_elements_is_sorting() -> None:
         ("%s %s %d %s", "1, 2, 3, 4", "1, 2, 3, true"),
     ],
 )
-def test_a_format_that_is_known_still_refuses_what_lua_refuses(pattern: str, sound: str, odd: str) -> None:
+def test_a_cached_format_still_refuses_what_lua_refuses(pattern: str, sound: str, odd: str) -> None:
     values = f", {odd}" if odd else ""
     attempt = f"pcall(function() local text = string.format('{pattern}'{values}) end)"
     expected = load_lupa("lua51").LuaRuntime().execute(f"return select(2, {attempt})").split(":1: ")[1]
@@ -156,7 +156,7 @@ def test_a_format_that_is_known_still_refuses_what_lua_refuses(pattern: str, sou
         assert str(answer[1], "ascii").endswith(expected)
 
 
-def test_a_format_that_is_known_makes_the_same_text() -> None:
+def test_a_cached_format_gives_the_same_text() -> None:
     texts = ["'%d:%s', 1, 2", "'%s %5.1f%% %q %s', 'a', 2, 'b', 3", "'%%'"]
     body = "return {" + ", ".join(f"string.format({text})" for text in texts) + "}"
     client = new_client()

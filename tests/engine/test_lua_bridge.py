@@ -1,4 +1,6 @@
-"""The way between scripts and the engine: the quick one where it was built, lupa's where not, and the same of both."""
+"""The bridge between scripts and the engine: the C bridge where it was built, otherwise lupa; both behave the
+same.
+"""
 
 import os
 import threading
@@ -32,7 +34,7 @@ def watched_engine(serve: Callable[[], bool] = lambda: True) -> Engine:
     return hooks.engine
 
 
-def test_a_compiled_install_has_the_quick_way():
+def test_a_compiled_install_has_the_c_bridge():
     assert (new_engine().scripts.world().bridge is not None) == build.compiled()
 
 
@@ -65,11 +67,11 @@ def test_a_compiled_install_has_the_quick_way():
         (b"return {2^53, -2^60}", b"*2\r\n:9007199254740992\r\n:-1152921504606846976\r\n"),
     ],
 )
-def test_values_arrive_as_they_left(body, reply):
+def test_values_round_trip(body, reply):
     assert evaluate(new_engine(), body, b"0") == reply
 
 
-def test_an_error_of_a_command_can_be_caught_and_the_next_script_is_well():
+def test_an_error_of_a_command_can_be_caught_and_the_next_script_works():
     engine = new_engine()
     body = b"local ok, e = pcall(redis.call, 'INCR', KEYS[1], 'x') return {tostring(ok), e}"
     for _ in range(3):
@@ -82,7 +84,7 @@ def test_an_array_as_deep_as_lua_allows_comes_back():
     assert evaluate(new_engine(), body, b"0") == b"*1\r\n" * 1000 + b"*0\r\n"
 
 
-def test_other_threads_go_on_while_a_script_runs():
+def test_other_threads_keep_running_while_a_script_runs():
     started, done = threading.Event(), threading.Event()
 
     def work() -> None:

@@ -14,7 +14,7 @@ from support.engines import new_client
         (b'"plain"', b'"plain"'),
     ],
 )
-def test_json_comes_back_as_it_went(text: bytes, answer: bytes) -> None:
+def test_json_round_trips(text: bytes, answer: bytes) -> None:
     assert new_client().answer("EVAL", "return cjson.encode(cjson.decode(ARGV[1]))", "0", text) == answer
 
 
@@ -28,7 +28,7 @@ def test_json_comes_back_as_it_went(text: bytes, answer: bytes) -> None:
         (b"[-.5]", b"Expected value but found invalid number at character 2"),
     ],
 )
-def test_what_is_no_json_is_refused_with_its_place(text: bytes, problem: bytes) -> None:
+def test_invalid_json_is_rejected_with_its_position(text: bytes, problem: bytes) -> None:
     answer = new_client().answer("EVAL", "return cjson.decode(ARGV[1])", "0", text)
     assert isinstance(answer, bytes) and problem in answer
 

@@ -1,4 +1,4 @@
-"""The text of scripts: Lua 5.1 judges it, and LuaJIT reads it as Lua 5.1 would."""
+"""Script source is validated by Lua 5.1, and LuaJIT reads it as Lua 5.1 would."""
 
 import pytest
 
@@ -20,7 +20,7 @@ from support.engines import new_client
         (b"return [[x]] .. [==[ \\x ]] ]==]", b"return ( [[x]] .. [==[ \\x ]] ]==])"),
     ],
 )
-def test_texts_are_respelled_where_luajit_would_read_them_otherwise(text: bytes, spelled: bytes) -> None:
+def test_source_is_rewritten_where_luajit_would_parse_it_differently(text: bytes, spelled: bytes) -> None:
     assert respelled(text, True) == spelled
 
 
@@ -52,7 +52,7 @@ def test_functions_inside_keep_their_tail_calls() -> None:
         ("return loadstring('return 7ull')()", "attempt to call a nil value"),
     ],
 )
-def test_what_only_luajit_knows_is_refused_in_the_words_of_lua(body: str, problem: str) -> None:
+def test_luajit_extensions_are_rejected_with_the_messages_of_lua(body: str, problem: str) -> None:
     assert problem in str(new_client().answer("EVAL", body, "0"))
 
 
@@ -90,7 +90,7 @@ def test_json_and_messagepack_of_a_table_are_the_same_in_every_process() -> None
         (b"return string.len(x..string.rep('x', 3))", b"(\x80k, \x80a) ", b"string"),
     ],
 )
-def test_what_a_script_only_reads_it_finds_sooner(text: bytes, head: bytes, libraries: bytes) -> None:
+def test_read_only_globals_become_locals(text: bytes, head: bytes, libraries: bytes) -> None:
     assert opening(text) == (head, libraries)
 
 
@@ -129,7 +129,7 @@ def test_a_script_with_as_many_locals_as_lua_allows_runs() -> None:
     assert new_client().answer("EVAL", body, "1", "k") == 1
 
 
-def test_what_is_local_for_speed_stays_out_of_reach() -> None:
+def test_the_added_locals_are_not_accessible() -> None:
     client = new_client()
     for body in (
         "for i = 1, 2 do redis.call = 1 end",

@@ -33,7 +33,9 @@ def test_hello_and_info_name_the_version(compat: Compat) -> None:
 
 
 @pytest.mark.parametrize("compat", COMPATS)
-def test_what_both_lines_took_on_after_7_2_is_there_in_both_and_not_before(compat: Compat) -> None:
+def test_features_added_to_both_redis_and_valkey_after_7_2_exist_in_both_and_not_before(
+    compat: Compat,
+) -> None:
     client = client_as(compat)
     client.call("HSET", "h", "field", "value")
     client.call("XADD", "s", "1-1", "field", "value")
@@ -53,7 +55,7 @@ def test_what_both_lines_took_on_after_7_2_is_there_in_both_and_not_before(compa
 
 
 @pytest.mark.parametrize("compat", [REDIS_70, REDIS_72, REDIS_74, VALKEY_80])
-def test_a_version_with_expiring_fields_tells_of_them_even_while_there_are_none(compat: Compat) -> None:
+def test_a_version_with_expiring_fields_reports_them_even_while_there_are_none(compat: Compat) -> None:
     client = client_as(compat)
     client.call("SET", "a", "1")
     assert (b"subexpiry=0" in text(client, "INFO", "keyspace")) == (compat is REDIS_74)

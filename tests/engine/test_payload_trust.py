@@ -1,4 +1,4 @@
-"""`sanitize-dump-payload`: whose packed values are searched for members that stand twice."""
+"""`sanitize-dump-payload`: whose packed values are checked for duplicate members."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def packed_twice(kind: int, words: list[bytes], as_ziplist: bool) -> bytes:
 
 
 @pytest.mark.parametrize(("kind", "name"), [(12, "sorted set"), (13, "hash")])
-def test_a_ziplist_with_a_member_twice_is_refused_whoever_is_trusted(kind: int, name: str) -> None:
+def test_a_ziplist_with_a_duplicate_member_is_rejected_even_from_a_trusted_user(kind: int, name: str) -> None:
     client = EngineClient(new_engine())
     client.engine.limits.sanitize_dump_payload = SANITIZE_NOBODY
     payload = packed_twice(kind, [b"a", b"1", b"a", b"2"], True)
@@ -62,7 +62,7 @@ def test_a_ziplist_with_a_member_twice_is_refused_whoever_is_trusted(kind: int, 
 
 
 @pytest.mark.parametrize(("kind", "stride"), [(16, 2), (17, 2), (20, 1)])
-def test_a_listpack_that_is_too_long_for_its_form_may_not_have_a_member_twice(kind: int, stride: int) -> None:
+def test_an_oversized_listpack_may_not_have_a_duplicate_member(kind: int, stride: int) -> None:
     client = EngineClient(new_engine())
     client.engine.limits.sanitize_dump_payload = SANITIZE_NOBODY
     members = [b"m%03d" % number for number in range(513)]
@@ -72,14 +72,14 @@ def test_a_listpack_that_is_too_long_for_its_form_may_not_have_a_member_twice(ki
     assert client.answer("RESTORE", "k", "0", whole) == b"OK"
 
 
-def test_a_script_is_trusted_no_more_than_anybody() -> None:
+def test_a_script_gets_no_extra_trust() -> None:
     client = EngineClient(new_engine())
     client.engine.limits.sanitize_dump_payload = SANITIZE_CLIENTS
     script = "return redis.call('RESTORE', 'k', '0', ARGV[1])"
     assert b"Bad data format" in client.call("EVAL", script, "0", sealed(DOUBLED, 11)).raw
 
 
-def test_what_was_searched_is_counted() -> None:
+def test_deep_checks_are_counted() -> None:
     client = EngineClient(new_engine())
     client.call("SADD", "s", "a", "b")
     payload = client.call("DUMP", "s").plain()

@@ -58,7 +58,7 @@ def test_a_script_runs_to_its_end_when_its_client_is_gone() -> None:
     assert client.answer("EVAL", "return 'as before'", "0") == b"as before"
 
 
-def test_a_script_that_is_aborted_says_where() -> None:
+def test_an_aborted_script_reports_its_position() -> None:
     backend, _ = session("s|s|abort")
     assert (
         backend.reply.startswith(b"-ERR script aborted for user request")
@@ -74,5 +74,5 @@ def test_values_are_shown_as_lua_writes_them(text: str, shown: bytes) -> None:
     assert b"+<retval> " + shown + b"\r\n" in backend.said
 
 
-def test_nobody_debugs_without_a_socket() -> None:
+def test_debugging_needs_a_socket() -> None:
     assert b"not available" in new_client().answer("SCRIPT", "DEBUG", "YES")  # type: ignore[operator]

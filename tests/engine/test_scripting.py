@@ -1,4 +1,4 @@
-"""Scripts in an engine without a server: what they may reach, what ends them, what of them is told."""
+"""Scripts in an engine without a server: what they may reach, what ends them, what they propagate."""
 
 import pytest
 
@@ -63,7 +63,7 @@ def slow_engine() -> tuple[Engine, Killing]:
         b"setmetatable({}, {__index = function() while true do end end}).x = 1 while true do end",
     ],
 )
-def test_a_slow_script_lets_others_in_and_can_be_killed(body: bytes) -> None:
+def test_a_slow_script_lets_other_clients_run_and_can_be_killed(body: bytes) -> None:
     engine, hooks = slow_engine()
     reply = run(engine, b"EVAL", body, b"0")
     assert b"Script killed by user with SCRIPT KILL" in reply
@@ -89,14 +89,14 @@ def test_a_slow_function_is_killed_by_its_own_command() -> None:
     assert b"FUNCTION KILL" in hooks.replies[0]
 
 
-def test_a_library_that_loads_for_ever_is_given_up() -> None:
+def test_a_library_that_loads_for_ever_is_aborted() -> None:
     engine, _ = slow_engine()
     reply = run(engine, b"FUNCTION", b"LOAD", b"#!lua name=l\nwhile true do end")
     assert b"FUNCTION LOAD timeout" in reply
     assert run(engine, b"FUNCTION", b"LIST") == b"*0\r\n"
 
 
-def test_what_a_script_wrote_is_told_as_one_unit_and_the_script_is_not() -> None:
+def test_the_writes_of_a_script_are_propagated_as_one_transaction() -> None:
     engine = new_engine()
     tape = Tape()
     engine.effects.feeds.append(tape)
@@ -119,7 +119,7 @@ class ReplicaTape(Tape):
         return TARGET_REPLICAS
 
 
-def test_a_script_chooses_who_hears_of_its_effects() -> None:
+def test_a_script_chooses_where_its_effects_are_propagated() -> None:
     engine = new_engine()
     file, replicas = Tape(), ReplicaTape()
     engine.effects.feeds += [file, replicas]
@@ -135,7 +135,7 @@ def test_a_script_chooses_who_hears_of_its_effects() -> None:
     assert replicas.told == [b"MULTI", b"0:SET replicas 1", b"0:SET all 1", b"EXEC", b"0:SET after 1"]
 
 
-def test_what_a_script_wrote_before_it_failed_stays_and_is_told() -> None:
+def test_writes_before_a_script_fails_are_kept_and_propagated() -> None:
     engine = new_engine()
     tape = Tape()
     engine.effects.feeds.append(tape)
@@ -144,7 +144,7 @@ def test_what_a_script_wrote_before_it_failed_stays_and_is_told() -> None:
     assert run(engine, b"GET", b"a") == b"$1\r\n1\r\n"
 
 
-def test_in_a_transaction_the_effects_of_a_script_are_part_of_its_unit() -> None:
+def test_in_a_transaction_the_effects_of_a_script_are_part_of_its_multi() -> None:
     engine = new_engine()
     tape = Tape()
     engine.effects.feeds.append(tape)
@@ -154,7 +154,7 @@ def test_in_a_transaction_the_effects_of_a_script_are_part_of_its_unit() -> None
     assert tape.told == [b"MULTI", b"0:INCR n", b"0:INCR n", b"EXEC"]
 
 
-def test_time_stands_still_in_a_script() -> None:
+def test_time_is_frozen_in_a_script() -> None:
     engine = new_engine(Ticking())
     engine.begin_iteration()
     body = b"redis.call('SET', 'k', 'v', 'PX', 5) for _ = 1, 99 do redis.call('PING') end return redis.call('GET', 'k')"
@@ -163,7 +163,7 @@ def test_time_stands_still_in_a_script() -> None:
     assert run(engine, b"GET", b"k") == b"$-1\r\n"
 
 
-def test_nothing_that_a_script_leaves_behind_is_there_for_the_next() -> None:
+def test_a_script_leaves_no_state_for_the_next() -> None:
     engine = new_engine()
     for body in (
         b"table.insert(string, 'left')", b"rawset(KEYS, 'left', 1)", b"pcall(function() left = 1 end)",
@@ -228,12 +228,12 @@ def test_byte_code_is_refused(body: bytes) -> None:
     assert run(new_engine(), b"EVAL", body, b"0").startswith(b"-ERR")
 
 
-def test_only_the_tail_calls_of_the_main_function_are_straightened() -> None:
+def test_only_the_tail_calls_of_the_main_function_are_rewritten() -> None:
     deep = b"local function f(n) if n == 0 then return 'done' end return f(n - 1) end return f(300000)"
     assert run(new_engine(), b"EVAL", deep, b"0") == b"$4\r\ndone\r\n"
 
 
-def test_scripts_that_eval_brought_are_forgotten_oldest_first_since_valkey_8() -> None:
+def test_eval_scripts_are_evicted_oldest_first_since_valkey_8() -> None:
     engine = new_engine(compat=VALKEY_80)
     kept = run(engine, b"SCRIPT", b"LOAD", b"return 'kept'").split(b"\r\n")[1]
     first = b"return 0"
@@ -315,7 +315,7 @@ def test_the_slow_log_has_what_scripts_run(compat: Compat, peer: bytes) -> None:
 
 
 @pytest.mark.parametrize(("compat", "moves"), [(REDIS_70, True), (VALKEY_80, False)])
-def test_the_command_time_stands_still_in_scripts_since_redis_72(compat: Compat, moves: bool) -> None:
+def test_the_command_time_is_frozen_in_scripts_since_redis_72(compat: Compat, moves: bool) -> None:
     engine = new_engine(Ticking(), compat)
     body = b"local a = redis.call('TIME') local b = redis.call('TIME') return a[1] .. a[2] == b[1] .. b[2]"
     assert run(engine, b"EVAL", body, b"0") == (b"$-1\r\n" if moves else b":1\r\n")
@@ -341,7 +341,7 @@ def resident_bytes() -> int:
 
 
 @pytest.mark.skipif(SANITIZED, reason="measures resident memory, and AddressSanitizer keeps what is freed")
-def test_a_flush_gives_the_runtime_back() -> None:
+def test_a_flush_frees_the_runtime() -> None:
     engine = new_engine()
 
     def round_trip() -> None:

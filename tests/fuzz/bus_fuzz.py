@@ -1,11 +1,12 @@
-"""Fuzzing the cluster's bus: damaged packets of strangers and of members, cut anywhere, sent to a settled node.
+"""Fuzzing the cluster's bus: damaged packets from unknown nodes and from members, cut anywhere, sent to a
+settled node.
 
 Owns: the making of packets and what must hold after each. As a program it runs a campaign:
 
     PYTHONPATH=src:tests python -m fuzz.bus_fuzz --inputs 1000000 --seed 1
 
-Claims: no exception but BadStream and BadPacket escapes; what a stranger sends changes neither slots nor epochs;
-nodes.conf can be read again; a reader never holds more than it was fed.
+Claims: no exception but BadStream and BadPacket escapes; what an unknown node sends changes neither slots nor
+epochs; nodes.conf can be read again; a reader never holds more than it was fed.
 """
 
 from __future__ import annotations

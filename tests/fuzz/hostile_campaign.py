@@ -1,14 +1,15 @@
-"""A hostile primary as a fuzzer: whatever it says, its replicas live, answer, and follow the next honest one.
+"""A hostile primary as a fuzzer: whatever it sends, its replicas live, answer, and follow the next honest one.
 
-Owns: real replicas, one for each way of loading a snapshot, and who they follow. As a program it runs a campaign:
+Owns: real replicas, one for each way of loading a snapshot, and their primary. As a program it runs a
+campaign:
 
     PYTHONPATH=src:tests python -m fuzz.hostile_campaign --inputs 100000 --seed 1
 
-An input is one connection of a replica: answers to the handshake, ids, offsets, a snapshot with its fields, a stream,
-all of them true, damaged or false, and cut anywhere. Claims, after each: the process lives and answers within a
-deadline. After every few inputs: an honest primary is followed, its data set is there and nothing else, clients read
-and write, no bug is logged, and memory is what such a data set takes. Now and then a replica is killed, and starts
-from a file whose fields lie.
+An input is one connection of a replica: answers to the handshake, ids, offsets, a snapshot with its fields, a
+stream, all of them true, damaged or false, and cut anywhere. Claims, after each: the process lives and
+answers within a deadline. After every few inputs: an honest primary is followed, its data set is there and
+nothing else, clients read and write, no bug is logged, and memory is what such a data set takes. Now and then
+a replica is killed, and starts from a file with false replication fields.
 """
 
 from __future__ import annotations

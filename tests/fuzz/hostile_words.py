@@ -1,9 +1,9 @@
-"""What a hostile or broken primary says to its replica, drawn from a chance that is handed in.
+"""Random bytes that a hostile or broken primary sends to its replica.
 
-Owns the answers to the handshake, the ids and offsets, the snapshots with their fields, and the stream. Must not know
-the replica: `hostile_campaign.py` says it and looks at what comes of it.
+Owns the answers to the handshake, the ids and offsets, the snapshots with their fields, and the stream. Must
+not know the replica: `hostile_campaign.py` sends them and checks the result.
 
-Commands that any primary may rightly use to end, to lock or to stop its replica are left out (SHUTDOWN, CONFIG, ACL,
+Commands with which any primary may legitimately stop or lock its replica are left out (SHUTDOWN, CONFIG, ACL,
 CLIENT PAUSE): the replica obeys them, as a real one does.
 """
 

@@ -1,13 +1,14 @@
-"""Fuzzing RESTORE and FUNCTION RESTORE: whatever bytes arrive, they are refused or make a sound value.
+"""Fuzzing RESTORE and FUNCTION RESTORE: whatever bytes arrive, they are refused or give a valid value.
 
-Owns: the collection of real payloads of every type and encoding, their damage, and the use of what is taken. As a
-program it runs a campaign:
+Owns: the collection of real payloads of every type and encoding, their damage, and the use of what is
+accepted. As a program it runs a campaign:
 
     PYTHONPATH=src:tests python -m fuzz.payload_fuzz --inputs 1000000 --seed 1
 
-Claims, for every input (with a check sum that is right, as an attacker's is): RESTORE answers OK or an error of its
-own; a value that it made has as many elements as it says, each once and in order, and its DUMP is taken again; fifty
-random commands of its type end in a reply; no bug is logged; memory stays below 16 MB and four times the input.
+Claims, for every input (with a check sum that is right, as an attacker's is): RESTORE answers OK or an error
+of its own; a value that it made has as many elements as it reports, each once and in order, and its DUMP is
+accepted again; fifty random commands of its type end in a reply; no bug is logged; memory stays below 16 MB
+and four times the input.
 """
 
 from __future__ import annotations

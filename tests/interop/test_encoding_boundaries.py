@@ -244,7 +244,7 @@ def test_migrate_keeps_a_stream_if_the_release_of_the_target_is_hidden(ours):
         assert (call(source, "XLEN", "s"), call(target, "DBSIZE")) == (1, 0)
 
 
-def test_a_replica_that_cannot_be_asked_does_not_get_the_stream():
+def test_a_replica_that_cannot_be_probed_does_not_get_the_stream():
     with start("gossamer") as primary:
         call(primary, "XADD", "s", "1-1", "f", b"v" * AMBIGUOUS)
         options = ["--replica-announce-port", str(free_port()), "--replicaof", "127.0.0.1", str(primary.port)]

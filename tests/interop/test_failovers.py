@@ -1,4 +1,4 @@
-"""Sentinels and clusters of mixed makes promote replicas that have the data, and only those."""
+"""Sentinels and clusters of mixed implementations promote replicas that have the data, and only those."""
 
 import contextlib
 import time
@@ -103,14 +103,14 @@ def test_the_writes_of_cluster_mode_replicate(kind, from_gossamer):
         assert "CRITICAL" not in replica.log_tail()
 
 
-def test_a_diverged_cluster_replica_does_not_stand_for_election(no_modules):
+def test_a_diverged_cluster_replica_starts_no_election(no_modules):
     with shard("redis-server-8.8", "gossamer") as (primary, replica):
         call(primary, *VECTOR)
         wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
         assert b"diverged" in call(replica, "CLUSTER", "FAILOVER", "FORCE").raw
 
 
-def test_an_election_passes_over_a_diverged_replica_that_has_restarted(no_modules):
+def test_an_election_skips_a_diverged_replica_that_has_restarted(no_modules):
     kinds = ["redis-server-8.8"] * 3 + ["gossamer"] + ["redis-server-8.8"] * 2
     arguments = ["--cluster-replica-validity-factor", "0", "--repl-diskless-sync-delay", "0"]
     with ClusterOfProcesses(kinds, 3, 1, [*arguments, "--cluster-node-timeout", "5000"]) as cluster:

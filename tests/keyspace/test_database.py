@@ -48,7 +48,7 @@ def large_set(database: Database) -> Set:
     return Set.from_members([b"member:%d" % n for n in range(300)], database.state.limits)
 
 
-def test_a_due_key_is_removed_when_it_is_met() -> None:
+def test_an_expired_key_is_deleted_on_access() -> None:
     database = make_keyspace().databases[0]
     database.set_string(b"k", b"v", NOW_MS - 1, False)
     assert database.size() == 1
@@ -58,13 +58,13 @@ def test_a_due_key_is_removed_when_it_is_met() -> None:
     assert (database.state.hits, database.state.misses, database.state.expired_keys) == (0, 1, 1)
 
 
-def test_keys_that_are_due_but_still_there_have_no_time_to_live_left() -> None:
+def test_expired_keys_that_still_exist_have_no_ttl_left() -> None:
     database = make_keyspace().databases[0]
     database.set_string(b"k", b"v", NOW_MS - 500, False)
     assert (database.size(), database.average_ttl_ms()) == (1, 0)
 
 
-def test_many_due_keys_can_be_overwritten_while_the_table_shrinks_under_them() -> None:
+def test_many_expired_keys_can_be_overwritten_while_the_table_shrinks_under_them() -> None:
     database = make_keyspace().databases[0]
     names = [b"key:%d" % n for n in range(2000)]
     for name in names:
@@ -78,7 +78,7 @@ def test_many_due_keys_can_be_overwritten_while_the_table_shrinks_under_them() -
 
 
 @pytest.mark.parametrize("hidden", [True, False])
-def test_where_the_primary_decides_a_due_key_is_hidden_or_there_but_never_twice(hidden: bool) -> None:
+def test_on_a_replica_an_expired_key_is_hidden_or_visible_but_never_duplicated(hidden: bool) -> None:
     database = make_keyspace().databases[0]
     database.set_string(b"k", b"v", NOW_MS - 1, False)
     database.state.expires_now = False
@@ -91,7 +91,7 @@ def test_where_the_primary_decides_a_due_key_is_hidden_or_there_but_never_twice(
 
 
 @pytest.mark.parametrize("mode", ["replaced", "deleted", "cleared", "expired"])
-def test_the_account_returns_to_that_of_an_empty_database(mode: str) -> None:
+def test_memory_accounting_returns_to_that_of_an_empty_database(mode: str) -> None:
     database = make_keyspace().databases[0]
     database.store(b"set", large_set(database))
     database.set_string(b"string", b"v" * 5000, NO_EXPIRE, False)
@@ -111,7 +111,7 @@ def test_the_account_returns_to_that_of_an_empty_database(mode: str) -> None:
     assert (own_bytes(database), database.values_bytes) == (EMPTY_BYTES, 0)
 
 
-def test_a_held_value_is_charged_as_it_grows() -> None:
+def test_a_value_object_is_accounted_as_it_grows() -> None:
     database = make_keyspace().databases[0]
     database.store(b"set", large_set(database))
     before = database.used_bytes()
@@ -181,7 +181,7 @@ def test_a_string_command_on_another_type_is_refused() -> None:
                 ask(name)
 
 
-def test_misses_and_new_keys_are_told_when_asked_for() -> None:
+def test_misses_and_new_keys_are_notified_when_enabled() -> None:
     database = make_keyspace().databases[0]
     recorder = database.state.listener
     assert isinstance(recorder, Recorder)
@@ -195,7 +195,7 @@ def test_misses_and_new_keys_are_told_when_asked_for() -> None:
     assert recorder.events == [b"keymiss k", b"new k"]
 
 
-def test_an_access_renews_the_second_and_a_look_does_not() -> None:
+def test_an_access_updates_the_access_time_and_a_peek_does_not() -> None:
     database = make_keyspace().databases[0]
     state = database.state
     database.set_string(b"k", b"v", NO_EXPIRE, False)

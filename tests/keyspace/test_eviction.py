@@ -1,4 +1,6 @@
-"""Eviction: what each policy chooses, who is told, how long it may take, and how close it comes to Redis's choice."""
+"""Eviction: what each policy chooses, its notifications, how long it may take, and how close it comes to
+Redis's choice.
+"""
 
 import random
 
@@ -102,7 +104,7 @@ def test_a_volatile_policy_touches_no_key_without_an_expire_time(policy: bytes) 
     assert keyspace.state.evicted_keys == 7
 
 
-def test_volatile_ttl_lets_those_go_first_that_expire_soonest() -> None:
+def test_volatile_ttl_evicts_the_keys_that_expire_soonest() -> None:
     keyspace, evictor, recorder = keyspace_with(b"volatile-ttl", samples=10)
     for n in range(1000):
         keyspace.databases[0].set_string(b"%d" % n, b"", keyspace.state.now_ms + 1000 * (n + 1), False)
@@ -140,7 +142,7 @@ def test_a_key_that_is_often_used_survives_under_lfu() -> None:
     assert sum(database.exists(b"%d" % n) for n in range(0, 500, 10)) == 50
 
 
-def test_everyone_hears_of_an_evicted_key() -> None:
+def test_an_eviction_is_notified_and_propagated() -> None:
     keyspace, evictor, recorder = keyspace_with(b"allkeys-random")
     keyspace.state.notify_mask = NOTIFY_EVICTED
     keyspace.databases[2].set_string(b"only", b"v", 0, False)
@@ -151,7 +153,7 @@ def test_everyone_hears_of_an_evicted_key() -> None:
     assert not evictor.evict_one()
 
 
-def test_a_candidate_that_was_deleted_or_persisted_meanwhile_is_passed_over() -> None:
+def test_a_candidate_that_was_deleted_or_persisted_meanwhile_is_skipped() -> None:
     keyspace, evictor, recorder = keyspace_with(b"volatile-ttl")
     database = keyspace.databases[0]
     for n in range(30):
@@ -169,7 +171,7 @@ def test_a_candidate_that_was_deleted_or_persisted_meanwhile_is_passed_over() ->
     assert len(recorder.removed) == 1 + left
 
 
-def test_one_call_stops_when_its_time_is_up_and_says_so() -> None:
+def test_one_call_stops_when_its_time_is_up_and_reports_it() -> None:
     keyspace, evictor, _ = keyspace_with(b"allkeys-random")
     for n in range(5000):
         keyspace.databases[0].set_string(b"%d" % n, b"", 0, False)
@@ -223,7 +225,7 @@ def test_no_more_misses_than_redis_by_two_points_in_a_hundred(policy: bytes) -> 
     assert misses_percent(policy) <= REDIS_MISSES[policy] + 2
 
 
-def test_removals_are_timed_while_somebody_wants_to_know() -> None:
+def test_evictions_are_timed_while_the_latency_monitor_is_on() -> None:
     keyspace, evictor, recorder = keyspace_with(b"allkeys-random")
     database = keyspace.databases[0]
     for name in (b"due", b"evicted", b"deleted", b"untimed"):

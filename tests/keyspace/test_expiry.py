@@ -1,4 +1,6 @@
-"""The active expire cycle: it removes exactly what is due, tells everyone, and never takes long at once."""
+"""The active expire cycle deletes exactly the expired keys, propagates and notifies that, and works in short
+slices.
+"""
 
 from gossamer.base.clock import Clock
 from gossamer.base.limits import Limits
@@ -44,7 +46,7 @@ def make_cycle(cost_us: int = 1) -> tuple[ExpireCycle, Keyspace, Recorder]:
     return ExpireCycle(keyspace, WorkingClock(state, cost_us)), keyspace, recorder
 
 
-def test_what_is_due_goes_and_everyone_hears_of_it() -> None:
+def test_expired_keys_are_deleted_notified_and_propagated() -> None:
     cycle, keyspace, recorder = make_cycle()
     for n in range(300):
         keyspace.databases[n % 3].set_string(b"%d" % n, b"v", START_MS + (-1 if n % 2 else 1000), False)
@@ -58,7 +60,7 @@ def test_what_is_due_goes_and_everyone_hears_of_it() -> None:
     assert keyspace.state.expired_keys == 150
 
 
-def test_a_key_that_is_due_this_very_millisecond_lives() -> None:
+def test_a_key_that_expires_this_millisecond_still_exists() -> None:
     cycle, keyspace, _ = make_cycle()
     keyspace.databases[0].set_string(b"k", b"v", START_MS, False)
     cycle.slow()
@@ -68,7 +70,7 @@ def test_a_key_that_is_due_this_very_millisecond_lives() -> None:
     assert keyspace.size() == 0
 
 
-def test_a_burst_of_due_keys_is_removed_in_slices_of_a_millisecond() -> None:
+def test_a_burst_of_expired_keys_is_removed_in_slices_of_a_millisecond() -> None:
     cycle, keyspace, _ = make_cycle(cost_us=2)
     for n in range(10_000):
         keyspace.databases[0].set_string(b"%d" % n, b"v", START_MS - 1, False)
@@ -123,7 +125,7 @@ def test_more_effort_means_shorter_pauses() -> None:
     assert waits == sorted(waits, reverse=True) and waits[0] > waits[-1]
 
 
-def test_nothing_is_removed_where_the_primary_decides() -> None:
+def test_a_replica_expires_nothing() -> None:
     cycle, keyspace, recorder = make_cycle()
     keyspace.databases[0].set_string(b"k", b"v", START_MS - 1, False)
     keyspace.state.expires_now = False

@@ -1,4 +1,4 @@
-"""Giving memory back piecemeal: nothing at once, everything in the end, and nothing that is still in use."""
+"""Lazy freeing works in small steps, frees everything in the end, and nothing that is still in use."""
 
 import pytest
 
@@ -76,7 +76,7 @@ def test_a_slice_ends_when_its_time_is_up(database: Database) -> None:
     assert database.state.lazyfree.pending() == 0
 
 
-def test_a_value_that_moves_or_is_in_use_stays_whole(database: Database) -> None:
+def test_a_value_that_moves_or_is_in_use_stays_intact(database: Database) -> None:
     value = large_value("set", database.state.limits)
     database.store(b"k", value)
     database.transfer(b"k", database, b"moved", False)

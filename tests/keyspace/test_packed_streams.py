@@ -121,7 +121,7 @@ def test_streams_among_many_behave_as_objects_do(monkeypatch, node_entries, size
     ],
     ids=["pending entries", "groups", "a released entry", "producers"],
 )
-def test_a_stream_that_cannot_be_packed_becomes_a_whole_object(growth):
+def test_a_stream_that_cannot_be_packed_becomes_a_full_object(growth):
     servers = Server(many=True), Server(many=False)
     for server in servers:
         for number in range(700):

@@ -353,7 +353,7 @@ def test_streams_with_groups_are_packed_once_they_are_many() -> None:
 
 
 @pytest.mark.parametrize("by_slot", [False, True])
-def test_scan_hides_due_keys_at_every_stage_of_the_expire_cycle(by_slot: bool) -> None:
+def test_scan_hides_expired_keys_at_every_stage_of_the_expire_cycle(by_slot: bool) -> None:
     rng = random.Random(5)
     server, model = Server(by_slot), {}
     cycle = ExpireCycle(server.engine.keyspace, server.clock)
@@ -428,7 +428,7 @@ def test_only_writes_renew_the_access_time(why: str) -> None:
 
 
 @pytest.mark.parametrize("by_slot", [False, True])
-def test_prefetching_passes_over_values_that_are_objects(by_slot: bool) -> None:
+def test_prefetching_skips_values_that_are_objects(by_slot: bool) -> None:
     server = Server(by_slot=by_slot)
     model = {b"%d" % number: b"%05d" % number * (7000 if number % 3 else 30) for number in range(900)}
     server("MSET", *(word for pair in model.items() for word in pair))

@@ -1,4 +1,4 @@
-"""Module values and indexes arrive whole by every path: files, replication, migration and the tools."""
+"""Module values and indexes arrive intact by every path: files, replication, migration and the tools."""
 
 import contextlib
 import json
@@ -170,7 +170,7 @@ def test_a_live_copy(pair):
 
 
 @pytest.mark.parametrize("how", ["follow", "scan"])
-def test_compaction_goes_on_after_a_copy_by_dump(pair, how, tmp_path):
+def test_compaction_continues_after_a_copy_by_dump(pair, how, tmp_path):
     source, target = pair
     do(empty(source), "TS.CREATE raw")
     for kind in ("avg", "twa"):  # one sorts before its source, one after it

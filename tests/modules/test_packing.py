@@ -76,7 +76,7 @@ def comparable(words, reply):
     ],
     ids=["series", "Bloom", "Cuckoo", "count-min", "top-k", "t-digest"],
 )
-def test_replies_are_those_of_values_that_are_held(writes, reads, seed=1):
+def test_replies_match_those_of_unpacked_values(writes, reads, seed=1):
     rng = random.Random(seed)
     held, packed = Server(0), Server(FEW_MODULE_VALUES)
     payload, steps_with_packed = b"", 0

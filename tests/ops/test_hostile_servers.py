@@ -1,4 +1,4 @@
-"""The tools in front of servers that lie: a sentence each, never a traceback, and no bytes that command a terminal."""
+"""The tools against servers that send bad replies: one error line, no traceback, and no terminal escapes."""
 
 import socket
 import threading
@@ -90,7 +90,7 @@ class Liar:
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_no_lie_of_a_server_breaks_a_tool_or_a_terminal(lie, tmp_path, capfd):
+def test_no_bad_reply_breaks_a_tool_or_a_terminal(lie, tmp_path, capfd):
     with Liar(*LIES[lie]) as liar:
         for tool in TOOLS:
             words = tool.replace("PORT", str(liar.port)).replace("PLACE", str(tmp_path)).split()

@@ -1,4 +1,4 @@
-"""When what was fed gets to the disk, by each policy, and what becomes of it when the disk fails."""
+"""When appended writes reach the disk under each policy, and what happens when the disk fails."""
 
 import pytest
 
@@ -117,7 +117,7 @@ def test_no_never_syncs() -> None:
     assert set(desk.disk.journal) == {"write"} and not desk.background.tasks
 
 
-def test_no_appendfsync_on_rewrite_spares_syncs_while_a_child_runs() -> None:
+def test_no_appendfsync_on_rewrite_skips_syncs_while_a_child_runs() -> None:
     desk = Desk(b"always", no_appendfsync_on_rewrite=b"yes")
     desk.aof.child_runs = True
     desk.write(b"INCR", b"n")
@@ -128,7 +128,7 @@ def test_no_appendfsync_on_rewrite_spares_syncs_while_a_child_runs() -> None:
     assert desk.disk.journal == ["write", "sync"]
 
 
-def test_a_database_is_selected_when_it_changes_and_in_each_file_anew() -> None:
+def test_a_database_is_selected_when_it_changes_and_again_in_each_file() -> None:
     desk = Desk(b"always")
     for database in (0, 0, 3, 3, 0):
         desk.write(b"INCR", b"n", database=database)
@@ -141,7 +141,7 @@ def test_a_database_is_selected_when_it_changes_and_in_each_file_anew() -> None:
     assert desk.disk.files["b.aof"].startswith(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n")
 
 
-def test_a_unit_stands_between_multi_and_exec() -> None:
+def test_a_transaction_is_wrapped_in_multi_and_exec() -> None:
     desk = Desk(b"always")
     desk.aof.begin()
     desk.write(b"SET", b"a", b"1")
@@ -151,7 +151,7 @@ def test_a_unit_stands_between_multi_and_exec() -> None:
     assert [argv[0] for argv in desk.commands()] == [b"MULTI", b"SELECT", b"SET", b"SET", b"EXEC"]
 
 
-def test_the_time_is_told_when_the_second_changes_and_never_inside_a_unit_it_did_not_change_in() -> None:
+def test_the_timestamp_is_written_when_the_second_changes_and_not_needlessly_inside_a_transaction() -> None:
     desk = Desk(b"always", aof_timestamp_enabled=b"yes")
     desk.write(b"INCR", b"n")
     desk.write(b"INCR", b"n")
@@ -162,7 +162,7 @@ def test_the_time_is_told_when_the_second_changes_and_never_inside_a_unit_it_did
     assert desk.content().startswith(b"#TS:1700000000\r\n")
 
 
-def test_with_check_sums_every_batch_ends_with_its_line() -> None:
+def test_with_checksums_every_batch_ends_with_a_checksum_line() -> None:
     desk = Desk(b"always", aof_checksum_enabled=b"yes")
     for _ in range(3):
         desk.write(b"INCR", b"n")
@@ -176,7 +176,7 @@ def test_with_check_sums_every_batch_ends_with_its_line() -> None:
     assert scanner.checksum_lines == 3
 
 
-def test_check_sums_turned_on_in_the_middle_cover_the_file_from_its_beginning() -> None:
+def test_checksums_turned_on_in_the_middle_cover_the_file_from_its_beginning() -> None:
     desk = Desk(b"always")
     desk.write(b"SET", b"a", b"1")
     desk.aof.flush()
@@ -241,7 +241,7 @@ def test_a_short_write_that_cannot_be_cut_off_is_completed(with_sums: bytes) -> 
     assert [argv[1] for argv in desk.commands()] == [b"0", b"a", b"b"]
 
 
-def test_a_failed_sync_of_the_other_thread_is_trouble_until_one_succeeds() -> None:
+def test_a_failed_background_sync_is_an_error_until_one_succeeds() -> None:
     desk = Desk(b"everysec")
     desk.write(b"INCR", b"n")
     desk.disk.fail_at = desk.disk.steps + 2
@@ -323,7 +323,7 @@ class SlowFile(FakeOutputFile):
         (b"everysec", False, {b"aof-write", b"aof-write-pending-fsync"}),
     ],
 )
-def test_the_latency_monitor_hears_of_slow_writes_and_why(
+def test_the_latency_monitor_records_slow_writes_and_their_cause(
     policy: bytes, child: bool, events: set[bytes]
 ) -> None:
     desk = Desk(policy)

@@ -1,7 +1,8 @@
-"""Every cut of an append only file loads the longest complete prefix, and every flipped bit under checksums is found.
+"""Every cut of an append only file loads the longest complete prefix, and every flipped bit under checksums
+is found.
 
-With GOSSAMER_EXAMPLES in the environment each cut and each flip is loaded for real; without, some of them are, and
-the rest are judged by the scanner, which alone decides what is complete and what is damaged.
+With GOSSAMER_EXAMPLES in the environment each cut and each flip is loaded for real; without, some of them
+are, and the rest are checked by the scanner, which alone decides what is complete and what is damaged.
 """
 
 import bisect
@@ -154,7 +155,7 @@ def test_every_flipped_bit_of_a_file_with_one_line_is_found() -> None:
 
 @pytest.mark.parametrize(("value_bytes", "further_batches"), [(13, 0), (100, 1), (100, 3)])
 @pytest.mark.parametrize("beyond", [0, 1, 2, 500])
-def test_a_command_that_swallows_all_check_sum_lines_is_no_tear(
+def test_a_command_that_swallows_all_checksum_lines_is_not_a_torn_write(
     value_bytes: int, further_batches: int, beyond: int
 ) -> None:
     """A length that grew: the value goes up to the very end of the file, or beyond."""

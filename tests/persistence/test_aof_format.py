@@ -58,7 +58,7 @@ def test_annotations_are_lines() -> None:
     assert sums.line() == b"#CRC64:%016x:%016x\r\n" % (14 + 42 + 14, crc64(PING))
 
 
-def test_the_items_of_a_file_are_told_with_their_places() -> None:
+def test_the_items_of_a_file_are_returned_with_their_offsets() -> None:
     sums = ChecksumState()
     data = timestamp(1_700_000_000) + PING
     sums.add(data)
@@ -75,7 +75,7 @@ def test_the_items_of_a_file_are_told_with_their_places() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_it_does_not_matter_in_which_pieces_a_file_arrives(seed: int) -> None:
+def test_parsing_does_not_depend_on_chunk_boundaries(seed: int) -> None:
     chance = random.Random(seed)
     data = record(8192, 150, checksums=True, seed=seed).data()
     whole = items(data, len(data))
@@ -110,7 +110,7 @@ def test_it_does_not_matter_in_which_pieces_a_file_arrives(seed: int) -> None:
     ],
 )
 @pytest.mark.parametrize("step", [1, 100_000])
-def test_what_is_no_format_is_refused_at_its_place(bad: bytes, offset: int, step: int) -> None:
+def test_a_bad_format_is_rejected_at_its_offset(bad: bytes, offset: int, step: int) -> None:
     for front in (b"", PING * 3):
         with pytest.raises(CorruptError) as caught:
             scan(front + bad, step)
@@ -125,7 +125,7 @@ def test_a_length_takes_no_memory_before_its_bytes_are_there() -> None:
     assert len(scanner.argv) == 0
 
 
-def test_what_can_never_be_complete_is_not_kept() -> None:
+def test_input_that_can_never_be_complete_is_not_buffered() -> None:
     scanner = AofScanner(0, 50 << 20)
     scanner.feed(PING + b"*1\r\n$99999999\r\n")
     for _ in range(50):
@@ -160,7 +160,7 @@ def test_an_exec_alone_is_a_command_like_others() -> None:
     assert not scan(command(b"EXEC")).is_torn()
 
 
-def test_commands_without_lines_are_covered_by_the_next_line() -> None:
+def test_commands_without_a_checksum_line_are_covered_by_the_next() -> None:
     """As when a server without checksums has written on."""
     sums = ChecksumState()
     sums.add(PING)
@@ -174,7 +174,7 @@ def test_commands_without_lines_are_covered_by_the_next_line() -> None:
     assert caught.value.offset == 56
 
 
-def test_a_piece_that_is_missing_or_stands_twice_is_damage() -> None:
+def test_a_missing_or_duplicate_piece_is_damage() -> None:
     data = record(8192, 150, checksums=True).data()
     ends = [end for kind, _, _, end in items(data, 9000) if kind == CHECKSUM]
     first, second = ends[0], ends[1]
@@ -184,7 +184,7 @@ def test_a_piece_that_is_missing_or_stands_twice_is_damage() -> None:
         scan(data[:second] + data[first:])
 
 
-def test_a_value_that_looks_like_a_check_sum_line_is_a_value() -> None:
+def test_a_value_that_looks_like_a_checksum_line_is_a_value() -> None:
     sums = ChecksumState()
     for value in (sums.expected_line(), ChecksumState(27).expected_line(), b"#CRC64:" * 10):
         data = command(b"SET", b"k", value) + PING
@@ -194,7 +194,7 @@ def test_a_value_that_looks_like_a_check_sum_line_is_a_value() -> None:
 
 
 @pytest.mark.parametrize("step", [1, 17, 100_000])
-def test_the_sum_that_goes_on_is_that_of_the_complete_prefix(step: int) -> None:
+def test_the_running_checksum_is_that_of_the_complete_prefix(step: int) -> None:
     recording = record(8192, 150, checksums=True)
     data = recording.data()
     for end in range(0, len(data), 61):
@@ -207,7 +207,7 @@ def test_the_sum_that_goes_on_is_that_of_the_complete_prefix(step: int) -> None:
         assert covered == 0 or data[covered - 42 : covered].startswith(b"#CRC64:")
 
 
-def test_a_scanner_may_begin_behind_a_preamble() -> None:
+def test_a_scanner_may_begin_after_a_preamble() -> None:
     scanner = AofScanner(1000, 1028)
     scanner.feed(PING + PING)
     assert (scanner.next(), scanner.offset, scanner.end_offset) == (COMMAND, 1000, 1014)

@@ -1,4 +1,6 @@
-"""Loading: files in order, units whole, torn ends, refusals with Redis's texts, and the move of an old single file."""
+"""Loading: files in order, atomic transactions, torn ends, refusals with Redis's texts, and the move of an
+old single file.
+"""
 
 import itertools
 
@@ -89,7 +91,7 @@ def test_a_damaged_snapshot_is_refused_and_so_is_a_torn_one() -> None:
         assert loader.disk.files[BASE_RDB] == damaged
 
 
-def test_it_loads_in_steps_and_tells_how_far_it_is() -> None:
+def test_it_loads_in_steps_and_reports_progress() -> None:
     loader = files(base=SET_A * 100, first=SET_B * 100)
     loading = loader.begin()
     progress = [0]
@@ -126,7 +128,7 @@ def test_closing_early_lets_keys_expire_again() -> None:
     assert loader.engine.state.expires_now
 
 
-def test_nothing_is_fed_counted_or_left_behind() -> None:
+def test_nothing_is_propagated_counted_or_left_behind() -> None:
     loader = files(first=MULTI + SET_A + command(b"SPOP", b"none") + EXEC + command(b"BLPOP", b"l", b"0"))
     tape = Tape()
     engine = loader.engine
@@ -145,7 +147,7 @@ class SavingBackend(SnapshotBackend):
         self.saved = True
 
 
-def test_a_flushall_from_the_past_saves_no_snapshot() -> None:
+def test_a_replayed_flushall_saves_no_snapshot() -> None:
     loader = files(first=SET_A + command(b"FLUSHALL") + SET_B)
     backend = SavingBackend()
     loader.engine.backends.snapshots = backend
@@ -154,7 +156,7 @@ def test_a_flushall_from_the_past_saves_no_snapshot() -> None:
     assert not backend.saved and loader.engine.backends.snapshots is backend
 
 
-def test_function_libraries_of_a_base_are_there_before_the_commands_behind_it() -> None:
+def test_function_libraries_of_a_base_are_there_before_the_commands_after_it() -> None:
     code = b"#!lua name=%s\nredis.register_function('%s', function() return 1 end)"
     pieces: list[bytes] = []
     writer = Writer(pieces.append)
@@ -195,7 +197,7 @@ def test_a_torn_unit_is_absent_and_cut_off_from_its_multi_on(torn: bytes) -> Non
     ]
 
 
-def test_a_torn_annotation_is_cut_off_too_and_a_whole_one_stays() -> None:
+def test_a_torn_annotation_is_cut_off_too_and_a_complete_one_stays() -> None:
     whole = SET_A + timestamp(1_700_000_000)
     loader = files(first=whole + b"#TS:17")
     loader.load()
@@ -230,7 +232,7 @@ def test_without_aof_load_truncated_a_torn_end_is_refused_and_stays() -> None:
     assert loader.disk.files[INCREMENT] == SET_A + SET_B[:-1]
 
 
-def test_a_torn_file_before_one_that_holds_nothing_is_the_last_that_counts() -> None:
+def test_a_torn_file_followed_by_an_empty_one_counts_as_the_last() -> None:
     loader = files(base=SET_A + SET_B[:-1], first=b"")
     loader.load()
     assert loader.disk.files[BASE_AOF] == SET_A
@@ -330,7 +332,7 @@ def test_a_file_that_is_named_and_missing_is_fatal(missing: str) -> None:
         loader.begin()
 
 
-def test_a_manifest_that_cannot_be_followed_is_fatal() -> None:
+def test_a_manifest_that_cannot_be_used_is_fatal() -> None:
     loader = files(first=SET_A)
     loader.disk.files[MANIFEST] += b"nonsense\n"
     with pytest.raises(AofLoadError) as caught:
@@ -352,7 +354,7 @@ def test_empty_files_are_an_empty_data_set() -> None:
 
 @pytest.mark.parametrize("torn", [b"", SET_A[:-1], MULTI + SET_B])
 @pytest.mark.parametrize("step", [1, 50, 1 << 20])
-def test_the_check_sum_goes_on_where_the_last_increment_ends(torn: bytes, step: int) -> None:
+def test_the_checksum_continues_where_the_last_increment_ends(torn: bytes, step: int) -> None:
     sums = ChecksumState()
     sums.add(SET_A)
     data = SET_A + sums.line() + SET_B
@@ -364,7 +366,7 @@ def test_the_check_sum_goes_on_where_the_last_increment_ends(torn: bytes, step: 
     assert loader.disk.files[INCREMENT] == data
 
 
-def test_damage_under_a_check_sum_is_refused_though_the_format_is_good() -> None:
+def test_damage_under_a_checksum_is_refused_though_the_format_is_good() -> None:
     sums = ChecksumState()
     sums.add(SET_A)
     good = SET_A + sums.line() + SET_B
@@ -424,7 +426,7 @@ def test_an_old_file_may_have_a_preamble() -> None:
     assert "Reading RDB preamble from AOF file..." in loader.log.lines
 
 
-def test_a_move_that_fails_at_any_step_goes_on_at_the_next_start() -> None:
+def test_a_move_that_fails_at_any_step_resumes_at_the_next_start() -> None:
     for failing in itertools.count(1):
         loader = old_file()
         loader.disk.fail_at = failing

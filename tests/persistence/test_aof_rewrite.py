@@ -102,7 +102,7 @@ def line(name: str, sequence: int, kind: str) -> bytes:
     return f"file appendonly.aof.{name} seq {sequence} type {kind}".encode()
 
 
-def test_a_first_start_makes_directory_base_and_increment() -> None:
+def test_a_first_start_creates_directory_base_and_increment() -> None:
     host = Host()
     assert host.manifest() == [line("1.base.rdb", 1, "b"), line("1.incr.aof", 1, "i")]
     assert sorted(host.disk.files) == [
@@ -211,7 +211,7 @@ def test_a_rewrite_begins_by_itself_when_the_file_has_grown_enough() -> None:
     assert not host.persistence.rewrites.in_progress()
 
 
-def test_inside_a_transaction_a_rewrite_is_put_off() -> None:
+def test_inside_a_transaction_a_rewrite_is_postponed() -> None:
     host = Host()
     host.run(b"MULTI")
     host.run(b"INCR", b"n")
@@ -268,7 +268,7 @@ def test_a_first_rewrite_that_fails_is_tried_again_and_loses_nothing() -> None:
     assert restarted.run(b"GET", b"n")[4:5] in (b"4", b"5")  # a fake child sees the memory of when it runs
 
 
-def test_turning_it_on_fails_cleanly_where_no_child_can_be_made() -> None:
+def test_turning_it_on_fails_cleanly_where_no_child_can_be_forked() -> None:
     host = Host(appendonly=b"no")
     host.processes.fails = True
     with pytest.raises(SetError):
@@ -281,7 +281,7 @@ def test_turning_it_on_fails_cleanly_where_no_child_can_be_made() -> None:
     assert host.restarted().digest() == host.digest()
 
 
-def test_off_and_on_again_goes_on_from_the_old_list() -> None:
+def test_off_and_on_again_continues_from_the_old_manifest() -> None:
     host = Host()
     host.run(b"SET", b"a", b"1")
     host.run(b"CONFIG", b"SET", b"appendonly", b"no")
@@ -324,7 +324,7 @@ def test_each_file_operation_of_a_rewrite_may_fail_and_no_write_is_lost() -> Non
 
 
 @pytest.mark.parametrize("policy", [b"everysec", b"no", b"always"])
-def test_writes_that_never_stop_cannot_hold_a_rewrite_up(policy: bytes) -> None:
+def test_writes_that_never_stop_cannot_starve_a_rewrite(policy: bytes) -> None:
     host = Host(appendfsync=policy)
     host.run(b"SET", b"n", b"0")
     host.run(b"BGREWRITEAOF")
@@ -342,7 +342,7 @@ def test_writes_that_never_stop_cannot_hold_a_rewrite_up(policy: bytes) -> None:
 
 
 @pytest.mark.parametrize("policy", [b"everysec", b"no", b"always"])
-def test_writes_that_never_stop_cannot_hold_turning_it_on_up(policy: bytes) -> None:
+def test_continuous_writes_cannot_starve_turning_it_on(policy: bytes) -> None:
     host = Host(appendonly=b"no", appendfsync=policy)
     host.run(b"SET", b"n", b"0")
     host.run(b"CONFIG", b"SET", b"appendonly", b"yes")
@@ -378,7 +378,7 @@ def test_functions_are_part_of_the_base() -> None:
         assert host.restarted().run(b"FCALL", b"f", b"0") == b":7\r\n"
 
 
-def test_what_only_looks_at_the_disk_is_no_write() -> None:
+def test_read_only_disk_operations_do_not_count_as_writes() -> None:
     host = Host()
     host.run(b"SET", b"a", b"1")
     before = host.disk.files[f"{DIRECTORY}/appendonly.aof.1.incr.aof"]
@@ -386,7 +386,7 @@ def test_what_only_looks_at_the_disk_is_no_write() -> None:
     assert host.disk.files[f"{DIRECTORY}/appendonly.aof.1.incr.aof"] == before
 
 
-def test_a_snapshot_asked_for_by_a_transaction_begins_behind_it() -> None:
+def test_a_snapshot_asked_for_by_a_transaction_begins_after_it() -> None:
     host = Host()
     host.run(b"MULTI")
     host.run(b"BGSAVE")
@@ -419,7 +419,7 @@ def test_history_goes_while_the_file_is_off() -> None:
     assert host.manifest() == [line("2.base.rdb", 2, "b")]
 
 
-def test_a_rewrite_that_is_called_off_before_it_began_takes_no_time() -> None:
+def test_a_rewrite_cancelled_before_it_began_has_no_duration() -> None:
     host = Host(appendfsync=b"no")
     host.run(b"SET", b"a", b"1")
     host.run(b"BGREWRITEAOF")
@@ -464,7 +464,7 @@ class SlowDisk(FakeDisk):
         return super().open(name)
 
 
-def test_the_latency_monitor_hears_of_slow_directories() -> None:
+def test_the_latency_monitor_records_slow_directory_syncs() -> None:
     disk = SlowDisk()
     host = Host(disk)
     host.engine.config.set([(b"latency-monitor-threshold", b"5")])

@@ -68,7 +68,7 @@ def test_a_rename_is_there_or_not_and_takes_the_content_as_it_is() -> None:
     assert not any("f" not in dict(state) for state in found)
 
 
-def test_changes_of_one_directory_keep_their_order_and_two_directories_know_nothing_of_each_other() -> None:
+def test_changes_of_one_directory_keep_their_order_and_two_directories_are_independent() -> None:
     disk = ModelDisk(Image({}, ("a", "b")))
     disk.create("a/1")
     disk.create("b/1")
@@ -135,7 +135,7 @@ def test_a_lost_directory_takes_its_files_along() -> None:
     assert states(disk) == {(), (("d/f", b"x"),)}
 
 
-def test_holes_are_zeros_behind_what_is_durable() -> None:
+def test_holes_after_the_durable_part_are_zeros() -> None:
     disk = synced_file(b"a" * 70)
     disk.append("f").write(b"b" * 200)
     found = contents(disk, "f", holes=True)
@@ -145,7 +145,7 @@ def test_holes_are_zeros_behind_what_is_durable() -> None:
 
 
 @pytest.mark.parametrize("part", [0.0, 0.5, 1.0])
-def test_a_fault_strikes_the_operation_that_it_names(part: float) -> None:
+def test_a_fault_hits_the_operation_that_it_names(part: float) -> None:
     disk = synced_file(b"abcd")
     disk.fault = Fault(len(disk.operations) + 2, len(disk.operations) + 2, ENOSPC, part)
     file = disk.append("f")

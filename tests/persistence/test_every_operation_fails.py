@@ -8,7 +8,7 @@ EVERY = 7  # of the operations; a full campaign takes each
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_no_fault_makes_a_wrong_ok(name: str) -> None:
+def test_no_fault_causes_a_false_ok(name: str) -> None:
     outcome = try_all(SCENARIOS[name](), EVERY)
     assert not outcome.wrong, outcome.wrong[0]
     assert outcome.tried >= 5

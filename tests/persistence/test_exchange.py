@@ -1,7 +1,8 @@
 """Files pass between Gossamer and the real servers, both ways: whatever one writes the other starts with.
 
-The data set has every type and encoding, several databases, binary keys, expiry. A server of the same make must give
-the same DEBUG DIGEST; across makes the content is compared, since the digest of a sorted set differs there.
+The data set has every type and encoding, several databases, binary keys, expiry. A server of the same
+implementation must give the same DEBUG DIGEST; across implementations the content is compared, since the
+digest of a sorted set differs there.
 """
 
 import os
@@ -92,7 +93,7 @@ def test_a_snapshot_of_one_starts_the_other(peer: str, ours_first: bool, tmp_pat
         held.hold_against(client, peer)
 
 
-def test_a_snapshot_with_check_sums_off_passes_too(peer: str, tmp_path: Path) -> None:
+def test_a_snapshot_with_checksums_off_passes_too(peer: str, tmp_path: Path) -> None:
     with start("gossamer", tmp_path, peer, "--rdbchecksum", "no", "--rdbcompression", "no") as server:
         with server.client() as client:
             fill(client)
@@ -164,7 +165,7 @@ def manifest(directory: Path) -> Path:
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_their_append_only_file_starts_here(peer: str, form: str, tmp_path: Path) -> None:
+def test_a_peers_append_only_file_starts_here(peer: str, form: str, tmp_path: Path) -> None:
     held = write_aof(peer, tmp_path, peer, FORMS[form])
     assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     read_aof("gossamer", tmp_path, peer, held)
@@ -172,7 +173,7 @@ def test_their_append_only_file_starts_here(peer: str, form: str, tmp_path: Path
 
 
 @pytest.mark.parametrize("form", [*FORMS, *OWN_FORMS])
-def test_our_append_only_file_starts_there(peer: str, form: str, tmp_path: Path) -> None:
+def test_our_append_only_file_starts_a_peer(peer: str, form: str, tmp_path: Path) -> None:
     held = write_aof("gossamer", tmp_path, peer, {**FORMS, **OWN_FORMS}[form])
     assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     approve("check-aof", manifest(tmp_path), peer)

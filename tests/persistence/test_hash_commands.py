@@ -18,7 +18,7 @@ from support.caller import Caller
 GROUPS = (hashes.COMMANDS, hash_expiry.COMMANDS, keys.COMMANDS)
 
 
-def test_fields_of_one_time_stand_in_one_command() -> None:
+def test_fields_with_the_same_expiry_share_a_command() -> None:
     value = Hash(Limits())
     for number in range(200):
         value.set(b"f%d" % number, b"v")
@@ -59,7 +59,7 @@ def test_a_rewrite_in_commands_makes_the_same_data_set(size: int) -> None:
         (VALKEY_80, b"12", 12),
     ],
 )
-def test_a_snapshot_takes_a_version_that_loses_no_time(
+def test_a_snapshot_uses_a_version_that_keeps_field_expiry(
     compat: Compat, configured: bytes, written: int
 ) -> None:
     caller = Caller(GROUPS, compat)
@@ -83,7 +83,7 @@ def test_a_snapshot_takes_a_version_that_loses_no_time(
 
 
 @pytest.mark.parametrize("compat", [REDIS_70, VALKEY_80])
-def test_a_snapshot_for_replicas_takes_the_version_of_their_kind(compat: Compat) -> None:
+def test_a_snapshot_for_replicas_uses_the_version_of_their_product(compat: Compat) -> None:
     caller = Caller(GROUPS, compat)
     content = SnapshotContent(caller.session.keyspace, Config(compat))
     for readers, written in (
@@ -99,7 +99,7 @@ def test_a_snapshot_for_replicas_takes_the_version_of_their_kind(compat: Compat)
         assert content.version() == written
 
 
-def test_the_digest_tells_when_fields_expire() -> None:
+def test_the_digest_covers_field_expiry() -> None:
     caller = Caller(GROUPS)
     caller.line("HSET h a 1 b 2")
     digests = [keyspace_digest(caller.session.keyspace)]

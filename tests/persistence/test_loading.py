@@ -73,7 +73,7 @@ def small(*keys: tuple[int, bytes, int, int, int], history: bytes = b"") -> byte
     return b"".join(pieces)
 
 
-def test_expired_keys_are_dropped_unless_the_primary_decides() -> None:
+def test_expired_keys_are_dropped_except_on_a_replica() -> None:
     data = small((0, b"due", 1000, -1, -1), (0, b"later", 1 << 50, -1, -1), (0, b"never", -1, -1, -1))
     keyspace = new_keyspace()
     report = loaded(data, keyspace).report()
@@ -85,7 +85,7 @@ def test_expired_keys_are_dropped_unless_the_primary_decides() -> None:
     assert keyspace.databases[0].size() == 3
 
 
-def test_a_primary_that_starts_counts_expired_keys_and_removes_them_where_its_replicas_hear_it() -> None:
+def test_a_starting_primary_counts_expired_keys_and_propagates_their_deletion() -> None:
     keys = (0, b"due", 1000, -1, -1), (0, b"never", -1, -1, -1)
     keyspace = new_keyspace()
     report = loaded(small(*keys, history=b"a" * 40), keyspace).report()
@@ -106,7 +106,7 @@ def test_idle_time_and_frequency_reach_the_access_field() -> None:
     assert keyspace.databases[0].access_field(b"used") & 0xFF == 200
 
 
-def test_a_key_that_stands_twice_is_refused() -> None:
+def test_a_duplicate_key_is_rejected() -> None:
     with pytest.raises(CorruptError, match="Duplicate key"):
         loaded(small((0, b"k", -1, -1, -1), (0, b"k", -1, -1, -1)), new_keyspace())
 
@@ -116,12 +116,12 @@ def test_a_database_that_is_not_configured_is_refused() -> None:
         loaded(small((16, b"k", -1, -1, -1)), new_keyspace())
 
 
-def test_bytes_behind_the_end_are_refused() -> None:
+def test_bytes_after_the_end_are_refused() -> None:
     with pytest.raises(CorruptError, match="behind the end"):
         loaded(small() + b"x", new_keyspace())
 
 
-def test_a_wrong_check_sum_is_refused() -> None:
+def test_a_wrong_checksum_is_refused() -> None:
     data = small((0, b"k", -1, -1, -1))
     with pytest.raises(CorruptError, match="checksum"):
         loaded(data[:-1] + bytes([data[-1] ^ 1]), new_keyspace())

@@ -109,7 +109,7 @@ def test_several_increments_are_retired_with_the_newest_last() -> None:
     assert [file.sequence for file in manifest.increments] == [4]
 
 
-def test_numbers_go_on_after_a_manifest_was_read() -> None:
+def test_numbering_continues_after_a_manifest_was_read() -> None:
     manifest = Manifest.parse(b"file x seq 5 type b\nfile y seq 9 type i\n")
     assert (manifest.add_base("p", True), manifest.add_increment("p")) == ("p.6.base.rdb", "p.10.incr.aof")
 

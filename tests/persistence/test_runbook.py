@@ -67,7 +67,7 @@ def test_it_is_turned_on_in_a_running_server(tmp_path: Path) -> None:
         assert client.call("GET", "after").plain() == b"1"
 
 
-def test_to_edit_the_file_alone_starts_an_empty_server(tmp_path: Path) -> None:
+def test_editing_only_the_config_file_starts_an_empty_server(tmp_path: Path) -> None:
     with start(tmp_path, *OFF) as server, server.client() as client:
         client.call("SET", "k", "v")
         save_and_end(server, client)
@@ -126,7 +126,7 @@ def test_a_mistake_is_undone_by_a_cut_at_a_point_in_time(tmp_path: Path) -> None
         assert client.call("GET", "k").plain() == b"v"
 
 
-def test_check_sums_can_be_switched_in_a_running_server(tmp_path: Path) -> None:
+def test_checksums_can_be_switched_in_a_running_server(tmp_path: Path) -> None:
     with start(tmp_path, *ON) as server, server.client() as client:
         for setting in ("no", "yes", "no", "yes"):
             assert client.call("CONFIG", "SET", "aof-checksum-enabled", setting).raw == b"+OK\r\n"

@@ -1,4 +1,4 @@
-"""Whole servers with an append only file: killed, filled up, switched on under load, told to end."""
+"""Whole servers with an append only file: killed, filled up, switched on under load, shut down."""
 
 import os
 import re
@@ -30,7 +30,7 @@ def rewritten(client: WireClient) -> bool:
     return info_fields["aof_rewrite_in_progress"] == "0" and info_fields["aof_rewrite_scheduled"] == "0"
 
 
-def test_a_killed_server_has_every_write_that_it_answered(tmp_path: Path) -> None:
+def test_a_killed_server_has_every_write_that_it_acknowledged(tmp_path: Path) -> None:
     server = start(tmp_path, *ALWAYS)
     try:
         with server.client() as client:
@@ -125,7 +125,7 @@ def test_a_full_disk_refuses_writes_and_is_recovered_from_without_a_restart(tmp_
         server.stop()
 
 
-def test_a_full_disk_ends_a_server_that_promised_always(tmp_path: Path) -> None:
+def test_a_full_disk_ends_a_server_with_appendfsync_always(tmp_path: Path) -> None:
     server = start(tmp_path, *ALWAYS)
     try:
         with server.client() as client:
@@ -161,7 +161,7 @@ def test_shutdown_syncs_and_leaves_no_temporary_file(tmp_path: Path) -> None:
         server.stop()
 
 
-def test_a_server_told_to_end_twice_ends(tmp_path: Path) -> None:
+def test_a_server_that_is_shut_down_twice_exits(tmp_path: Path) -> None:
     server = start(tmp_path, *ALWAYS)
     try:
         assert server.process is not None
@@ -172,7 +172,7 @@ def test_a_server_told_to_end_twice_ends(tmp_path: Path) -> None:
         server.stop()
 
 
-def test_no_reply_leaves_before_the_sync_of_its_batch(tmp_path: Path) -> None:
+def test_no_reply_is_sent_before_the_sync_of_its_batch(tmp_path: Path) -> None:
     """Under strace, if there is one: each reply follows the write to the file and its sync."""
     require("strace")
     server = start(tmp_path, *ALWAYS)
@@ -209,13 +209,13 @@ def test_no_reply_leaves_before_the_sync_of_its_batch(tmp_path: Path) -> None:
         server.stop()
 
 
-def test_an_unwritable_directory_is_told_at_the_start(tmp_path: Path) -> None:
+def test_an_unwritable_directory_is_reported_at_the_start(tmp_path: Path) -> None:
     (tmp_path / "appendonlydir").write_text("a file, not a directory")
     with pytest.raises(RuntimeError, match="(?i)append"):
         start(tmp_path, *ALWAYS)
 
 
-def test_loading_it_anew_is_not_written_into_it(tmp_path: Path) -> None:
+def test_reloading_the_aof_does_not_append_to_it(tmp_path: Path) -> None:
     server = start(tmp_path, *ALWAYS)
     try:
         with server.client() as client:
@@ -229,7 +229,7 @@ def test_loading_it_anew_is_not_written_into_it(tmp_path: Path) -> None:
         server.stop()
 
 
-def test_what_is_asked_behind_a_shutdown_is_not_answered(tmp_path: Path) -> None:
+def test_requests_after_a_shutdown_are_not_answered(tmp_path: Path) -> None:
     """The last snapshot does not hold it."""
     server = start(tmp_path, "--save", "3600 1")
     try:

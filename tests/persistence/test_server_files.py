@@ -89,7 +89,7 @@ def test_one_server_loads_what_the_other_saved(peer: str, ours_first: bool, tmp_
         assert encodings(client) == before_encodings
 
 
-def test_a_background_save_holds_the_moment_of_its_start(tmp_path: Path) -> None:
+def test_a_background_save_holds_the_data_as_of_its_start(tmp_path: Path) -> None:
     with start("gossamer", tmp_path, "redis:7.0") as server, server.client() as client:
         fill(client, 8)
         before = digest(client)
@@ -106,7 +106,7 @@ def test_a_background_save_holds_the_moment_of_its_start(tmp_path: Path) -> None
         assert digest(client) == before
 
 
-def test_flushall_gives_up_the_snapshot_under_way_and_saves_the_empty_data_set(tmp_path: Path) -> None:
+def test_flushall_cancels_the_running_snapshot_and_saves_the_empty_data_set(tmp_path: Path) -> None:
     with start("gossamer", tmp_path, "redis:7.0", "--save", "3600 1") as server, server.client() as client:
         fill(client, 8)
         assert client.call("BGSAVE").raw == b"+Background saving started\r\n"
@@ -132,7 +132,7 @@ def test_a_damaged_file_stops_the_start_and_stays(tmp_path: Path) -> None:
     assert file.read_bytes() == data
 
 
-def test_a_replica_of_a_cluster_leaves_it_to_its_primary_what_has_expired() -> None:
+def test_a_cluster_replica_leaves_expiry_to_its_primary() -> None:
     debugging = ["--enable-debug-command", "yes"]
     with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=debugging) as cluster:
         replica = cluster.nodes[1]

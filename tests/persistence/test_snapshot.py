@@ -14,7 +14,7 @@ def saved(world: World) -> dict[bytes, object]:
     return dict(databases.get(0, {}))
 
 
-def test_a_save_is_synced_before_it_takes_the_name_and_the_directory_after() -> None:
+def test_a_save_is_synced_before_it_is_renamed_and_the_directory_after() -> None:
     world = World()
     world.put(b"k", b"v")
     assert world.snapshots.save()
@@ -58,7 +58,7 @@ def test_a_file_of_our_own_is_never_of_a_version_that_may_lose_something() -> No
     assert world.disk.files["dump.rdb"].startswith(b"REDIS0010")
 
 
-def test_version_9_is_for_replicas_where_it_holds_everything_or_the_operator_says_so() -> None:
+def test_version_9_is_used_for_replicas_if_it_holds_everything_or_is_configured() -> None:
     world = World()
     content = world.snapshots.content
     world.put(b"k", b"v")
@@ -102,7 +102,7 @@ def test_one_background_save_at_a_time() -> None:
             again()
 
 
-def test_a_save_waits_for_another_child_only_when_told() -> None:
+def test_a_save_waits_for_another_child_only_on_request() -> None:
     world = World()
     world.snapshots.other_child_active = True
     with pytest.raises(CommandError, match="Another child process is active"):
@@ -116,7 +116,7 @@ def test_a_save_waits_for_another_child_only_when_told() -> None:
 
 
 @pytest.mark.parametrize("status", [1, -11])
-def test_a_child_that_fails_is_told_of_and_leaves_nothing(status: int) -> None:
+def test_a_child_that_fails_is_reported_and_leaves_nothing(status: int) -> None:
     world = World()
     world.put(b"k", b"v")
     world.snapshots.start_background(False)
@@ -169,7 +169,7 @@ def test_a_save_point_needs_both_its_changes_and_its_seconds() -> None:
     assert len(world.processes.jobs) == 2
 
 
-def test_after_a_failure_save_points_pause_and_writes_stop() -> None:
+def test_after_a_failure_save_points_pause_and_writes_are_refused() -> None:
     world = World(b"1 1")
     world.put(b"a", b"1")
     world.pass_seconds(10)

@@ -1,6 +1,6 @@
 """What the tests of RDB share: a file's content as plain Python, in the shape of the expected dumps.
 
-A value over 40 bytes stands as `sha256:length:digest`, other bytes as base64.
+A value over 40 bytes is represented as `sha256:length:digest`, other bytes as base64.
 """
 
 import base64

@@ -84,7 +84,7 @@ def test_every_cut_is_refused() -> None:
 
 
 @pytest.mark.parametrize("name", LEGACY)
-def test_a_damaged_file_without_a_check_sum_never_raises_anything_else(name: str) -> None:
+def test_a_damaged_file_without_a_checksum_never_raises_anything_else(name: str) -> None:
     """Before version 5 nothing tells that a value's bytes changed; the structure must hold all the same."""
     data = read_data(f"legacy/{name}")
     rng = random.Random(name)
@@ -102,7 +102,7 @@ def resealed(body: bytearray) -> bytes:
     return bytes(body[:-8]) + crc64(bytes(body[:-8])).to_bytes(8, "little")
 
 
-def test_damage_with_a_right_check_sum_never_raises_anything_else() -> None:
+def test_damage_with_a_right_checksum_never_raises_anything_else() -> None:
     """Someone who forges a file also forges its sum."""
     data = small_file(11)
     rng = random.Random(11)
@@ -226,7 +226,7 @@ def test_pairs_out_of_order_are_put_in_order() -> None:
     assert (value.rank(b"a"), value.rank(b"b")) == (0, 1)
 
 
-def test_the_error_tells_where(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_gives_the_offset(monkeypatch: pytest.MonkeyPatch) -> None:
     data = b"REDIS0003\x00\x01k\x3fshort"
     with pytest.raises(CorruptError) as caught:
         collect(data)
@@ -265,7 +265,7 @@ def test_duplicates_are_found_and_nothing_else(elements: list[bytes], stride: in
 
 @given(st.lists(st.tuples(st.floats(allow_nan=False), st.binary(max_size=4)), max_size=12))
 @settings(max_examples=500, deadline=None)
-def test_the_order_of_pairs_is_told_as_floats_compare(pairs: list[tuple[float, bytes]]) -> None:
+def test_the_order_of_pairs_follows_float_comparison(pairs: list[tuple[float, bytes]]) -> None:
     flat: list[bytes] = []
     ordered = sorted({member: score for score, member in pairs}.items(), key=lambda pair: (pair[1], pair[0]))
     for member, score in ordered:

@@ -50,7 +50,7 @@ def test_a_file_made_of_the_entries_of_another_has_its_content(name: str) -> Non
     assert collect(copied(data)).content() == collect(data).content()
 
 
-def test_a_value_that_comes_in_many_pieces_is_copied_whole() -> None:
+def test_a_value_that_comes_in_many_pieces_is_copied_completely() -> None:
     data = read_data("redis-7.0.rdb")
     assert copied(data, 61) == copied(data)
 

@@ -51,7 +51,7 @@ def with_footer(body: bytes, version: int = 12) -> bytes:
 
 @pytest.mark.parametrize("version", [12, 80])
 @pytest.mark.parametrize(("size", "every"), [(1, 1), (6, 2), (300, 1), (300, 300)])
-def test_a_payload_brings_fields_and_times_back(version: int, size: int, every: int) -> None:
+def test_a_payload_restores_fields_and_expiry_times(version: int, size: int, every: int) -> None:
     value = expiring(size, every)
     payload = dump(value, version)
     assert payload[0] == (22 if version == 80 else 24)
@@ -78,7 +78,7 @@ def test_the_bytes_of_valkey_9() -> None:
     assert dump(value, 80)[:-10] == b"\x16\x01\x01a\x01x" + struct.pack("<q", TIME_MS)
 
 
-def test_the_earliest_time_is_exact_after_times_were_put_off() -> None:
+def test_the_earliest_time_is_exact_after_times_were_postponed() -> None:
     value = expiring(50, 1)
     for number in range(49):
         value.set_expire(b"f%d" % number, LATE_MS)
@@ -137,7 +137,7 @@ def test_an_ill_formed_value_of_valkey_is_refused(body: bytes) -> None:
 
 
 @pytest.mark.parametrize("version", [12, 80])
-def test_a_mutated_payload_is_refused_or_a_sound_value(version: int) -> None:
+def test_a_mutated_payload_is_refused_or_a_valid_value(version: int) -> None:
     rng = random.Random(version)
     original = dump(expiring(12), version, False)
     packed = [b"a", b"1", TIME, b"b", b"22222222222", b"0"]

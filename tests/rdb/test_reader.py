@@ -66,12 +66,12 @@ def test_loaded_values_have_the_encodings_of_their_server(name: str, compat: Com
 
 
 @pytest.mark.parametrize("chunk", [1, 7, 4096])
-def test_a_stream_in_pieces_gives_what_the_whole_gives(chunk: int) -> None:
+def test_chunked_reading_equals_reading_at_once(chunk: int) -> None:
     data = read_data("redis-7.0.rdb" if chunk > 7 else "legacy/packed")
     assert collect(data, chunk=chunk).content() == collect(data).content()
 
 
-def test_opcodes_around_keys_are_told() -> None:
+def test_opcodes_around_keys_are_reported() -> None:
     body = (
         b"\xfa" + text(b"redis-ver") + text(b"x")
         + b"\xf5" + text(b"#!lua name=a\n")
@@ -111,7 +111,7 @@ MODULE_DATUM = (
 )
 
 
-def test_values_and_aux_data_of_modules_are_passed_over() -> None:
+def test_values_and_aux_data_of_modules_are_skipped() -> None:
     body = (
         b"\xf7" + module_id("ReJSON-RL", 3) + b"\x02\x02" + MODULE_DATUM
         + b"\x07" + text(b"document") + module_id("MBbloom--", 1) + MODULE_DATUM
@@ -164,14 +164,14 @@ def test_another_magic_or_version_is_refused(version: bytes) -> None:
         collect(frame(b"", version))
 
 
-def test_a_zero_check_sum_means_that_none_was_kept() -> None:
+def test_a_zero_checksum_means_that_none_was_kept() -> None:
     data = b"REDIS0010\x00\x01k\x01v\xff"
     assert collect(data + b"\x00" * 8).databases == {0: {b"k": b"v"}}
     with pytest.raises(CorruptError, match="checksum"):
         collect(data + b"\x01" * 8)
 
 
-def test_what_follows_the_check_sum_is_left_to_the_caller() -> None:
+def test_what_follows_the_checksum_is_left_to_the_caller() -> None:
     collector = Collector()
     data = frame(b"\x00\x01k\x01v")
     source = Input(data + b"*1\r\n")

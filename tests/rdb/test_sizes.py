@@ -1,4 +1,4 @@
-"""The sizes that are told of keys are those of the real servers that loaded the file."""
+"""The reported key sizes match those of the real servers that loaded the file."""
 
 from datetime import UTC, datetime
 from pathlib import Path
@@ -96,7 +96,7 @@ def fill_shapes(client: WireClient, chance: Random) -> None:
 
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server"])
-def test_each_key_takes_what_the_server_says_within_five_percent(kind: str, tmp_path: Path) -> None:
+def test_each_key_size_is_within_five_percent_of_the_servers(kind: str, tmp_path: Path) -> None:
     with ServerProcess(kind, directory=tmp_path) as server, server.client() as client:
         fill_shapes(client, Random(7))
         assert client.call("SAVE").raw == b"+OK\r\n"
@@ -147,7 +147,7 @@ def test_the_classes_of_the_allocator_are_four_between_two_powers() -> None:
     assert [table_slots(count) for count in (0, 4, 5, 1024, 1025)] == [4, 4, 8, 1024, 2048]
 
 
-def test_nodes_of_a_radix_tree_are_those_where_keys_part_and_the_runs_between() -> None:
+def test_radix_tree_nodes_are_the_branch_points_and_the_runs_between() -> None:
     def nodes(*keys: bytes) -> int:
         tree = RadixTree()
         for key in keys:
@@ -176,7 +176,7 @@ def test_types_and_lengths_are_those_of_the_values(name: str) -> None:
         assert quick[key][:3] + quick[key][4:] == told[key][:3] + told[key][4:]
 
 
-def test_times_are_spelled_as_python_spells_them() -> None:
+def test_times_are_formatted_as_in_python() -> None:
     chance = Random(3)
     for _ in range(500):
         unix_ms = chance.randrange(253402300800000)

@@ -1,4 +1,4 @@
-"""Payloads of streams that were tampered with: refused, or a sound stream that survives whatever is done to it."""
+"""Payloads of streams that were tampered with: refused, or a valid stream that survives whatever is done to it."""
 
 import random
 
@@ -67,7 +67,7 @@ def exercise(stream: Stream) -> None:
 
 
 @pytest.mark.parametrize("version", [9, 10, 11])
-def test_a_mutated_payload_is_refused_or_sound(version: int) -> None:
+def test_a_mutated_payload_is_refused_or_valid(version: int) -> None:
     payload = dump(grown_stream(), version, False)
     chance = random.Random(version)
     refused = 0
@@ -89,7 +89,7 @@ def test_a_mutated_payload_is_refused_or_sound(version: int) -> None:
     assert refused > MUTATIONS // 2
 
 
-def test_the_undamaged_payload_is_sound() -> None:
+def test_the_undamaged_payload_is_valid() -> None:
     stream = restore(dump(grown_stream(), 11), LIMITS)
     assert isinstance(stream, Stream)
     exercise(stream)
@@ -134,7 +134,7 @@ def test_a_node_that_contradicts_itself_is_refused(node: bytes) -> None:
         restore(with_node(node), LIMITS)
 
 
-def test_an_entry_whose_distance_wraps_is_read() -> None:
+def test_an_entry_whose_id_delta_wraps_is_read() -> None:
     stream = Stream()
     stream.append(make_id(1, NUMBER_MAX), [b"f", b"1"], 0, 2, LIMITS)
     stream.append(make_id(NUMBER_MAX, 0), [b"f", b"2"], 0, 2, LIMITS)

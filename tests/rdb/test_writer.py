@@ -1,4 +1,4 @@
-"""Files of ours: read back by ourselves, and loaded by real servers."""
+"""Our RDB files: read back by our reader, and loaded by real servers."""
 
 import os
 import shutil
@@ -82,7 +82,7 @@ def test_a_file_of_the_servers_own_version_is_as_long_as_the_servers() -> None:
 
 @pytest.mark.parametrize("compress", [True, False])
 @pytest.mark.parametrize("checksum", [True, False])
-def test_compression_and_check_sum_are_optional(compress: bool, checksum: bool) -> None:
+def test_compression_and_checksum_are_optional(compress: bool, checksum: bool) -> None:
     original = collect(read_data("redis-7.0.rdb"))
     data = write_all(original, 10, compress, checksum)
     assert collect(data).content() == original.content()
@@ -104,7 +104,7 @@ def test_idle_time_and_frequency_are_kept() -> None:
 
 
 @pytest.mark.parametrize(("version", "value_type"), [(10, TYPE_SET), (11, TYPE_SET_LISTPACK)])
-def test_a_small_set_of_words_is_plain_where_the_version_knows_no_listpack(
+def test_a_small_set_of_strings_is_plain_where_the_version_knows_no_listpack(
     version: int, value_type: int
 ) -> None:
     collector = Collector()
@@ -114,7 +114,7 @@ def test_a_small_set_of_words_is_plain_where_the_version_knows_no_listpack(
     assert sorted(again.databases[0][b"s"].members()) == [b"a", b"b"]  # type: ignore[union-attr]
 
 
-def test_version_9_knows_neither_listpacks_nor_what_a_stream_has_lost() -> None:
+def test_version_9_has_neither_listpacks_nor_stream_deletion_metadata() -> None:
     limits = Limits()
     stream = Stream()
     collector = Collector()
@@ -175,7 +175,7 @@ def test_a_server_digests_our_file_as_the_original(
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server"])
 @pytest.mark.parametrize("name", DUMPS)
-def test_a_server_takes_the_content_of_any_other_from_our_file(kind: str, name: str, tmp_path: Path) -> None:
+def test_a_server_loads_the_content_of_any_other_from_our_file(kind: str, name: str, tmp_path: Path) -> None:
     if shutil.which(kind) is None:
         pytest.skip(kind)
     original = writable(collect(read_data(f"{name}.rdb")), 10)

@@ -1,4 +1,4 @@
-"""A replica that cannot run what its primary says at the moment: nothing of it is refused, and nothing is lost."""
+"""A replica that cannot run its primary's commands at the moment rejects none of them, and loses none."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def streaming(hooks: EngineHooks) -> tuple[Engine, IncomingStream]:
 
 
 @pytest.mark.parametrize("state", GATES)
-def test_no_state_of_a_replica_refuses_what_its_primary_wrote(state: str) -> None:
+def test_a_replica_applies_its_primarys_writes_in_every_state(state: str) -> None:
     engine, arriving = streaming(InTrouble())
     pausing = EngineClient(engine)
     if state == "paused":
@@ -85,7 +85,7 @@ def test_no_state_of_a_replica_refuses_what_its_primary_wrote(state: str) -> Non
     assert arriving.offset() == len(stream)
 
 
-def test_a_link_that_is_to_end_counts_nothing_that_it_does_not_run() -> None:
+def test_a_closing_link_does_not_count_commands_that_it_does_not_run() -> None:
     engine, arriving = streaming(EngineHooks())
     words = encode(["SET", "a", "1"]) + encode(["QUIT"])
     arriving.apply(words + encode(["SET", "b", "1"]))
@@ -168,7 +168,7 @@ def test_no_data_set_is_replaced_under_a_script(mode: str) -> None:
                 assert other.call("DBSIZE").plain() == 7
 
 
-def test_what_was_said_before_the_link_broke_counts_once_the_script_is_over() -> None:
+def test_commands_received_before_the_link_broke_apply_once_the_script_ends() -> None:
     """And the next link goes on behind it: no write is lost, none is run twice."""
     with ScriptedPrimary() as primary:
         words = ["--replicaof", f"127.0.0.1 {primary.port}", "--busy-reply-threshold", "50"]
@@ -187,7 +187,7 @@ def test_what_was_said_before_the_link_broke_counts_once_the_script_is_over() ->
                 assert other.call("GET", "n").plain() == b"2"
 
 
-def test_nobody_hears_that_a_replica_loads_a_small_snapshot() -> None:
+def test_clients_do_not_notice_a_replica_loading_a_small_snapshot() -> None:
     world = World(1)
     primary, replica = (Node(world, number, 10_000) for number in range(2))
     world.nodes += [primary, replica]

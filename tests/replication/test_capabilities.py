@@ -113,7 +113,7 @@ def test_a_replica_with_a_password_is_identified_without_it(stack, kind):
 
 @pytest.mark.peers
 @pytest.mark.parametrize("listener", ["none", "silent", "the primary"])
-def test_a_replica_that_cannot_be_asked_counts_as_the_emulated_release(stack, listener):
+def test_a_replica_that_cannot_be_probed_counts_as_the_emulated_release(stack, listener):
     primary = start(stack, "gossamer")
     port = primary.port if listener == "the primary" else free_port()
     if listener == "silent":

@@ -1,4 +1,6 @@
-"""A short mixed run: a tree of servers of several makes under load and faults is one data set in the end."""
+"""A short mixed run: a tree of servers of several implementations under load and faults converges on one data
+set.
+"""
 
 from __future__ import annotations
 

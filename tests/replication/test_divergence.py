@@ -1,4 +1,4 @@
-"""A replica that cannot follow its primary keeps its data, says so, and is not promoted."""
+"""A replica that cannot follow its primary keeps its data, reports it, and is not promoted."""
 
 import contextlib
 
@@ -194,7 +194,7 @@ def test_panic_ends_the_replica(behavior):
         assert "propagation-error-behavior" in server.log_tail() and "Traceback" not in server.log_tail()
 
 
-def test_a_replica_that_cannot_persist_goes_on_only_if_told_to():
+def test_a_replica_that_cannot_persist_continues_only_if_configured_to():
     arguments = ["--save", "3600 1", "--replica-ignore-disk-write-errors", "yes"]
     with ServerProcess("gossamer", arguments) as server, synced(server) as (primary, client):
         (server.directory / "dump.rdb").unlink()

@@ -1,4 +1,4 @@
-"""A primary that lies, or is broken, does not end its replica: the next honest one is followed."""
+"""A hostile or broken primary does not crash its replica, which then follows the next correct one."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def serve_well(primary: ScriptedPrimary, replica: ServerProcess) -> None:
         assert client.call("GET", "k").plain() == b"v"
 
 
-def test_no_lie_of_a_hundred_ends_a_replica() -> None:
+def test_none_of_a_hundred_bad_replies_crashes_a_replica() -> None:
     """A small part of what `make hostile` tries."""
     with Campaign(4, list(CAMPAIGN_MODES)) as campaign:
         campaign.run(0, 100)
@@ -119,7 +119,7 @@ LIES: dict[str, Callable[[], bytes]] = {
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_a_lie_ends_nothing_but_the_connection(stack: ExitStack, lie: str) -> None:
+def test_a_bad_reply_only_closes_the_connection(stack: ExitStack, lie: str) -> None:
     primary = stack.enter_context(ScriptedPrimary())
     replica = follows(stack, primary)
     primary.await_psync()
@@ -127,9 +127,7 @@ def test_a_lie_ends_nothing_but_the_connection(stack: ExitStack, lie: str) -> No
     serve_well(primary, replica)
 
 
-def test_a_file_that_says_nonsense_of_its_history_loads_and_has_none(
-    stack: ExitStack, tmp_path: Path
-) -> None:
+def test_a_file_with_an_invalid_history_loads_without_one(stack: ExitStack, tmp_path: Path) -> None:
     nonsense = {b"repl-id": UNPRINTABLE, b"repl-offset": b"1e30", b"repl-stream-db": b"9" * 5000}
     (tmp_path / "dump.rdb").write_bytes(snapshot(3, nonsense))
     primary = stack.enter_context(ScriptedPrimary())
@@ -144,7 +142,7 @@ def test_a_file_that_says_nonsense_of_its_history_loads_and_has_none(
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
 @pytest.mark.parametrize("source", ["203.0.113.7", "no such name", "..", "\udcff", "a" * 300])
-def test_a_source_address_that_cannot_be_is_not_insisted_on(stack: ExitStack, kind: str, source: str) -> None:
+def test_an_invalid_bind_source_address_is_not_retried(stack: ExitStack, kind: str, source: str) -> None:
     primary = stack.enter_context(ScriptedPrimary())
     words = ["--replicaof", f"127.0.0.1 {primary.port}", "--bind-source-addr", source]
     stack.enter_context(ServerProcess(kind, words))

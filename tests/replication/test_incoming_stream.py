@@ -39,7 +39,7 @@ def incoming(disk: Disk) -> IncomingStream:
     return arriving
 
 
-def test_a_transaction_counts_when_it_is_whole_and_not_before() -> None:
+def test_a_transaction_counts_only_when_complete() -> None:
     arriving = incoming(Disk())
     words = [encode(["MULTI"]), encode(["SET", "k", "v"]), encode(["EXEC"])]
     arriving.apply(words[0] + words[1])
@@ -57,7 +57,7 @@ def test_half_a_transaction_leaves_nothing_when_the_link_ends() -> None:
     assert arriving.selected() == 3 and arriving.engine.keyspace.databases[3].size() == 0
 
 
-def test_durable_is_what_the_disk_has_of_this_history() -> None:
+def test_the_durable_offset_is_what_the_disk_has_of_this_history() -> None:
     disk = Disk()
     arriving = incoming(disk)
     assert arriving.find_durable_offset() == -1  # the new file is not there yet

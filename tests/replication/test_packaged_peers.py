@@ -107,7 +107,9 @@ def test_it_is_a_replica_of_gossamer(stack: ExitStack, kind: str, diskless: str)
 
 
 @pytest.mark.parametrize("diskless", ["yes", "no"])
-def test_redis_6_2_is_sent_what_it_takes_without_being_asked(stack: ExitStack, diskless: str) -> None:
+def test_redis_6_2_is_sent_a_compatible_snapshot_without_configuration(
+    stack: ExitStack, diskless: str
+) -> None:
     """It says nothing of itself: it takes a snapshot, leaves, and is sent an older version of the format."""
     primary = start(stack, "gossamer", "--repl-diskless-sync", diskless)
     replica = start(stack, "redis-server-6.2")
@@ -137,7 +139,7 @@ def test_gossamer_is_its_replica(stack: ExitStack, kind: str, load: str) -> None
 
 
 @pytest.mark.parametrize("kind", list(PACKAGED))
-def test_a_chain_goes_on_when_its_middle_is_promoted(stack: ExitStack, kind: str) -> None:
+def test_a_chain_continues_when_its_middle_is_promoted(stack: ExitStack, kind: str) -> None:
     first = start(stack, "gossamer", *options_for(kind))
     middle = start(stack, kind)
     last = start(stack, "gossamer")

@@ -54,7 +54,7 @@ def agree(primary: WireClient, replica: WireClient) -> None:
     assert replica.call(b"DEBUG", b"DIGEST") == primary.call(b"DEBUG", b"DIGEST")
 
 
-def test_a_replica_gets_everything_and_goes_on_after_a_cut(
+def test_a_replica_gets_everything_and_resyncs_partially_after_a_disconnect(
     primary: ServerProcess, replica: ServerProcess
 ) -> None:
     with WireClient(primary.port) as writer, WireClient(replica.port) as reader:
@@ -99,9 +99,7 @@ def test_messages_reach_the_subscribers_of_a_replica(primary: ServerProcess, rep
         assert listener.read().plain() == [b"message", b"news", b"hello"]
 
 
-def test_writes_need_as_many_replicas_as_the_operator_says(
-    primary: ServerProcess, replica: ServerProcess
-) -> None:
+def test_writes_need_as_many_replicas_as_configured(primary: ServerProcess, replica: ServerProcess) -> None:
     with WireClient(primary.port) as writer, WireClient(replica.port) as reader:
         writer.call("CONFIG", "SET", "min-replicas-to-write", "1")
         refusal = writer.call("SET", "k", "v")
@@ -125,7 +123,7 @@ def stat(client: WireClient, name: bytes) -> bytes:
     return dict(line.split(b":", 1) for line in text.split(b"\r\n") if b":" in line)[name]
 
 
-def test_a_replica_that_takes_nothing_is_closed_and_the_others_are_not(primary: ServerProcess) -> None:
+def test_a_replica_that_reads_nothing_is_closed_and_the_others_are_not(primary: ServerProcess) -> None:
     with WireClient(primary.port) as writer, WireClient(primary.port) as deaf:
         writer.call("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0")
         writer.call("CONFIG", "SET", "repl-backlog-size", "16384")

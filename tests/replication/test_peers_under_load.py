@@ -1,4 +1,4 @@
-"""Whatever a primary is told, by commands of every group, a real server below it holds the same at the same offset."""
+"""After commands of every group, a real replica holds the same data as its primary at the same offset."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a snapshot says of where it stands is believed only where it can be true."""
+"""The replication position in a snapshot is used only if it is valid."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def stands(**fields: bytes) -> tuple[bytes, int, int]:
     return found.replication_id, int(found.offset), int(found.database)
 
 
-def test_a_sound_position_is_taken_as_it_is() -> None:
+def test_a_valid_position_is_used_unchanged() -> None:
     assert stands() == (b"0a" * 20, 17, 3)
     assert stands(repl_offset=b"%d" % OFFSET_MAX) == (b"0a" * 20, OFFSET_MAX, 3)
 
@@ -33,10 +33,10 @@ def test_no_id_no_history(name: bytes) -> None:
 
 
 @pytest.mark.parametrize("database", [b"", b"16", b"-1", b"9" * 5000, b"\xd9\xa1", b"03"])
-def test_a_database_that_is_not_there_is_the_first(database: bytes) -> None:
+def test_a_missing_database_falls_back_to_the_first(database: bytes) -> None:
     assert stands(repl_stream_db=database) == (b"0a" * 20, 17, 0)
 
 
-def test_a_snapshot_that_says_nothing_stands_nowhere() -> None:
+def test_a_snapshot_without_replication_fields_has_no_position() -> None:
     found = position_of({}, 16)
     assert (found.replication_id, found.offset, found.database) == (b"", 0, 0)

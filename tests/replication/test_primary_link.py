@@ -1,4 +1,4 @@
-"""The link of a replica to its primary: what it believes, and how long it waits."""
+"""The link of a replica to its primary: what it accepts, and how long it waits."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class Scene:
         self.link.each_second()
 
 
-def test_a_newline_is_a_sign_of_life_while_the_answer_to_psync_takes_its_time() -> None:
+def test_a_newline_is_a_keepalive_while_the_psync_reply_is_pending() -> None:
     scene = Scene()
     timeout_s = scene.engine.config.settings.repl_timeout
     for _ in range(3 * timeout_s):
@@ -110,7 +110,7 @@ def test_silence_ends_the_wait_for_the_answer_to_psync() -> None:
         b"+FULLRESYNC " + OTHER,
     ],
 )
-def test_an_answer_that_cannot_be_true_changes_nothing_but_the_connection(answer: bytes) -> None:
+def test_an_impossible_reply_only_closes_the_connection(answer: bytes) -> None:
     scene = Scene()
     scene.link.receive(answer + b"\r\n")
     assert scene.link.state == CONNECT
@@ -119,7 +119,7 @@ def test_an_answer_that_cannot_be_true_changes_nothing_but_the_connection(answer
     assert KNOWN in scene.backend.sent and b"1001" in scene.backend.sent
 
 
-def test_nothing_goes_on_where_nothing_was() -> None:
+def test_continue_is_rejected_without_a_history() -> None:
     scene = Scene()
     scene.link.knows_history = False
     scene.link.abort_link("to ask anew")
@@ -137,7 +137,7 @@ def test_a_snapshot_of_no_sensible_size_is_not_begun(header: bytes) -> None:
     assert not [word for word in scene.backend.told if word.startswith("begin")]
 
 
-def test_a_snapshot_that_fails_before_it_is_whole_ends_the_connection() -> None:
+def test_a_snapshot_that_fails_before_it_is_complete_ends_the_connection() -> None:
     """As where it is loaded while it arrives: what still comes of it is nobody's."""
     scene = Scene()
     scene.link.receive(b"+FULLRESYNC " + OTHER + b" 0\r\n$100\r\nREDIS")
@@ -147,7 +147,7 @@ def test_a_snapshot_that_fails_before_it_is_whole_ends_the_connection() -> None:
     assert scene.backend.told == ["begin 100", "take 5", "disconnect"]
 
 
-def test_a_snapshot_that_the_door_refuses_at_once_is_never_complete() -> None:
+def test_a_snapshot_that_the_backend_refuses_at_once_is_never_complete() -> None:
     scene = Scene()
 
     def refuse(size: int) -> None:

@@ -97,7 +97,9 @@ PRIMARIES = ["redis-server", "valkey-server", "gossamer"]
 @pytest.mark.parametrize("kind", PRIMARIES)
 @pytest.mark.parametrize("diskless", ["yes", "no"])
 @pytest.mark.parametrize("load", ["disabled", "on-empty-db", "swapdb"])
-def test_follows_and_goes_on_after_a_cut(nodes: Nodes, kind: str, diskless: str, load: str) -> None:
+def test_follows_and_resyncs_partially_after_a_disconnect(
+    nodes: Nodes, kind: str, diskless: str, load: str
+) -> None:
     primary = nodes.start(kind, "--repl-diskless-sync", diskless)
     replica = nodes.start("gossamer", "--repl-diskless-load", load)
     write_some(primary, "before")
@@ -138,7 +140,7 @@ def test_a_chain_has_one_history_and_survives_promotion(nodes: Nodes, middle: st
 
 
 @pytest.mark.parametrize("kind", PRIMARIES)
-def test_a_replica_that_restarts_goes_on_from_its_file(nodes: Nodes, kind: str) -> None:
+def test_a_restarted_replica_resyncs_partially_from_its_file(nodes: Nodes, kind: str) -> None:
     primary = nodes.start(kind)
     replica = nodes.start("gossamer", "--replicaof", f"127.0.0.1 {primary.server.port}")
     replica.await_link()
@@ -172,7 +174,7 @@ def test_a_primary_that_restarts_is_still_of_the_same_history(nodes: Nodes, kind
     assert (stats[b"sync_full"], stats[b"sync_partial_ok"]) == (b"0", b"1")
 
 
-def test_appends_what_its_primary_says(nodes: Nodes) -> None:
+def test_appends_the_primarys_writes_to_its_aof(nodes: Nodes) -> None:
     primary = nodes.start("redis-server")
     replica = nodes.start("gossamer", "--appendonly", "yes")
     write_some(primary, "a")
@@ -217,7 +219,7 @@ def test_takes_the_role_over_from_a_real_server(nodes: Nodes) -> None:
     agree(primary, replica)
 
 
-def test_serves_nothing_stale_where_told_so(nodes: Nodes) -> None:
+def test_serves_no_stale_data_if_so_configured(nodes: Nodes) -> None:
     primary = nodes.start("redis-server")
     replica = nodes.start("gossamer", "--replica-serve-stale-data", "no")
     primary.call("SET", "k", "v")
@@ -231,7 +233,7 @@ def test_serves_nothing_stale_where_told_so(nodes: Nodes) -> None:
     assert "NOMASTERLINK" in str(replica.client.call("PSYNC", "?", "-1"))
 
 
-def test_what_is_due_is_hidden_until_the_primary_says_so(nodes: Nodes) -> None:
+def test_expired_keys_are_hidden_until_the_primary_deletes_them(nodes: Nodes) -> None:
     primary = nodes.start("gossamer")
     replica = nodes.start("gossamer")
     replica.follow(primary)
@@ -246,7 +248,7 @@ def test_what_is_due_is_hidden_until_the_primary_says_so(nodes: Nodes) -> None:
     agree(primary, replica)
 
 
-def test_what_a_writable_replica_writes_stays_its_own(nodes: Nodes) -> None:
+def test_local_writes_of_a_writable_replica_are_not_propagated(nodes: Nodes) -> None:
     primary = nodes.start("redis-server")
     middle = nodes.start("gossamer", "--replica-read-only", "no")
     last = nodes.start("gossamer")
@@ -289,7 +291,7 @@ def test_a_primary_that_comes_back_empty_does_not_wipe_its_replicas(nodes: Nodes
     agree(primary, replica)
 
 
-def test_the_word_of_an_operator_ends_the_safe_start(nodes: Nodes) -> None:
+def test_an_operator_can_end_the_safe_start(nodes: Nodes) -> None:
     primary = nodes.start("gossamer", "--safe-start-guard", "yes")
     replica = nodes.start("gossamer")
     other = nodes.start("gossamer")
@@ -325,7 +327,7 @@ def test_a_writable_replica_expires_what_only_it_has(nodes: Nodes, below: str) -
     wait_until(lambda: replica.info("stats")[b"slave_expires_tracked_keys"] == b"0", 20, "it to be forgotten")
 
 
-def test_what_the_primary_writes_is_its_own_again(nodes: Nodes) -> None:
+def test_a_key_that_the_primary_overwrites_is_no_longer_local(nodes: Nodes) -> None:
     primary, replica = nodes.start("gossamer"), nodes.start("gossamer", "--replica-read-only", "no")
     replica.follow(primary)
     replica.call("SET", "k", "mine", "EX", "1000")
@@ -364,7 +366,7 @@ def test_a_snapshot_for_replicas_is_a_background_save_in_info(nodes: Nodes, abov
 
 @pytest.mark.parametrize("kind", PRIMARIES)
 @pytest.mark.parametrize("known", [True, False])
-def test_a_load_is_told_of_and_not_disturbed(nodes: Nodes, kind: str, known: bool) -> None:
+def test_a_load_is_reported_and_not_disturbed(nodes: Nodes, kind: str, known: bool) -> None:
     """Beside the old data set of the same history it is an asynchronous one, as Redis calls it."""
     primary = nodes.start(kind, "--repl-diskless-sync", "yes", "--repl-backlog-size", "16kb")
     replica = nodes.start("gossamer", "--repl-diskless-load", "swapdb", "--key-load-delay", "500")
@@ -392,7 +394,7 @@ def test_a_load_is_told_of_and_not_disturbed(nodes: Nodes, kind: str, known: boo
     agree(primary, replica)
 
 
-def test_a_replica_that_stops_taking_a_snapshot_does_not_hold_up_the_others(nodes: Nodes) -> None:
+def test_a_replica_that_stops_reading_a_snapshot_does_not_hold_up_the_others(nodes: Nodes) -> None:
     primary = nodes.start(
         "gossamer", "--repl-diskless-sync", "yes", "--repl-timeout", "5", "--rdbcompression", "no"
     )
@@ -471,7 +473,7 @@ def test_a_snapshot_of_what_was_flushed_is_not_sent(nodes: Nodes, diskless: str)
     assert primary.info("stats")[b"sync_full"] == b"2"
 
 
-def test_a_killed_snapshot_is_noticed_though_nobody_takes_it(nodes: Nodes) -> None:
+def test_a_killed_snapshot_is_noticed_though_no_replica_reads_it(nodes: Nodes) -> None:
     primary = nodes.start("gossamer", "--repl-diskless-sync", "yes", "--rdbcompression", "no")
     primary.call("DEBUG", "POPULATE", "20000", "key", "1000")
     with WireClient(primary.server.port) as stuck:

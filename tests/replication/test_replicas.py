@@ -1,4 +1,4 @@
-"""Who gets what: the decisions about replicas, without sockets or processes."""
+"""The primary's decisions about its replicas, without sockets or processes."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def test_a_replica_waits_for_a_transfer_of_its_own_where_it_cannot_join(house: H
     assert waiting.position == house.replicas.stream.offset() + 1
 
 
-def test_a_diskless_transfer_waits_for_company(house: House) -> None:
+def test_a_diskless_transfer_waits_for_more_replicas(house: House) -> None:
     house.engine.config.put("repl-diskless-sync", True)
     house.engine.config.put("repl-diskless-sync-delay", 5)
     client = house.client()
@@ -136,13 +136,13 @@ def test_a_diskless_transfer_waits_for_company(house: House) -> None:
     assert house.transfers.started[0][1] is False
 
 
-def test_who_does_not_know_the_mark_is_served_by_a_file(house: House) -> None:
+def test_a_replica_without_capa_eof_is_served_from_a_file(house: House) -> None:
     house.engine.config.put("repl-diskless-sync", True)
     house.replicas.synchronize(house.client(eof=False), b"?", -1, True)
     assert house.transfers.started[0][1] is True
 
 
-def test_every_offset_of_the_backlog_can_be_gone_on_from_and_no_other(house: House) -> None:
+def test_every_backlog_offset_allows_a_partial_resync_and_no_other(house: House) -> None:
     house.synchronized()
     house.tell(10)
     end = int(house.replicas.stream.offset())
@@ -161,7 +161,7 @@ def test_every_offset_of_the_backlog_can_be_gone_on_from_and_no_other(house: Hou
     assert house.engine.statistics.sync_partial == end + 1
 
 
-def test_an_unknown_history_is_never_gone_on_from(house: House) -> None:
+def test_an_unknown_history_gets_no_partial_resync(house: House) -> None:
     house.synchronized()
     house.tell(10)
     client = house.client()
@@ -176,7 +176,7 @@ def test_a_failed_snapshot_ends_the_attempt(house: House) -> None:
     assert client.close_after_reply and house.said_to(client).startswith(b"-ERR")
 
 
-def test_what_a_replica_needs_is_known_until_it_is_gone(house: House) -> None:
+def test_a_replicas_requirements_are_kept_until_it_disconnects(house: House) -> None:
     client = house.synchronized()
     replica = house.replicas.replica_of(client)
     replica.state = BULK
@@ -209,7 +209,7 @@ def test_writes_are_refused_once_replicas_are_silent_too_long(house: House) -> N
     assert not house.engine.server_flags.bits & SERVER_TOO_FEW_REPLICAS
 
 
-def test_a_backlog_that_nobody_reads_ends_and_its_history_with_it(house: House) -> None:
+def test_an_unused_backlog_is_freed_with_its_history(house: House) -> None:
     house.engine.config.put("repl-backlog-ttl", 10)
     client = house.synchronized()
     old_id, offset = house.replicas.stream.replication_id, house.replicas.stream.offset()
@@ -235,14 +235,14 @@ def synchronize_and_leave(house: House, acknowledge: bool, port: int = 6379) -> 
     return replica.version
 
 
-def test_who_takes_a_snapshot_and_goes_without_a_word_is_sent_an_older_one(house: House) -> None:
+def test_a_replica_that_disconnects_after_a_snapshot_is_sent_an_older_version(house: House) -> None:
     assert synchronize_and_leave(house, acknowledge=False) == 10
     assert synchronize_and_leave(house, acknowledge=True) == 9
     assert synchronize_and_leave(house, acknowledge=True) == 9
     assert synchronize_and_leave(house, acknowledge=True, port=6380) == 10
 
 
-def test_nothing_is_learned_from_who_does_not_say_where_it_listens(house: House) -> None:
+def test_nothing_is_learned_about_a_replica_without_a_listening_port(house: House) -> None:
     assert synchronize_and_leave(house, acknowledge=False, port=0) == 10
     assert synchronize_and_leave(house, acknowledge=False, port=0) == 10
 
@@ -260,7 +260,7 @@ def test_replicas_of_different_versions_share_no_snapshot(house: House) -> None:
     assert house.replicas.replica_of(new).state == WAIT_START
 
 
-def test_what_lagging_replicas_hold_is_told_and_statistics_begin_anew(house: House) -> None:
+def test_memory_held_by_lagging_replicas_is_reported_and_statistics_reset(house: House) -> None:
     house.synchronized()
     backlog = house.replicas.stream.backlog
     assert backlog is not None

@@ -1,4 +1,4 @@
-"""safe-start-guard on real processes: a poorer data set never replaces a better one, and groups recover."""
+"""safe-start-guard on real processes: a worse data set never replaces a better one, and groups recover."""
 
 import shutil
 import threading
@@ -78,7 +78,7 @@ def pair(start, *options, kind="gossamer"):
 
 
 @pytest.mark.parametrize("storage", [AOF, RDB, (*AOF, "--aof-checksum-enabled", "yes")])
-def test_an_empty_primary_gives_way_to_a_restarted_replica(start, storage):
+def test_an_empty_primary_yields_to_a_restarted_replica(start, storage):
     primary, replica = pair(start, *storage)
     replica.terminate()
     lose_disk(primary)
@@ -97,7 +97,7 @@ def test_an_empty_primary_gives_way_to_a_restarted_replica(start, storage):
 
 
 @pytest.mark.parametrize("kind", ["gossamer", *PEERS])
-def test_an_empty_primary_gives_way_to_an_unguarded_replica_that_restarted_from_its_aof(start, kind):
+def test_an_empty_primary_yields_to_an_unguarded_replica_that_restarted_from_its_aof(start, kind):
     primary = start(*GUARD)
     replica = start(*AOF, kind=kind, primary=primary)
     fill(primary, "old", 500)
@@ -112,7 +112,7 @@ def test_an_empty_primary_gives_way_to_an_unguarded_replica_that_restarted_from_
     await_copy(replica, 0)
 
 
-def test_a_primary_with_a_truncated_aof_gives_way(start):
+def test_a_primary_with_a_truncated_aof_yields(start):
     primary, replica = pair(start, *AOF)
     (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
     size = increment.stat().st_size

@@ -1,4 +1,4 @@
-"""A shutdown waits for replicas that lag, for as long as shutdown-timeout; it can be called off and hurried."""
+"""A shutdown waits for replicas that lag, for as long as shutdown-timeout; it can be aborted or forced."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def has_ended(server: ServerProcess) -> bool:
     return server.process is not None and server.process.poll() is not None
 
 
-def test_it_waits_with_writes_held_back_and_can_be_called_off(primary: ServerProcess) -> None:
+def test_it_waits_with_writes_paused_and_can_be_cancelled(primary: ServerProcess) -> None:
     first = ask(primary)
     second = primary.client()
     second.send("SHUTDOWN", "NOSAVE")
@@ -118,7 +118,7 @@ def test_a_second_signal_ends_the_wait(primary: ServerProcess) -> None:
     assert primary.process is not None and primary.process.returncode == 0
 
 
-def test_after_an_abort_a_signal_is_polite_again(primary: ServerProcess) -> None:
+def test_after_an_abort_a_signal_is_graceful_again(primary: ServerProcess) -> None:
     os.kill(primary.pid, signal.SIGINT)
     wait_for_log(primary, "Waiting for replicas before shutting down")
     with primary.client() as client:
@@ -130,7 +130,7 @@ def test_after_an_abort_a_signal_is_polite_again(primary: ServerProcess) -> None
 
 
 @pytest.mark.parametrize("request_words", [("SHUTDOWN",), ("FAILOVER",), ("FAILOVER", "TIMEOUT", "1000")])
-def test_a_blocking_command_that_was_held_back_waits_on_when_nothing_comes_of_it(
+def test_a_postponed_blocking_command_still_blocks_after_an_aborted_shutdown(
     primary: ServerProcess, request_words: tuple[str, ...]
 ) -> None:
     with primary.client() as asking, primary.client() as waiting, primary.client() as other:

@@ -1,4 +1,4 @@
-"""Replication in the simulator: a small part of what `make replication` runs; broken variants are found out."""
+"""Replication in the simulator: a small part of what `make replication` runs; mutants are detected."""
 
 import os
 import subprocess
@@ -31,21 +31,21 @@ def test_no_world_breaks_a_rule() -> None:
     assert f"0 of {WORLDS} worlds broke a rule" in run.stdout
 
 
-def test_a_seed_tells_the_same_story_twice() -> None:
+def test_a_seed_is_deterministic() -> None:
     first, second = (run_campaign("--seed", "3") for _ in range(2))
     assert first.stdout == second.stdout
     assert "all faults are over" in first.stdout
 
 
 @pytest.mark.skipif(build.compiled(), reason="a compiled class takes no patch")
-def test_broken_replication_is_found_out() -> None:
+def test_broken_replication_is_detected() -> None:
     names = [word for name in QUICK_TO_DETECT for word in ("--only", name)]
     run = run_campaign("--broken", *names)
     assert run.returncode == 0, run.stdout + run.stderr
     assert f"{len(QUICK_TO_DETECT)} of {len(QUICK_TO_DETECT)} found out" in run.stdout
 
 
-def test_every_broken_variant_names_a_method_that_is_there() -> None:
+def test_every_mutant_names_an_existing_method() -> None:
     assert [
         name for patches in VARIANTS.values() for owner, name, _ in patches if not hasattr(owner, name)
     ] == []

@@ -1,4 +1,4 @@
-"""Which RDB version a replica is offered: what it says, what it refused, what is configured."""
+"""Which RDB version a replica is offered: by what it announces, what it rejected, and the configuration."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from gossamer.replication.snapshot_versions import (
 HERE = b"10.0.0.2:6379"
 
 
-def test_who_says_nothing_is_offered_what_is_configured() -> None:
+def test_an_unidentified_replica_is_offered_the_configured_version() -> None:
     versions = SnapshotVersions()
     assert [versions.choose(HERE, False, configured) for configured in (9, 10, 11, 12)] == [9, 10, 11, 12]
 
 
-def test_valkey_is_offered_nothing_that_is_newer_behind_the_magic_of_redis() -> None:
+def test_valkey_is_offered_no_newer_version_under_the_redis_magic() -> None:
     versions = SnapshotVersions()
     assert [versions.choose(HERE, True, configured) for configured in (9, 10, 11, 12)] == [9, 10, 11, 11]
 
 
-def test_who_leaves_with_a_whole_snapshot_is_offered_an_older_one_down_to_the_oldest() -> None:
+def test_a_replica_that_drops_a_complete_snapshot_is_offered_older_versions_in_turn() -> None:
     versions = SnapshotVersions()
     offered = []
     for _ in range(4):
@@ -35,14 +35,14 @@ def test_who_leaves_with_a_whole_snapshot_is_offered_an_older_one_down_to_the_ol
     assert versions.choose(b"10.0.0.3:6379", False, 12) == 12
 
 
-def test_that_nothing_older_is_written_is_told_once_until_one_is_taken() -> None:
+def test_reaching_the_oldest_version_is_logged_once_until_a_snapshot_is_accepted() -> None:
     versions = SnapshotVersions()
     told = [versions.refuse(HERE, 9, True) for _ in range(3)]
     versions.accept(HERE)
     assert [*told, versions.refuse(HERE, 9, True)] == [NONE_OLDER, NOTHING, NOTHING, NONE_OLDER]
 
 
-def test_cuts_in_the_middle_count_only_in_a_row() -> None:
+def test_only_consecutive_interrupted_transfers_count() -> None:
     versions = SnapshotVersions()
     for _ in range(CUTS_PER_REFUSAL - 1):
         assert versions.refuse(HERE, 10, False) == NOTHING
@@ -52,7 +52,7 @@ def test_cuts_in_the_middle_count_only_in_a_row() -> None:
     assert versions.refuse(HERE, 10, False) == OLDER_NEXT
 
 
-def test_what_is_learned_stays_after_a_success_and_gives_way_to_a_lower_setting() -> None:
+def test_the_learned_version_survives_a_success_and_yields_to_a_lower_setting() -> None:
     versions = SnapshotVersions()
     versions.refuse(HERE, 11, True)
     versions.accept(HERE)
@@ -60,7 +60,7 @@ def test_what_is_learned_stays_after_a_success_and_gives_way_to_a_lower_setting(
     assert versions.choose(HERE, False, 9) == 9
 
 
-def test_only_so_many_are_remembered() -> None:
+def test_the_number_of_remembered_replicas_is_bounded() -> None:
     versions = SnapshotVersions()
     for number in range(REPLICAS_REMEMBERED + 5):
         versions.refuse(b"%d" % number, 10, True)

@@ -1,4 +1,4 @@
-"""The stream says what redis-server says for the same writes, and its ids vouch only for true prefixes."""
+"""The replication stream matches redis-server's for the same writes, and its ids match only true prefixes."""
 
 from gossamer.replication.stream import NO_ID, ReplicationStream
 
@@ -36,7 +36,7 @@ def test_offsets_count_every_byte_also_those_not_sealed() -> None:
     assert stream.backlog is not None and stream.backlog.first == 52
 
 
-def test_a_promoted_history_vouches_for_its_past_and_no_more() -> None:
+def test_a_promoted_history_accepts_offsets_up_to_the_promotion_only() -> None:
     stream = ReplicationStream(b"a" * 40)
     stream.open(1000)
     stream.feed_ping()

@@ -1,4 +1,4 @@
-"""The tools of both makes take a snapshot or the stream from a Gossamer primary, as from their own."""
+"""The tools of Redis and Valkey fetch a snapshot or the stream from a Gossamer primary, as from their own."""
 
 from __future__ import annotations
 

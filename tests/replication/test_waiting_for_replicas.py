@@ -1,4 +1,4 @@
-"""WAIT and WAITAOF count replicas of every make, and answer alike on primaries of every make."""
+"""WAIT and WAITAOF count replicas of every implementation, and reply alike on every primary."""
 
 from __future__ import annotations
 

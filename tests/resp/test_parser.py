@@ -15,7 +15,7 @@ NAMES = ["AB", "GET", "PING", "RPUSH", "EXPIRE", "HGETALL", "GEOHASHX", "GEOSEAR
 
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize("arguments", [(), ("key",), ("a-longer-key", "value")])
-def test_a_request_is_read_alike_whether_the_last_one_began_so_or_not(
+def test_a_request_parses_the_same_whether_or_not_the_last_had_the_same_prefix(
     name: str, arguments: tuple[str, ...]
 ) -> None:
     first = encode([name, *arguments])
@@ -50,7 +50,7 @@ def test_any_number_of_arguments_is_read(count: int) -> None:
     assert parse(Limits(), True, [b"".join(map(encode, requests))]).requests == requests
 
 
-def test_a_key_that_comes_again_is_the_same_object() -> None:
+def test_a_repeated_key_is_the_same_object() -> None:
     requests = parse(
         Limits(), True, [encode(["LPUSH", "jobs", "1"]) + encode(["LPUSH", "jobs", "2"])]
     ).requests
@@ -87,7 +87,7 @@ def test_a_long_argument_is_read_alike_wherever_it_is_cut(length: int, before: i
             assert all(type(word) is bytes for argv in parsed for word in argv)
 
 
-def test_a_lone_request_is_shown_without_being_taken() -> None:
+def test_a_lone_request_can_be_peeked_without_consuming_it() -> None:
     parser = RequestParser(Limits())
     request = encode(["GET", "k"])
     parser.feed(request)

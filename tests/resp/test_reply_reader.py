@@ -1,4 +1,4 @@
-"""Replies are read alike however they are cut, within bounds, and rubbish is refused."""
+"""Replies are read alike however they are cut, within bounds, and garbage is refused."""
 
 import pytest
 
@@ -75,7 +75,7 @@ def test_a_stream_is_read_alike_byte_by_byte() -> None:
 
 
 @pytest.mark.parametrize("wire", RUBBISH, ids=lambda wire: repr(wire)[:30])
-def test_rubbish_is_refused(wire: bytes) -> None:
+def test_garbage_is_refused(wire: bytes) -> None:
     reader = ReplyReader()
     with pytest.raises(ProtocolError):
         for at in range(len(wire)):
@@ -119,7 +119,7 @@ def test_a_long_string_in_pieces_is_joined_once() -> None:
     assert reader.next() == b"z" * 3_000_000
 
 
-def test_a_reader_that_keeps_kinds_tells_how_each_value_came():
+def test_a_reader_that_keeps_kinds_reports_each_values_resp_type():
     reader = ReplyReader(keeps_kinds=True)
     reader.feed(b"%1\r\n+a\r\n~2\r\n$1\r\nb\r\n=5\r\ntxt:c\r\n*-1\r\n$-1\r\n!3\r\nERR\r\n,1.50\r\n*0\r\n")
     replies = []

@@ -1,6 +1,8 @@
-"""`make scaling`: each command and each crowd at N and at 4N, beside redis-server; prints what grows faster than there.
+"""`make scaling`: each command and each many-client scenario at N and at 4N, beside redis-server; prints what
+grows faster than there.
 
-Times are CPU times of the server's process. What looks worse is measured again, and only what stays worse is told.
+Times are CPU times of the server's process. What looks worse is measured again, and only what stays worse is
+reported.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """What is measured at N and at 4N: every command over several kinds of state, and states of many clients.
 
-Owns: which state stands when a command is measured. Must not know: whether a server or an engine plays it.
+Owns: the state when a command is measured. Must not know: whether a server or an engine plays it.
 
-A scene sends what comes before, calls stage.begin(), and sends what is measured. Twice as much of anything may take
-twice as long; a scene in which four times as much takes sixteen times as long is a way to stall a server.
+A scene sends what comes before, calls stage.begin(), and sends what is measured. Twice as much of anything
+may take twice as long; a scene in which four times as much takes sixteen times as long is a way to stall a
+server.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""No command and no crowd of clients takes the server quadratic work: counted, not timed."""
+"""No command and no number of clients causes quadratic work: counted, not timed."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def grown() -> dict[str, float]:
     return found
 
 
-def test_the_count_convicts_a_quadratic_scene(grown: dict[str, float]) -> None:
+def test_the_count_detects_a_quadratic_scenario(grown: dict[str, float]) -> None:
     assert grown[CONTROL] > 10
 
 
-def test_no_command_and_no_crowd_of_clients_takes_quadratic_work(grown: dict[str, float]) -> None:
+def test_no_command_and_no_number_of_clients_causes_quadratic_work(grown: dict[str, float]) -> None:
     assert {name: times for name, times in grown.items() if name != CONTROL} == {}

@@ -56,7 +56,7 @@ def loop() -> Iterator[Loop]:
 
 
 @pytest.mark.parametrize("one_round", ROUNDS, ids=lambda one: one.__name__)
-def test_nothing_is_left_of_what_was_made_and_dropped(loop: Loop, one_round: Round) -> None:
+def test_creating_and_deleting_leaks_nothing(loop: Loop, one_round: Round) -> None:
     first = InnerClient(loop)
     first.send("BLPOP", "never", 1000)  # an earlier deadline than all others
     steady = InnerClient(loop)

@@ -1,8 +1,8 @@
 """Counts the work that the sources do: a number that is the same on every machine and in every run.
 
-Owns: a loader that puts counters into the modules of `gossamer` as they are imported: one step for each call and each
-turn of a loop, and as many as an expression walks over or copies (a search in a list, a slice, a join). Must not know:
-what is run.
+Owns: a loader that puts counters into the modules of `gossamer` as they are imported: one step for each call
+and each iteration of a loop, and as many as an expression walks over or copies (a search in a list, a slice,
+a join). Must not know: what is run.
 
 Invariant: install() comes before the first import of gossamer, in a process that runs the sources.
 """

@@ -141,7 +141,7 @@ def test_a_script_that_fills_its_memory_fails_alone(body: str) -> None:
     assert client.answer("EVAL", "return #redis.call('GET', 'k')", "0") == 20_000_000
 
 
-def test_the_collector_is_set_back_behind_a_script() -> None:
+def test_the_collector_is_reset_after_a_script() -> None:
     client = new_client()
     client.call("EVAL", "collectgarbage('stop') collectgarbage('setpause', 10000) return 1", "0")
     for _ in range(60):

@@ -149,7 +149,7 @@ def test_the_order_of_lines_does_not_matter() -> None:
     assert state.primaries[b"a"].replicas[b"10.0.0.9:1"].address.hostname == b"cache.example"
 
 
-def test_an_epoch_that_was_seen_has_begun() -> None:
+def test_the_current_epoch_is_at_least_every_epoch_in_the_file() -> None:
     _, state = read(
         b"sentinel monitor a 127.0.0.1 1 1\nsentinel leader-epoch a 9\nsentinel current-epoch 2\n"
     )
@@ -168,7 +168,7 @@ def test_a_rewritten_file_keeps_lines_order_and_comments() -> None:
     assert b"sentinel config-epoch second 0\nsentinel leader-epoch second 0\n" in generated[2]
 
 
-def test_what_is_gone_leaves_the_file() -> None:
+def test_removed_entries_leave_the_file() -> None:
     config, state = read(FULL)
     del state.primaries[b"first"]
     content = rewritten(config, FULL)
@@ -196,7 +196,7 @@ def test_a_switched_failover_names_the_new_primary_and_the_old_one_as_its_replic
     assert b"sentinel known-replica first 127.0.0.1 27380" in rows_of(state)
 
 
-def test_any_password_comes_back() -> None:
+def test_any_password_round_trips() -> None:
     chance = random.Random(7)
     for _ in range(300):
         _, state = read(b"sentinel monitor a 127.0.0.1 1 1\n")

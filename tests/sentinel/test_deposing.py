@@ -1,4 +1,4 @@
-"""The old primary that comes back after a failover: who tells it, when, and who must not."""
+"""An old primary that returns after a failover: which Sentinel demotes it, when, and which must not."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def orders(bench: Bench) -> list[bytes]:
     return [b" ".join(argv) for _, argv, _ in bench.backend.sent if argv[0] == b"SLAVEOF"]
 
 
-def test_it_is_told_as_soon_as_a_majority_has_voted_for_no_later_leader() -> None:
+def test_it_is_demoted_as_soon_as_a_majority_has_voted_for_no_later_leader() -> None:
     bench, old = switched()
     bench.report_info(old, PRIMARY_INFO)
     bench.pass_ms(100)
@@ -49,7 +49,7 @@ def test_it_is_told_as_soon_as_a_majority_has_voted_for_no_later_leader() -> Non
 
 
 @pytest.mark.parametrize("epochs", [(), (0, 0), (4, 5), (5, 5)])
-def test_it_is_not_told_at_once_where_a_later_leader_may_have_chosen_it(epochs: tuple[int, ...]) -> None:
+def test_it_is_not_demoted_at_once_where_a_later_leader_may_have_chosen_it(epochs: tuple[int, ...]) -> None:
     bench, old = switched()
     bench.report_info(old, PRIMARY_INFO)
     for _ in range(50):
@@ -58,7 +58,7 @@ def test_it_is_not_told_at_once_where_a_later_leader_may_have_chosen_it(epochs: 
     assert orders(bench) == []
 
 
-def test_a_replica_that_somebody_else_promoted_is_given_its_time() -> None:
+def test_a_replica_promoted_by_someone_else_gets_the_usual_delay() -> None:
     bench, old = switched()
     bench.report_info(old, bench.replica_info(b"10.0.0.2"))
     bench.report_info(old, PRIMARY_INFO)  # it has followed, and was promoted by hand
@@ -83,7 +83,7 @@ def test_a_deposed_primary_is_the_last_choice() -> None:
     assert bench.primary.promoted_replica is other
 
 
-def test_the_old_primary_of_a_failover_by_hand_is_told_with_the_promotion() -> None:
+def test_the_old_primary_of_a_manual_failover_is_demoted_with_the_promotion() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     replica = bench.add_replicas(2)[0]

@@ -30,7 +30,7 @@ def orders(bench: Bench, to: Instance) -> list[list[bytes]]:
     return [argv for argv in sent if argv[:2] != [b"CLIENT", b"SETNAME"] and argv[0] != b"SUBSCRIBE"]
 
 
-def test_the_choice_waits_for_what_the_replicas_tell_now(bench: Bench) -> None:
+def test_the_choice_waits_for_fresh_info_from_the_replicas(bench: Bench) -> None:
     second, third = bench.add_replicas(2, 3)
     bench.pass_ms(9_000)  # older than what makes a replica of a primary that is down eligible
     bench.primary.flags |= SUBJECTIVELY_DOWN
@@ -50,7 +50,7 @@ def test_the_choice_waits_for_what_the_replicas_tell_now(bench: Bench) -> None:
     assert [text.split()[2] for text in bench.events(b"+selected-slave")] == [b"10.0.0.3:6379"]
 
 
-def test_a_failover_by_hand_from_the_first_event_to_the_last(bench: Bench) -> None:
+def test_a_manual_failover_from_the_first_event_to_the_last(bench: Bench) -> None:
     second, third = bench.add_replicas(2, 3)
     bench.primary.client_reconfig_script = b"/bin/reconfig"
     bench.primary.notification_script = b"/bin/notify"
@@ -103,7 +103,7 @@ def test_a_failover_by_hand_from_the_first_event_to_the_last(bench: Bench) -> No
     assert b"+switch-master" in notified and b"+slave-reconf-sent" not in notified
 
 
-def test_the_promoted_replica_is_asked_at_once_whether_it_is_one(bench: Bench) -> None:
+def test_the_promoted_replica_is_sent_info_at_once(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     bench.ask(b"failover", b"main")
     bench.pass_ms(400)
@@ -144,7 +144,7 @@ def test_priority_then_offset_then_run_id_choose_the_replica(bench: Bench) -> No
     assert select_replica(bench.machine, bench.primary) is second
 
 
-def test_a_replica_that_is_not_well_known_is_not_chosen(bench: Bench) -> None:
+def test_a_replica_without_recent_info_is_not_chosen(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     assert select_replica(bench.machine, bench.primary) is replica
     replica.primary_link_down_ms = 30_001

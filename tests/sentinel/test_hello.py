@@ -1,4 +1,4 @@
-"""Hello messages: what is said, who is met, whose configuration counts."""
+"""Hello messages: their content, discovering Sentinels, and which configuration wins."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def bench() -> Bench:
     return bench
 
 
-def test_a_hello_message_says_where_one_is_and_what_one_holds_for_true(bench: Bench) -> None:
+def test_a_hello_message_has_the_address_and_the_configuration(bench: Bench) -> None:
     bench.take(REQUEST_PUBLISH)
     bench.state.current_epoch = 7
     bench.primary.config_epoch = 5
@@ -41,7 +41,7 @@ def test_a_hello_message_says_where_one_is_and_what_one_holds_for_true(bench: Be
         b"10.0.1.2,26379," + MY_ID + b",9,main,10.0.0.1,6379,9",
     ],
 )
-def test_what_is_no_message_of_another_sentinel_changes_nothing(bench: Bench, message: bytes) -> None:
+def test_invalid_and_own_hello_messages_change_nothing(bench: Bench, message: bytes) -> None:
     bench.backend.events.clear()
     bench.hello(message)
     assert bench.events() == []
@@ -49,7 +49,7 @@ def test_what_is_no_message_of_another_sentinel_changes_nothing(bench: Bench, me
     assert bench.state.current_epoch == 0
 
 
-def test_a_new_sentinel_is_met_once(bench: Bench) -> None:
+def test_a_new_sentinel_is_added_once(bench: Bench) -> None:
     for _ in range(2):
         bench.hello(b"10.0.1.2,26379,%s,0,main,10.0.0.1,6379,0" % OTHER)
     assert bench.events(b"+sentinel") == [
@@ -87,7 +87,7 @@ def test_sentinels_of_two_primaries_share_one_link_and_move_together(bench: Benc
     assert bench.events(b"+sentinel-address-update")[0].endswith(b" 1 additional matching instances")
 
 
-def test_a_greater_current_epoch_is_taken_over_and_kept(bench: Bench) -> None:
+def test_a_greater_current_epoch_is_adopted_and_kept(bench: Bench) -> None:
     bench.meet(2)
     bench.pass_ms(1100)
     saves = bench.backend.saves
@@ -136,7 +136,9 @@ def test_a_newer_configuration_ends_ones_own_failover_even_if_it_names_the_old_a
 
 
 @pytest.mark.parametrize(("down_after_ms", "told_after_ms"), [(1000, 300), (3000, 100)])
-def test_a_promotion_is_told_when_redis_sentinels_can_take_it(down_after_ms: int, told_after_ms: int) -> None:
+def test_a_promotion_is_announced_when_redis_sentinels_can_handle_it(
+    down_after_ms: int, told_after_ms: int
+) -> None:
     bench = Bench(quorum=1)
     bench.primary.down_after_ms = down_after_ms
     bench.pass_ms(1200)

@@ -1,4 +1,4 @@
-"""Time and links: ticks, TILT, who counts as down, connections that are made again."""
+"""Time and links: ticks, TILT, when an instance counts as down, reconnecting."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from gossamer.sentinel.machine import Sentinel
 from support.sentinel_bench import Bench, BenchBackend
 
 
-def test_a_sentinel_without_an_id_makes_one_and_keeps_it() -> None:
+def test_a_sentinel_without_an_id_generates_one_and_keeps_it() -> None:
     backend, state = BenchBackend(), SentinelState()
     Sentinel(state, backend, EventLog()).start(1000)
     assert len(state.my_id) == 40 and set(state.my_id) <= set(b"0123456789abcdef")
     assert backend.saves == 1
 
 
-def test_what_is_said_first_on_each_connection() -> None:
+def test_the_first_commands_on_each_connection() -> None:
     bench = Bench()
     bench.primary.auth_user, bench.primary.auth_password = b"user", b"secret"
     bench.pass_ms(100, answers=False)
@@ -55,7 +55,7 @@ def test_ping_every_second_and_info_every_ten() -> None:
     assert 2 <= infos <= 3
 
 
-def test_who_does_not_answer_is_down_and_up_again_with_the_next_answer() -> None:
+def test_an_instance_is_down_without_replies_and_up_with_the_next_one() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     bench.pass_ms(4500, answers=False)
@@ -64,7 +64,7 @@ def test_who_does_not_answer_is_down_and_up_again_with_the_next_answer() -> None
     assert bench.events()[-1] == b"-sdown master main 10.0.0.1 6379"
 
 
-def test_an_error_is_an_answer_only_if_it_says_loading_or_masterdown() -> None:
+def test_only_loading_and_masterdown_errors_are_valid_ping_replies() -> None:
     for text, is_down in ((b"LOADING x", False), (b"MASTERDOWN x", False), (b"NOAUTH x", True)):
         bench = Bench()
         for _ in range(60):
@@ -84,7 +84,7 @@ def test_a_script_that_keeps_the_server_busy_is_killed_once() -> None:
     assert len(kills) == 1
 
 
-def test_a_primary_that_says_that_it_is_a_replica_is_down_after_a_while() -> None:
+def test_a_primary_that_reports_being_a_replica_is_down_after_a_while() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     bench.report_info(bench.primary, b"role:slave\r\n")
@@ -95,7 +95,7 @@ def test_a_primary_that_says_that_it_is_a_replica_is_down_after_a_while() -> Non
     assert bench.primary.flags & SUBJECTIVELY_DOWN
 
 
-def test_a_lost_connection_is_made_again_after_a_second() -> None:
+def test_a_lost_connection_is_reopened_after_a_second() -> None:
     bench = Bench()
     bench.pass_ms(1500)
     first = bench.primary.link.commands
@@ -109,7 +109,7 @@ def test_a_lost_connection_is_made_again_after_a_second() -> None:
     assert bench.primary.link.commands is second
 
 
-def test_a_subscription_that_hears_nothing_is_made_anew() -> None:
+def test_an_idle_subscription_is_reopened() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     messages = bench.primary.link.messages
@@ -158,7 +158,7 @@ def test_a_save_that_failed_is_repeated() -> None:
     assert bench.backend.saves == 1 and not bench.machine.unsaved
 
 
-def test_a_primary_that_is_watched_anew_gets_no_vote_in_an_epoch_that_has_begun() -> None:
+def test_a_primary_that_is_monitored_again_gets_no_vote_in_an_epoch_that_has_begun() -> None:
     bench = Bench()
     bench.ask(b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"3", b"b" * 40)
     bench.ask(b"remove", b"main")
@@ -167,7 +167,7 @@ def test_a_primary_that_is_watched_anew_gets_no_vote_in_an_epoch_that_has_begun(
     assert reply == b"*3\r\n:0\r\n$1\r\n*\r\n:3\r\n"
 
 
-def test_hello_is_said_every_two_seconds() -> None:
+def test_hello_is_sent_every_two_seconds() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     published = 0

@@ -37,7 +37,7 @@ def networks() -> set[str]:
     return {line.split(":")[0].strip() for line in Path("/proc/net/dev").read_text().splitlines()[2:]}
 
 
-def test_a_cut_is_one_way_ends_with_its_last_cause_and_leaves_nothing() -> None:
+def test_a_partition_is_one_way_ends_with_its_last_cause_and_leaves_nothing() -> None:
     before = networks()
     assert run("support.namespaces").split() == ["open", "cut", "open", "cut", "cut", "open"]
     assert networks() == before

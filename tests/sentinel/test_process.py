@@ -1,4 +1,4 @@
-"""Sentinels as processes, ours and redis-sentinels, over real servers: what they do together and what they say."""
+"""Sentinels as processes, ours and redis-sentinels, over real servers: their failovers and events."""
 
 import contextlib
 import os
@@ -33,7 +33,7 @@ def leaders_of(sentinels: Sequence[SentinelProcess]) -> list[str]:
     return [each.kind for each in sentinels if each.said("+elected-leader")]
 
 
-def test_three_of_ours_fail_over_and_take_the_old_primary_back() -> None:
+def test_three_gossamer_sentinels_fail_over_and_demote_the_old_primary() -> None:
     with group(OURS, OURS, OURS) as made:
         old = made.servers[0]
         with old.client() as writer:
@@ -81,7 +81,7 @@ def test_a_mixed_quorum_fails_over_whoever_leads(leader: str) -> None:
 
 
 @pytest.mark.parametrize("watchers", [(OURS, THEIRS), (THEIRS, THEIRS)])
-def test_servers_of_ours_are_failed_over(watchers: tuple[str, str]) -> None:
+def test_gossamer_servers_are_failed_over(watchers: tuple[str, str]) -> None:
     with group(*watchers, servers=(OURS, OURS, THEIRS)) as made:
         old = made.servers[0]
         with old.client() as writer:
@@ -108,7 +108,7 @@ def test_no_failover_without_a_majority() -> None:
         made.wait_switch(made.servers[0].port, made.sentinels[:2])
 
 
-def test_a_killed_sentinel_comes_back_as_the_same_with_what_it_promised() -> None:
+def test_a_killed_sentinel_restarts_with_its_id_and_votes() -> None:
     with group(OURS, quorum=1, servers=(THEIRS, THEIRS)) as made:
         sentinel = made.sentinels[0]
         identity = sentinel.call("SENTINEL", "MYID").value
@@ -137,7 +137,7 @@ def test_a_simulated_failure_ends_the_process() -> None:
         assert not sentinel.said("+promoted-slave")
 
 
-def test_scripts_hear_of_events_and_of_the_new_address(tmp_path: Path) -> None:
+def test_scripts_receive_events_and_the_new_address(tmp_path: Path) -> None:
     told = tmp_path / "told"
     script = tmp_path / "script"
     script.write_text(f'#!/bin/sh\necho "$@" >> {told}\n[ "$1" != "+sdown" ] || [ -e {told}.again ] || ' + (
@@ -184,7 +184,7 @@ def test_passwords_and_users_of_servers_and_of_sentinels() -> None:
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is absent")
-def test_ours_and_theirs_watch_over_tls(tmp_path: Path) -> None:
+def test_gossamer_and_redis_sentinels_monitor_over_tls(tmp_path: Path) -> None:
     make_certificate(tmp_path)
     tls = [
         "tls-replication yes", "tls-auth-clients yes", f"tls-cert-file {tmp_path}/a.crt",

@@ -1,4 +1,4 @@
-"""A Sentinel's sockets: replies meet what was asked, whatever the other side does is heard once and bounded."""
+"""A Sentinel's sockets: replies match their requests, each event is delivered once, and buffers are bounded."""
 
 import socket
 import time
@@ -100,7 +100,7 @@ def request(stage: Stage) -> Request:
     return Request(REQUEST_IGNORED, stage.instance)
 
 
-def test_commands_wait_for_the_connection_and_replies_meet_them_in_order(stage: Stage) -> None:
+def test_commands_wait_for_the_connection_and_replies_match_them_in_order(stage: Stage) -> None:
     connection = Connection(stage.instance.link, stage.instance, COMMANDS, 0)
     stage.links.open(connection)
     asked = [request(stage) for _ in range(3)]
@@ -122,7 +122,7 @@ def test_commands_wait_for_the_connection_and_replies_meet_them_in_order(stage: 
     peer.close()
 
 
-def test_messages_are_told_as_they_come(stage: Stage) -> None:
+def test_messages_are_delivered_as_they_arrive(stage: Stage) -> None:
     connection, peer = stage.open(MESSAGES)
     assert stage.links.send(connection, [b"SUBSCRIBE", b"c"], request(stage))
     peer.sendall(b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$2\r\nhi\r\n")
@@ -144,7 +144,7 @@ def test_a_connection_is_lost_once(stage: Stage, said: bytes) -> None:
     assert stage.links.local_host(connection) == b""
 
 
-def test_nobody_there_is_a_loss_too(stage: Stage) -> None:
+def test_a_refused_connection_is_a_loss_too(stage: Stage) -> None:
     stage.listener.close()
     connection = Connection(stage.instance.link, stage.instance, COMMANDS, 0)
     stage.links.open(connection)
@@ -153,7 +153,7 @@ def test_nobody_there_is_a_loss_too(stage: Stage) -> None:
     assert stage.machine.heard == [("lost", "Connection refused")]
 
 
-def test_nothing_is_heard_of_a_connection_that_was_closed_amid_its_replies(stage: Stage) -> None:
+def test_a_connection_closed_amid_its_replies_delivers_no_more_events(stage: Stage) -> None:
     connection, peer = stage.open()
     for _ in range(3):
         stage.links.send(connection, [b"PING"], request(stage))
@@ -166,7 +166,7 @@ def test_nothing_is_heard_of_a_connection_that_was_closed_amid_its_replies(stage
     peer.close()
 
 
-def test_a_bug_behind_a_reply_costs_the_connection_and_no_more(stage: Stage) -> None:
+def test_a_bug_in_a_reply_handler_only_closes_the_connection(stage: Stage) -> None:
     connection, peer = stage.open()
     stage.links.send(connection, [b"PING"], request(stage))
 
@@ -180,7 +180,7 @@ def test_a_bug_behind_a_reply_costs_the_connection_and_no_more(stage: Stage) -> 
     peer.close()
 
 
-def test_one_that_takes_nothing_is_asked_no_more(stage: Stage) -> None:
+def test_a_peer_that_reads_nothing_is_sent_no_more(stage: Stage) -> None:
     connection, peer = stage.open()
     stage.iterate_until(lambda: stage.links.local_host(connection) != b"")
     sent = 0

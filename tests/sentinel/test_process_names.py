@@ -36,12 +36,12 @@ def server() -> NameServer:
     return NameServer()
 
 
-def test_the_first_question_has_its_answer(server: NameServer) -> None:
+def test_the_first_lookup_returns_the_address(server: NameServer) -> None:
     assert server.names.resolve("cache") == "10.0.0.1"
     assert server.names.resolve("nobody") == ""
 
 
-def test_a_fresh_answer_is_not_asked_for_again(server: NameServer) -> None:
+def test_a_fresh_result_is_cached(server: NameServer) -> None:
     for _ in range(5):
         server.names.resolve("cache")
     assert server.questions == 1
@@ -56,7 +56,7 @@ def test_a_name_that_moves_is_followed(server: NameServer) -> None:
     assert server.names.resolve("cache") == "10.0.0.2"
 
 
-def test_nobody_waits_for_a_name_server_that_is_gone(server: NameServer) -> None:
+def test_a_dead_name_server_blocks_nothing(server: NameServer) -> None:
     server.names.resolve("cache")
     server.there.clear()
     began = time.monotonic()
@@ -69,7 +69,7 @@ def test_nobody_waits_for_a_name_server_that_is_gone(server: NameServer) -> None
     server.settle()
 
 
-def test_what_was_found_once_outlives_a_failure(server: NameServer) -> None:
+def test_a_cached_address_survives_a_lookup_failure(server: NameServer) -> None:
     server.names.resolve("cache")
     server.table.clear()
     server.now_s += 2

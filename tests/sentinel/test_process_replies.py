@@ -90,7 +90,7 @@ def test_replies_are_the_same_to_the_byte(pair: SentinelGroup, line: str) -> Non
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("what", ["MASTERS", "MASTER", "REPLICAS", "SLAVES"])
-def test_instances_are_told_field_by_field(pair: SentinelGroup, what: str, protocol: int) -> None:
+def test_instances_are_reported_field_by_field(pair: SentinelGroup, what: str, protocol: int) -> None:
     wait_until(pair.is_ready)  # other tests may have made them connect anew
     words = ["SENTINEL", what] + ([] if what == "MASTERS" else [NAME])
     told: list[Any] = []
@@ -103,7 +103,7 @@ def test_instances_are_told_field_by_field(pair: SentinelGroup, what: str, proto
     assert told[0] == told[1]
 
 
-def test_other_sentinels_are_told_field_by_field(pair: SentinelGroup) -> None:
+def test_other_sentinels_are_reported_field_by_field(pair: SentinelGroup) -> None:
     wait_until(pair.is_ready)
     ours, theirs = (each.states("SENTINEL", "SENTINELS", NAME)[0] for each in pair.sentinels)
     for mine, other in ((ours, pair.sentinels[1]), (theirs, pair.sentinels[0])):
@@ -117,7 +117,7 @@ def test_other_sentinels_are_told_field_by_field(pair: SentinelGroup) -> None:
     ]
 
 
-def test_commands_are_the_same_with_all_that_command_tells(pair: SentinelGroup) -> None:
+def test_command_output_is_the_same_for_every_command(pair: SentinelGroup) -> None:
     ours, theirs = ({bytes(each[0]): each for each in both_of.plain()} for both_of in both(pair, "COMMAND"))
     assert sorted(ours) == sorted(theirs)
     for name, told in theirs.items():
@@ -139,7 +139,7 @@ def normal(entry: list[Any]) -> list[Any]:
     ]
 
 
-def test_the_documentation_states_the_same_facts_in_other_words(pair: SentinelGroup) -> None:
+def test_the_command_docs_have_the_same_metadata_in_other_words(pair: SentinelGroup) -> None:
     ours, theirs = (documented(reply) for reply in both(pair, "COMMAND", "DOCS"))
     assert sorted(ours) == sorted(theirs)
     for name, info_fields in theirs.items():
@@ -169,7 +169,7 @@ def texts(fields: dict[bytes, Any]) -> dict[str, Any]:
     }
 
 
-def test_hello_tells_a_sentinel(pair: SentinelGroup) -> None:
+def test_hello_reports_sentinel_mode(pair: SentinelGroup) -> None:
     ours, theirs = (dict(zip(r.plain()[::2], r.plain()[1::2], strict=True)) for r in both(pair, "HELLO"))
     ours.pop(b"id"), theirs.pop(b"id")
     assert ours[b"mode"] == b"sentinel"
@@ -201,7 +201,7 @@ def info_of(sentinel: SentinelProcess, sections: str) -> dict[str, dict[str, str
     return found
 
 
-def test_info_cache_holds_what_the_servers_said(pair: SentinelGroup) -> None:
+def test_info_cache_holds_the_servers_replies(pair: SentinelGroup) -> None:
     ours, theirs = (reply.plain() for reply in both(pair, "SENTINEL", "INFO-CACHE", NAME))
     assert [ours[0], len(ours[1])] == [theirs[0], len(theirs[1])]
     for mine, other in zip(ours[1], theirs[1], strict=True):

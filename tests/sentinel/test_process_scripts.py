@@ -45,7 +45,7 @@ def stage(tmp_path: Path) -> Stage:
     return Stage(tmp_path)
 
 
-def test_a_script_gets_its_words_and_is_forgotten_when_it_is_done(stage: Stage) -> None:
+def test_a_script_gets_its_arguments_and_is_forgotten_when_it_is_done(stage: Stage) -> None:
     told = stage.directory / "told"
     stage.scripts.add([stage.script(f'echo "$1|$2|$#" > {told}'), b"+sdown", b"two words; $HOME"])
     stage.step_until(lambda: not stage.scripts.jobs)
@@ -95,7 +95,7 @@ def test_one_that_takes_too_long_is_killed_and_repeated(stage: Stage) -> None:
     assert stage.scripts.jobs[0].not_before_ms == stage.now_ms + 30_000
 
 
-def test_sixteen_run_at_once_and_the_oldest_that_waits_gives_way(stage: Stage) -> None:
+def test_sixteen_run_at_once_and_the_oldest_that_waits_is_dropped(stage: Stage) -> None:
     path = stage.script("exec sleep 100")
     for number in range(QUEUE_MAX):
         stage.scripts.add([path, b"%d" % number])

@@ -1,4 +1,4 @@
-"""How a Sentinel starts, or says why it does not."""
+"""How a Sentinel starts, and its startup errors."""
 
 import os
 import subprocess
@@ -24,13 +24,13 @@ def gossamer(*words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_help_and_version_are_told() -> None:
+def test_help_and_version_are_printed() -> None:
     assert "sentinel.conf" in gossamer("sentinel", "--help").stdout
     assert gossamer("sentinel", "--version").stdout.startswith("Gossamer sentinel v=")
 
 
 @pytest.mark.parametrize("words", [("sentinel",), ("serve", "--sentinel")])
-def test_without_a_file_there_is_no_place_for_what_it_learns(words: tuple[str, ...]) -> None:
+def test_a_config_file_is_required(words: tuple[str, ...]) -> None:
     ended = gossamer(*words)
     assert ended.returncode == 1
     assert "Sentinel needs config file on disk to save state. Exiting..." in ended.stdout
@@ -55,7 +55,7 @@ def test_a_directory_that_cannot_be_written_is_found_at_the_start(tmp_path: Path
 
 
 @pytest.mark.parametrize(("compat", "who"), [("redis:7.0", "Redis 7.0.15"), ("valkey:8.0", "Version 8.0.1")])
-def test_a_wrong_line_is_told_as_the_real_ones_do(tmp_path: Path, compat: str, who: str) -> None:
+def test_a_bad_line_is_reported_like_the_real_sentinels(tmp_path: Path, compat: str, who: str) -> None:
     file = tmp_path / "sentinel.conf"
     file.write_text(f"compat {compat}\n{MONITOR}\nsentinel quorum main 2\n")
     ended = gossamer("sentinel", str(file))
@@ -77,7 +77,7 @@ def test_a_server_refuses_the_lines_of_a_sentinel(tmp_path: Path) -> None:
     assert "sentinel directive while not in sentinel mode" in ended.stderr
 
 
-def test_options_of_the_command_line_go_beside_the_file() -> None:
+def test_command_line_options_combine_with_the_file() -> None:
     sentinel = SentinelProcess("gossamer", [MONITOR])
     port = free_port()
     line = sentinel.command_line()

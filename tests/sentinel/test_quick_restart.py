@@ -1,4 +1,4 @@
-"""A server that was away for less than `down-after-milliseconds`: nobody holds it for down."""
+"""A server that was away for less than `down-after-milliseconds` is never considered down."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_a_network_that_swallows_connections_is_tried_again_soon_after_it_heals(
     assert bench.now - healed <= 2100
 
 
-def test_a_killed_primary_that_is_back_at_once_keeps_its_place() -> None:
+def test_a_killed_primary_that_is_back_at_once_is_not_failed_over() -> None:
     with SentinelGroup(
         ["gossamer"] * 3, ["redis-server"] * 2, 2, 1000, quick=False, server_arguments=["--appendonly", "yes"]
     ) as group:

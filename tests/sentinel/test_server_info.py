@@ -1,4 +1,4 @@
-"""What INFO tells, and what is done about it outside a failover."""
+"""Parsing INFO, and the reactions to it outside a failover."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ def test_replicas_are_found_in_both_forms(bench: Bench, line: bytes) -> None:
         b"slave_x:a,1,b",
     ],
 )
-def test_a_line_that_names_no_replica_is_passed_over(bench: Bench, line: bytes) -> None:
+def test_a_line_that_names_no_replica_is_skipped(bench: Bench, line: bytes) -> None:
     bench.report_info(bench.primary, b"role:master\r\n" + line + b"\r\n")
     assert bench.primary.replicas == {}
 
 
-def test_fields_of_a_replica_are_taken(bench: Bench) -> None:
+def test_fields_of_a_replica_are_parsed(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     text = (
         b"run_id:" + b"2" * 40 + b"\r\nrole:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\n"
@@ -84,7 +84,7 @@ def test_another_run_id_is_a_reboot(bench: Bench) -> None:
     assert not bench.primary.flags & (PRIMARY_REBOOT | SUBJECTIVELY_DOWN)
 
 
-def test_a_replica_that_turned_primary_is_turned_back_after_a_wait(bench: Bench) -> None:
+def test_a_replica_that_became_a_primary_is_demoted_after_a_delay(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     bench.report_info(replica, b"role:master\r\n")
     bench.pass_ms(7900)
@@ -97,7 +97,7 @@ def test_a_replica_that_turned_primary_is_turned_back_after_a_wait(bench: Bench)
     assert len(bench.events(b"+convert-to-slave")) == 1
 
 
-def test_a_replica_of_somebody_else_is_put_right_after_the_failover_timeout(bench: Bench) -> None:
+def test_a_replica_of_another_primary_is_corrected_after_the_failover_timeout(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     bench.report_info(replica, bench.replica_info(b"10.0.0.7"))
     bench.pass_ms(9900)
@@ -110,7 +110,7 @@ def test_a_replica_of_somebody_else_is_put_right_after_the_failover_timeout(benc
     assert len(bench.events(b"+fix-slave-config")) == 1
 
 
-def test_nobody_is_turned_while_the_primary_is_not_known_to_be_well(bench: Bench) -> None:
+def test_no_server_is_reconfigured_while_the_primary_is_not_known_to_be_healthy(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     bench.report_info(replica, b"role:master\r\n")
     bench.pass_ms(8200)
@@ -119,7 +119,7 @@ def test_nobody_is_turned_while_the_primary_is_not_known_to_be_well(bench: Bench
     assert followed(bench, replica) == []
 
 
-def test_commands_go_by_the_names_that_the_servers_know(bench: Bench) -> None:
+def test_renamed_commands_are_used(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     assert bench.ask(b"set", b"main", b"rename-command", b"slaveof", b"hidden") == b"+OK\r\n"
     bench.report_info(replica, b"role:master\r\n")

@@ -1,4 +1,4 @@
-"""A small campaign: the machine in worlds where things go wrong, and a few broken machines that must be detected.
+"""A small campaign: the state machine in simulated worlds with faults, and a few mutants that must be detected.
 
 The full size is `make sentinels`.
 """
@@ -35,14 +35,14 @@ def test_a_leader_that_votes_for_a_later_one_leaves_that_ones_primary_alone() ->
     assert Run(2284).violations == []
 
 
-def test_a_seed_is_one_history() -> None:
+def test_a_seed_is_deterministic() -> None:
     assert Run(7).story() == Run(7).story()
 
 
 @pytest.mark.parametrize("name", QUICKLY_DETECTED)
-def test_a_broken_sentinel_is_convicted(name: str) -> None:
+def test_a_broken_sentinel_is_detected(name: str) -> None:
     assert detect(name, range(60)).seed >= 0
 
 
-def test_there_are_enough_broken_sentinels() -> None:
+def test_there_are_enough_mutants() -> None:
     assert len(VARIANTS) >= 15

@@ -1,4 +1,6 @@
-"""Whoever may publish on the hello channel can invent Sentinels: what that costs, and what it leaves behind."""
+"""Any client that may publish on the hello channel can invent Sentinels: what that costs, and what it leaves
+behind.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ def absent_strangers(bench: Bench, met: Instance) -> None:
     bench.absent |= {each for each in bench.primary.sentinels.values() if each is not met}
 
 
-def test_a_flood_of_strangers_is_bounded_and_costs_no_writing() -> None:
+def test_a_flood_of_unknown_sentinels_is_bounded_and_causes_no_writes() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     met = bench.meet(2)
@@ -39,7 +41,7 @@ def test_a_flood_of_strangers_is_bounded_and_costs_no_writing() -> None:
     assert known_in_file(bench) == 1
 
 
-def test_a_stranger_that_says_no_more_is_forgotten_and_one_that_answered_is_not() -> None:
+def test_a_silent_unknown_sentinel_is_forgotten_and_one_that_answered_is_not() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     met = bench.meet(2)
@@ -54,7 +56,7 @@ def test_a_stranger_that_says_no_more_is_forgotten_and_one_that_answered_is_not(
     assert list(bench.primary.sentinels) == [met.run_id]
 
 
-def test_a_new_sentinel_gets_in_among_strangers() -> None:
+def test_a_real_sentinel_is_admitted_among_fake_ones() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     for number in range(MAX_SENTINELS):
@@ -66,7 +68,7 @@ def test_a_new_sentinel_gets_in_among_strangers() -> None:
     assert met.link.is_proven and known_in_file(bench) == 1
 
 
-def test_epochs_and_configurations_of_strangers_write_the_file_once_a_second() -> None:
+def test_epochs_and_configurations_of_unknown_sentinels_write_the_file_once_a_second() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     bench.meet(2)

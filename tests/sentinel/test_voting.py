@@ -1,4 +1,4 @@
-"""Votes: once per epoch, durable before they are told, counted against majority and quorum."""
+"""Votes: once per epoch, durable before they are sent, counted against majority and quorum."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_a_vote_that_cannot_be_saved_is_not_given(bench: Bench) -> None:
     assert bench.ask(b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"3", C).endswith(C + b"\r\n:3\r\n")
 
 
-def test_an_answer_tells_of_a_vote_only_where_one_was_asked_for(bench: Bench) -> None:
+def test_a_reply_has_a_vote_only_if_one_was_requested(bench: Bench) -> None:
     assert voting.answer(bench.machine, b"10.0.0.1", 6379, 5, b"*") == (False, b"", 0)
     assert voting.answer(bench.machine, b"10.0.0.9", 6379, 5, B) == (False, b"", 0)
     assert bench.state.current_epoch == 0
@@ -74,7 +74,7 @@ def test_the_others_are_asked_once_the_primary_is_down(bench: Bench) -> None:
     assert argv == [b"SENTINEL", b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"0", b"*"]
 
 
-def test_down_for_enough_is_objectively_down(bench: Bench) -> None:
+def test_down_for_a_quorum_is_objectively_down(bench: Bench) -> None:
     other = bench.meet(2)
     bench.pass_ms(1500)
     down(bench)
@@ -87,7 +87,7 @@ def test_down_for_enough_is_objectively_down(bench: Bench) -> None:
     assert bench.events(b"-odown") == [b"-odown master main 10.0.0.1 6379"]
 
 
-def test_an_opinion_grows_old(bench: Bench) -> None:
+def test_a_down_report_expires(bench: Bench) -> None:
     other = bench.meet(2)
     bench.pass_ms(1500)
     down(bench)
@@ -146,7 +146,7 @@ def test_votes_are_asked_for_in_the_epoch_of_the_failover(bench: Bench) -> None:
     assert bench.take(REQUEST_IS_DOWN)[-1][1][4:] == [b"1", MY_ID]
 
 
-def test_an_opinion_about_the_primary_before_says_nothing_about_the_next(bench: Bench) -> None:
+def test_a_down_report_about_the_old_primary_does_not_apply_to_the_new_one(bench: Bench) -> None:
     other = bench.meet(2)
     bench.pass_ms(1500)
     down(bench)
@@ -158,9 +158,7 @@ def test_an_opinion_about_the_primary_before_says_nothing_about_the_next(bench: 
     assert not other.flags & PRIMARY_DOWN
 
 
-def test_a_primary_that_was_just_promoted_and_answers_gets_its_time_before_there_is_a_vote_against_it() -> (
-    None
-):
+def test_a_newly_promoted_primary_that_answers_has_a_grace_period_before_votes() -> None:
     bench = Bench()
     bench.pass_ms(1200)
     bench.meet(2)
@@ -172,7 +170,7 @@ def test_a_primary_that_was_just_promoted_and_answers_gets_its_time_before_there
     assert bench.ask(*question) == b"*3\r\n:0\r\n$40\r\n" + b"c" * 40 + b"\r\n:5\r\n"
 
 
-def test_a_primary_that_was_just_promoted_and_is_gone_has_no_such_time() -> None:
+def test_a_newly_promoted_primary_that_is_gone_has_no_grace_period() -> None:
     bench = Bench()
     bench.primary.down_after_ms = 1000
     bench.pass_ms(1200)

@@ -1,4 +1,4 @@
-"""How connections are welcomed."""
+"""How connections are accepted."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from support.servers import ServerProcess
 
 
 @pytest.mark.parametrize("keepalive_s", [1, 32768, 86400, 2147483647])
-def test_a_keepalive_that_the_system_does_not_take_keeps_nobody_out(keepalive_s: int) -> None:
+def test_a_keepalive_that_the_system_rejects_does_not_refuse_clients(keepalive_s: int) -> None:
     with ServerProcess("gossamer") as server, server.client() as client:
         assert client.call("CONFIG", "SET", "tcp-keepalive", keepalive_s).raw == b"+OK\r\n"
         with server.client() as other:

@@ -1,4 +1,4 @@
-"""Children that save or rewrite, and what DEBUG RELOAD tells: as in the real server."""
+"""Children that save or rewrite, and the notifications of DEBUG RELOAD: as in the real server."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def savers(server: ServerProcess) -> list[str]:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_snapshot_that_is_called_off_is_no_failure_and_begun_again(kind: str) -> None:
+def test_a_snapshot_that_is_cancelled_is_no_failure_and_begun_again(kind: str) -> None:
     """SIGUSR1 to the child says so; any other signal is an error, and writes are refused."""
     with start(kind, "--save", "1 1", "--rdb-key-save-delay", "1000000") as server, server.client() as client:
         client.call("DEBUG", "POPULATE", "100")
@@ -51,7 +51,7 @@ def test_a_rewrite_does_not_wait_for_the_cron(kind: str) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("how", ["RELOAD", "LOADAOF"])
-def test_who_tracks_keys_hears_that_all_are_read_again(kind: str, how: str) -> None:
+def test_tracking_clients_are_invalidated_on_a_reload(kind: str, how: str) -> None:
     with (
         start(kind, "--appendonly", "yes" if how == "LOADAOF" else "no") as server,
         server.client(protocol=3) as tracking,

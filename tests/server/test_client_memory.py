@@ -138,7 +138,7 @@ def test_a_transaction_over_the_limit_runs_all_its_writes(server, admin, limit):
 @pytest.mark.parametrize(
     "listen", [("SUBSCRIBE", "c"), ("PSUBSCRIBE", "*"), ("MONITOR",)], ids=lambda w: w[0]
 )
-def test_what_one_script_sends_to_a_listener_stops_at_the_limit(server, admin, limit, listen):
+def test_what_one_script_sends_to_a_subscriber_stops_at_the_limit(server, admin, limit, listen):
     admin.pipeline([("EVAL", "return 1", "0"), ("CONFIG", "SET", *limit)])
     with server.client() as listener:
         listener.call(*listen)
@@ -158,7 +158,7 @@ def test_a_reply_that_the_client_turned_off_does_not_close_it(server, admin, lim
 
 
 @either_limit
-def test_replies_below_the_limit_arrive_whole(server, admin, limit):
+def test_replies_below_the_limit_arrive_intact(server, admin, limit):
     members = [b"%04d" % i + b"x" * 1000 for i in range(700)]
     admin.call("ZADD", "z", *[word for i, member in enumerate(members) for word in (str(i), member)])
     admin.call("CONFIG", "SET", *limit)

@@ -1,4 +1,4 @@
-"""What happens when somebody sets the wall clock."""
+"""What happens when the wall clock is set."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ time_t time(time_t *at) {
 
 
 @pytest.mark.parametrize("moved_ms", [-HOUR_MS, HOUR_MS])
-def test_waits_last_as_long_as_they_were_to_whatever_the_wall_clock_says(moved_ms: int) -> None:
+def test_timeouts_do_not_depend_on_the_wall_clock(moved_ms: int) -> None:
     engine = new_engine()
     clock = engine.clock
     assert isinstance(clock, ManualClock)
@@ -85,7 +85,7 @@ def test_keys_expire_by_the_wall_clock() -> None:
     assert int(client.call("TIME").plain()[0]) - int(begin[0]) == 3600
 
 
-def test_the_system_clock_takes_steps_out_of_its_time() -> None:
+def test_the_monotonic_clock_ignores_wall_clock_steps() -> None:
     clock = SystemClock()
     begin_us = clock.now_us()
     clock.compare(begin_us + HOUR_US)
@@ -132,7 +132,7 @@ def test_a_sentinel_whose_wall_clock_is_set_finds_a_dead_primary(
 
 
 @pytest.mark.parametrize("moved_s", [-3600, 3600])
-def test_a_server_whose_wall_clock_is_set_goes_on(
+def test_a_server_whose_wall_clock_is_set_keeps_serving(
     moved_s: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     preload_setter(tmp_path, monkeypatch)

@@ -12,7 +12,7 @@ NODE_TIMEOUT_MS = 1000
 SLOW_AFTER_MS = 3000  # from here on a script can be killed
 
 
-def test_a_node_that_runs_a_long_script_is_not_taken_for_dead() -> None:
+def test_a_node_that_runs_a_long_script_is_not_flagged_as_failed() -> None:
     options = [
         "--cluster-node-timeout", str(NODE_TIMEOUT_MS), "--busy-reply-threshold", str(SLOW_AFTER_MS),
     ]  # fmt: skip

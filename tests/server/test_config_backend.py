@@ -33,7 +33,7 @@ class FullDisk(Disk):
         pass
 
 
-def test_a_file_is_replaced_through_the_port_that_tests_can_break(tmp_path):
+def test_a_file_is_replaced_through_the_interface_that_tests_can_break(tmp_path):
     (tmp_path / "a.conf").write_bytes(b"old")
     with pytest.raises(OSError, match="No space left"):
         FileSystemBackend(FullDisk()).replace_file(os.fsencode(tmp_path / "a.conf"), b"new")

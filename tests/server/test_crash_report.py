@@ -1,4 +1,4 @@
-"""What an operator finds after a crash, during a stall, in `ps`, and what systemd is told, of a server process."""
+"""A server process as an operator sees it: crash reports, the watchdog, the `ps` title, systemd notifications."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def rotate_log(server: ServerProcess) -> None:
         client.call("PING")  # that run of the cron is over
 
 
-def test_no_report_is_written_where_the_configuration_says_so() -> None:
+def test_no_report_is_written_if_it_is_disabled() -> None:
     with ServerProcess("gossamer", ["--enable-debug-command", "yes", "--logfile", "own.log"]) as server:
         with server.client() as client:
             client.call("CONFIG", "SET", "crash-log-enabled", "no")
@@ -79,7 +79,7 @@ def test_a_report_goes_into_the_new_file_of_a_rotated_log(sentinel: bool) -> Non
 
 
 @pytest.mark.parametrize("crash_log", ["yes", "no"])
-def test_the_watchdog_writes_the_stack_of_a_server_that_stands_still(crash_log: str) -> None:
+def test_the_watchdog_writes_the_stack_of_a_stalled_server(crash_log: str) -> None:
     directives = ["--enable-debug-command", "yes", "--crash-log-enabled", crash_log]
     with ServerProcess("gossamer", directives) as server, server.client() as client:
         client.call("CONFIG", "SET", "watchdog-period", "200")
@@ -108,7 +108,7 @@ def test_ps_shows_the_title_that_the_configuration_describes() -> None:
         assert b"--set-proc-title" in command_line(server)
 
 
-def test_systemd_hears_of_the_start_of_a_restart_and_of_the_end(
+def test_systemd_is_notified_of_start_restart_and_stop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
@@ -127,7 +127,7 @@ def test_systemd_hears_of_the_start_of_a_restart_and_of_the_end(
             assert listener.recv(1000) == b"STOPPING=1\n"
 
 
-def test_a_client_that_touches_nothing_has_the_flag_t() -> None:
+def test_a_no_touch_client_has_the_flag_t() -> None:
     client = new_client()
     client.call("CLIENT", "NO-EVICT", "ON")
     client.call("CLIENT", "NO-TOUCH", "ON")

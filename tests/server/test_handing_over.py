@@ -1,5 +1,7 @@
-"""A primary gives its place to a replica: at its end, and when it comes back without its data. Real processes, which
-also shows what a cluster of one shard can do."""
+"""A primary steps down for a replica: at shutdown, and when it restarts without its data.
+
+Uses real processes, which also shows what a cluster of one shard can do.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,7 @@ def leads(cluster: ClusterOfProcesses, index: int) -> bool:
     return b"role:master" in cluster.call(index, "INFO", "replication")
 
 
-def test_a_primary_that_is_told_to_end_hands_over_first(pair: ClusterOfProcesses) -> None:
+def test_a_primary_that_shuts_down_hands_over_first(pair: ClusterOfProcesses) -> None:
     pair.nodes[0].terminate()
     assert leads(pair, 1), "before the old primary has ended"
     assert pair.call(1, "SET", "k1", "new") == b"+OK\r\n"

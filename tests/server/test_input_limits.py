@@ -43,7 +43,7 @@ SMALL = encode(["SET", "k", "x" * 1000])
     ids=["argument", "long argument", "arguments", "pipeline", "queue", "long queue", "behind a wait",
         "much behind a wait"],
 )  # fmt: skip
-def test_who_sends_too_much_at_once_is_closed(
+def test_a_client_that_sends_too_much_at_once_is_closed(
     server: ServerProcess, first: list[str], rest: bytes, stays: bool
 ) -> None:
     with server.client() as client, server.client() as other:
@@ -63,7 +63,7 @@ def test_who_sends_too_much_at_once_is_closed(
             pass
 
 
-def test_the_limits_before_a_login_apply_right_behind_a_reset(server: ServerProcess) -> None:
+def test_the_limits_before_a_login_apply_right_after_a_reset(server: ServerProcess) -> None:
     with server.client() as admin, server.client() as client:
         assert not admin.call("CONFIG", "SET", "requirepass", "secret").is_error
         try:

@@ -23,7 +23,7 @@ def answers(port, host="127.0.0.1"):
         return False
 
 
-def test_a_new_port_is_listened_on_and_the_old_one_is_given_back():
+def test_a_new_port_is_listened_on_and_the_old_one_is_released():
     with ServerProcess("gossamer") as server, server.client() as client:
         port = free_port()
         assert reply_of(client, "CONFIG", "SET", "port", str(port)) == b"+OK\r\n"
@@ -47,7 +47,7 @@ def test_a_port_in_use_is_refused_and_the_old_one_stays():
 
 
 @pytest.mark.parametrize("word", [b"\xff\xfe", b"a\x00b", b"x" * 300, b"127.0.0.1 ::x"])
-def test_what_is_no_address_is_refused_and_does_not_stay(word):
+def test_an_invalid_address_is_rejected_and_not_kept(word):
     with ServerProcess("gossamer") as server, server.client() as client:
         before = client.call("CONFIG", "GET", "bind").raw
         assert b"Failed to bind to specified addresses." in reply_of(client, "CONFIG", "SET", "bind", word)
@@ -128,7 +128,7 @@ def test_tls_and_plain_ports_serve_the_same_data(certificate):
             assert read_exactly(secure, len(value) + 12) == b"$1000000\r\n" + value + b"\r\n"
 
 
-def test_a_client_without_certificate_hears_why_it_is_refused(certificate):
+def test_a_client_without_certificate_receives_the_reason(certificate):
     port = free_port()
     with ServerProcess("gossamer", tls_arguments(certificate, port)):
         with pytest.raises(ssl.SSLError, match="certificate required|handshake failure"):

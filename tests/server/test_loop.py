@@ -65,7 +65,7 @@ class World:
         return peer.recv(1000)
 
 
-def test_a_bug_costs_the_connection_that_met_it_and_no_other() -> None:
+def test_a_bug_closes_only_the_connection_that_hit_it() -> None:
     world = World()
     healthy, _ = world.connect()
     peer, _ = world.connect()
@@ -76,7 +76,7 @@ def test_a_bug_costs_the_connection_that_met_it_and_no_other() -> None:
     assert len(world.engine.clients) == 1
 
 
-def test_a_bug_while_clients_are_welcomed_leaves_the_door_open() -> None:
+def test_a_bug_while_accepting_clients_keeps_the_listener_open() -> None:
     world = World()
     listening = socket.create_server(("127.0.0.1", 0))
     listening.setblocking(False)
@@ -97,7 +97,7 @@ def test_a_bug_while_clients_are_welcomed_leaves_the_door_open() -> None:
     listening.close()
 
 
-def test_a_timer_with_a_bug_has_its_next_turn_later_and_the_others_theirs_now() -> None:
+def test_a_failing_timer_runs_again_later_and_the_others_run_now() -> None:
     world = World()
     turns: list[str] = []
 
@@ -118,7 +118,7 @@ def test_a_timer_with_a_bug_has_its_next_turn_later_and_the_others_theirs_now() 
     assert turns == ["broken", "sound", "broken", "sound"]
 
 
-def test_what_must_end_the_server_ends_the_loop() -> None:
+def test_a_fatal_error_ends_the_loop() -> None:
     world = World()
 
     def end() -> int:
@@ -161,7 +161,7 @@ def test_an_exception_of_a_reply_that_cannot_be_sent_leaves_no_descriptor_behind
         assert len(os.listdir("/proc/self/fd")) == before - 2
 
 
-def test_nothing_more_runs_for_a_connection_that_closed_while_its_replies_left() -> None:
+def test_nothing_more_runs_for_a_connection_that_closed_while_its_replies_were_sent() -> None:
     world = World()
     healthy, _ = world.connect()
     world.ask(healthy, b"SETRANGE large %d x\r\n" % (2 * EARLY_FLUSH_BYTES))
@@ -204,7 +204,7 @@ def test_a_request_that_was_read_does_not_run_once_its_client_is_killed() -> Non
     assert world.bugs() == []
 
 
-def test_a_command_that_takes_long_serves_those_who_were_read_behind_it_once() -> None:
+def test_a_slow_command_serves_the_clients_read_after_it_once() -> None:
     world = World()
 
     def linger(session: Session, argv: list[bytes]) -> None:

@@ -38,13 +38,13 @@ def test_a_start_imports_nothing_that_only_rare_commands_need():
     assert rare & set(result.stdout.split()) == set()
 
 
-def test_a_bad_directive_is_told_on_standard_error_with_status_1():
+def test_a_bad_directive_is_reported_on_standard_error_with_status_1():
     result = serve("--hz", "x")
     assert result.returncode == 1
     assert result.stderr.endswith(">>> 'hz \"x\"'\nargument couldn't be parsed into an integer\n")
 
 
-def test_a_missing_file_is_told_in_the_log_with_status_1(tmp_path):
+def test_a_missing_file_is_reported_in_the_log_with_status_1(tmp_path):
     result = serve("none.conf", cwd=tmp_path)
     assert result.returncode == 1
     assert f"# Fatal error, can't open config file '{tmp_path}/none.conf'" in result.stdout
@@ -65,19 +65,19 @@ def test_to_listen_nowhere_is_refused():
 
 
 @pytest.mark.parametrize("word", ["--test-memory", "--check-system"])
-def test_what_it_cannot_do_is_refused_clearly(word):
+def test_unsupported_settings_are_rejected_clearly(word):
     result = serve(word)
     assert result.returncode == 1
     assert result.stderr.startswith(f"gossamer serve: {word}: ")
 
 
-def test_a_demand_that_cannot_be_met_ends_the_start():
+def test_a_requirement_that_cannot_be_met_ends_the_start():
     result = serve("--loadmodule", "/m.so")
     assert result.returncode == 1
     assert "available" in result.stdout
 
 
-def test_commands_are_renamed_and_taken_away(tmp_path):
+def test_commands_are_renamed_and_disabled(tmp_path):
     (tmp_path / "f.conf").write_text('rename-command GET fetch\nrename-command FLUSHALL ""\n')
     with (
         ServerProcess("gossamer", ["--include", str(tmp_path / "f.conf")]) as server,
@@ -109,7 +109,7 @@ def test_help_and_version_start_nothing(word):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_it_with_status_0_and_takes_the_pid_file_away(tmp_path, number):
+def test_a_signal_ends_it_with_status_0_and_removes_the_pid_file(tmp_path, number):
     pid_file = tmp_path / "pid"
     with ServerProcess("gossamer", ["--pidfile", str(pid_file)]) as server:
         assert pid_file.read_text() == f"{server.pid}\n"
@@ -153,7 +153,7 @@ def test_a_daemon_leaves_the_terminal_and_writes_its_pid(tmp_path):
     wait_until(lambda: not pid_file.exists(), 10, "the daemon's end")
 
 
-def test_the_logo_tells_the_process_id(tmp_path):
+def test_the_logo_shows_the_process_id(tmp_path):
     with ServerProcess("gossamer", ["--always-show-logo", "yes"]) as server:
         assert f" PID: {server.pid}" in server.log_tail()
 
@@ -178,7 +178,7 @@ def test_the_log_warns_unless_the_system_overcommits_memory(mode, warned, tmp_pa
     assert ("Memory overcommit is off" in capfd.readouterr().out) == warned
 
 
-def test_a_start_looks_whether_the_system_overcommits_memory():
+def test_a_start_checks_whether_the_system_overcommits_memory():
     setting = Path("/proc/sys/vm/overcommit_memory")
     with ServerProcess("gossamer") as server:
         warned = "Memory overcommit is off" in server.log.read_text()

@@ -1,4 +1,4 @@
-"""A real server: what a fork copies, what `used_memory` says, what is returned; long replies without a copy."""
+"""A real server: what a fork copies, what `used_memory` reports, what is returned; long replies without a copy."""
 
 import random
 import re

@@ -45,13 +45,13 @@ def test_a_connection_is_used_again(targets: SocketTargets, listener: socket.soc
     assert not targets.kept
 
 
-def test_no_more_than_the_most_are_kept(targets: SocketTargets, listener: socket.socket) -> None:
+def test_the_number_of_cached_connections_is_bounded(targets: SocketTargets, listener: socket.socket) -> None:
     made = [connected(targets, spelled(listener, number)) for number in range(TARGETS_MAX + 3)]
     assert len(targets.kept) == TARGETS_MAX
     assert sum(target.socket.fileno() == -1 for target in made) == 3
 
 
-def test_what_nobody_uses_is_closed(targets: SocketTargets, listener: socket.socket) -> None:
+def test_idle_connections_are_closed(targets: SocketTargets, listener: socket.socket) -> None:
     idle, busy = connected(targets, spelled(listener)), connected(targets, spelled(listener, 1))
     idle.used_ms -= IDLE_S * 1000 + 1
     targets.close_idle()
@@ -77,7 +77,7 @@ def test_a_line_may_come_in_pieces_and_two_at_once(targets: SocketTargets, liste
     assert not gone.value.timed_out
 
 
-def test_nobody_there_is_found_out_at_the_first_write_or_before(targets: SocketTargets) -> None:
+def test_a_refused_connection_is_detected_by_the_first_write(targets: SocketTargets) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = spelled(closed)
     target = targets.connect(b"127.0.0.1", port, 1000)

@@ -1,4 +1,4 @@
-"""What the kernel is told for when memory runs out: oom-score-adj and oom-score-adj-values."""
+"""The OOM killer score: oom-score-adj and oom-score-adj-values."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ def started(file: Path, **directives: str) -> OomScore:
 
 
 @pytest.mark.parametrize(("mode", "expected"), [("yes", 17), ("relative", 17), ("absolute", 10), ("no", 7)])
-def test_each_mode_counts_from_where_it_says(file: Path, mode: str, expected: int) -> None:
+def test_each_mode_uses_its_own_base(file: Path, mode: str, expected: int) -> None:
     started(file, oom_score_adj_values="10 20 30", oom_score_adj=mode)
     assert int(file.read_text()) == expected
 
 
-def test_no_brings_back_the_score_of_before(file: Path) -> None:
+def test_no_restores_the_previous_score(file: Path) -> None:
     score = started(file, oom_score_adj="yes", oom_score_adj_values="10 20 30")
     score.config.set([(b"oom-score-adj", b"absolute")])
     score.config.set([(b"oom-score-adj", b"no")])
@@ -57,7 +57,7 @@ def test_replicas_and_background_children_have_scores_of_their_own(file: Path) -
     assert int(file.read_text()) == 37
 
 
-def test_scores_stay_within_what_the_kernel_takes(file: Path) -> None:
+def test_scores_stay_within_what_the_kernel_accepts(file: Path) -> None:
     started(file, oom_score_adj_values="-2000 0 2000", oom_score_adj="yes")
     assert int(file.read_text()) == -1000
 

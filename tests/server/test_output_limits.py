@@ -65,7 +65,7 @@ def test_a_pipeline_ends_where_its_replies_pass_the_limit(server: ServerProcess)
         assert client.call("EXISTS", "after").plain() == 0
 
 
-def test_recent_maxima_of_buffers_are_told(server: ServerProcess) -> None:
+def test_recent_maxima_of_buffers_are_reported(server: ServerProcess) -> None:
     with server.client() as client:
         client.call("SET", "some", "x" * 20_000)
         client.call("GET", "some")

@@ -31,11 +31,11 @@ def test_a_pid_file_holds_the_pid_and_a_line_end(tmp_path):
     assert not (tmp_path / "pid").exists()
 
 
-def test_a_pid_file_that_cannot_be_written_is_told(tmp_path):
+def test_a_pid_file_that_cannot_be_written_is_reported(tmp_path):
     assert write_pid_file(os.fsencode(tmp_path / "no" / "pid")) == "No such file or directory"
 
 
-def test_a_supervisor_counts_only_where_its_variable_is_set(monkeypatch):
+def test_a_supervisor_is_used_only_where_its_variable_is_set(monkeypatch):
     assert supervisor_of(b"auto") == supervisor_of(b"systemd") == supervisor_of(b"upstart") == ""
     monkeypatch.setenv("NOTIFY_SOCKET", "/x")
     assert supervisor_of(b"auto") == supervisor_of(b"systemd") == "systemd"
@@ -44,7 +44,7 @@ def test_a_supervisor_counts_only_where_its_variable_is_set(monkeypatch):
     assert supervisor_of(b"auto") == supervisor_of(b"upstart") == "upstart"
 
 
-def test_systemd_hears_that_the_server_is_ready(tmp_path, monkeypatch):
+def test_systemd_is_notified_when_the_server_is_ready(tmp_path, monkeypatch):
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(path)
@@ -53,7 +53,7 @@ def test_systemd_hears_that_the_server_is_ready(tmp_path, monkeypatch):
         assert listener.recv(100) == b"READY=1\n"
 
 
-def test_nobody_is_told_where_nobody_listens(tmp_path, monkeypatch):
+def test_a_missing_notify_socket_is_ignored(tmp_path, monkeypatch):
     assert not notify_supervisor("systemd", "READY=1\n")
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "none"))
     assert not notify_supervisor("systemd", "READY=1\n")

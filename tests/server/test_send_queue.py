@@ -1,4 +1,4 @@
-"""Bytes that a socket does not take at once leave in order, a bounded part in each iteration."""
+"""Bytes that a socket does not accept at once are sent in order, a bounded amount per loop iteration."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def write(queue: SendQueue, sock: socket.socket, gathers: bool = False) -> None:
 
 
 @pytest.mark.parametrize("gathers", [False, True])
-def test_what_waits_arrives_whole_and_in_order_however_it_is_cut(gathers) -> None:
+def test_queued_data_arrives_intact_and_in_order_however_it_is_split(gathers) -> None:
     rng = random.Random(1)
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
@@ -49,9 +49,7 @@ def test_what_waits_arrives_whole_and_in_order_however_it_is_cut(gathers) -> Non
 
 
 @pytest.mark.parametrize("piece", [b"x" * 20, b"x" * 100_000])
-def test_one_turn_gives_a_bounded_part_to_a_reader_that_takes_everything(
-    piece: bytes, tmp_path: object
-) -> None:
+def test_one_iteration_sends_a_bounded_amount_to_a_fast_reader(piece: bytes, tmp_path: object) -> None:
     queue = SendQueue()
     for _ in range(4 * ITERATION_BYTES // len(piece)):
         queue.put(piece, 0)

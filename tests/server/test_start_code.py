@@ -20,7 +20,7 @@ print(before, resident_kb())
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the system has no such call")
-def test_code_of_the_start_is_given_back_and_the_program_goes_on():
+def test_startup_code_is_freed_and_the_program_keeps_running():
     result = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True)
     before, after = map(int, result.stdout.split())
     assert after < before * 0.9

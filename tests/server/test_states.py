@@ -1,4 +1,4 @@
-"""Clients in every state while something ends or changes it: nobody is forgotten, and the server goes on."""
+"""Clients in every state while something ends or changes it: none is left hanging, and the server keeps running."""
 
 from __future__ import annotations
 

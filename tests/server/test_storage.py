@@ -77,7 +77,7 @@ def test_a_directory_that_cannot_be_written_is_an_os_error() -> None:
 
 
 @pytest.mark.parametrize("status", [0, 1, 7])
-def test_a_child_does_its_job_and_tells_its_status(status: int) -> None:
+def test_a_child_does_its_job_and_reports_its_status(status: int) -> None:
     processes = SystemProcesses()
     child = int(processes.fork(exits_with(status)))
     assert awaited(processes, child) == status
@@ -102,7 +102,7 @@ def changes(size: int) -> Job:
 
 
 @pytest.mark.skipif(not Path("/proc/self/smaps_rollup").exists(), reason="the system does not tell")
-def test_a_child_tells_how_much_memory_it_made_its_own() -> None:
+def test_a_child_reports_its_copy_on_write_memory() -> None:
     processes = SystemProcesses()
     awaited(processes, int(processes.fork(changes(32 << 20))))
     large = int(processes.copied_bytes())
@@ -114,7 +114,7 @@ def test_a_child_tells_how_much_memory_it_made_its_own() -> None:
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-def test_a_killed_child_tells_the_signal_and_is_gone() -> None:
+def test_a_killed_child_reports_the_signal_and_is_gone() -> None:
     processes = SystemProcesses()
     child = int(processes.fork(SLEEPS))
     assert processes.exit_status(child) is None

@@ -104,7 +104,7 @@ def test_what_is_sent_early_arrives_after_the_handshake(certificates):
     assert client.receive(server.output()) == b"early"
 
 
-def test_goodbye_is_told(certificates):
+def test_close_notify_is_reported(certificates):
     server, client = pair(certificates)
     connect(server, client)
     assert server.receive(client.close()) == b""
@@ -120,7 +120,7 @@ def test_a_client_without_certificate_is_refused_by_default(certificates):
 
 
 @pytest.mark.parametrize("wish", ["no", "optional"])
-def test_a_client_without_certificate_is_welcome_when_it_may_be(certificates, wish):
+def test_a_client_without_certificate_is_accepted_if_optional(certificates, wish):
     server, client = pair(certificates, client_certificate=False, tls_auth_clients=wish)
     connect(server, client)
     assert server.established
@@ -153,7 +153,7 @@ def test_a_flipped_bit_in_a_record_is_an_error(certificates):
 @pytest.mark.parametrize(
     ("protocols", "version"), [("TLSv1.2", "TLSv1.2"), ("tlsv1.3", "TLSv1.3"), ("TLSv1.3 TLSv1.2", "TLSv1.3")]
 )
-def test_only_named_versions_are_spoken(certificates, protocols, version):
+def test_only_configured_versions_are_negotiated(certificates, protocols, version):
     server, client = pair(certificates, tls_protocols=protocols)
     connect(server, client)
     assert server.describe().startswith(version)
@@ -201,13 +201,13 @@ def test_without_client_authentication_no_authority_is_needed(certificates):
         server_context(config_with(certificates, tls_ca_cert_file="", tls_auth_clients="yes"))
 
 
-def test_nothing_wants_tls_by_default():
+def test_tls_is_off_by_default():
     assert not wants_tls(Config())
 
 
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["gossamer", "redis-server"])
-def test_after_a_failed_reload_the_old_certificate_serves_on(certificates, tmp_path, kind):
+def test_after_a_failed_reload_the_old_certificate_stays_in_use(certificates, tmp_path, kind):
     shutil.copytree(certificates, tmp_path, dirs_exist_ok=True)
     port = free_port()
     files = (("cert", "server.crt"), ("key", "server.key"), ("ca-cert", "ca.crt"))
@@ -230,7 +230,7 @@ def test_after_a_failed_reload_the_old_certificate_serves_on(certificates, tmp_p
 
 @pytest.mark.peers
 @pytest.mark.parametrize("direction", ["to the real server", "from the real server"])
-def test_keys_move_over_tls_where_the_cluster_speaks_it(certificates, direction):
+def test_keys_move_over_tls_where_the_cluster_uses_it(certificates, direction):
     try:
         started = []
         ports = [free_port(), free_port()]

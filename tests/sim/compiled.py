@@ -2,8 +2,9 @@
 
     PYTHONPATH=src:tests python -m sim.compiled sim.cluster.campaign --seeds 10000
 
-Owns: a copy of the sources under build/simulators, compiled again when one of them has changed. The program itself
-stays interpreted. A compiled module takes no patch, so programs that break the machine on purpose are not for this.
+Owns: a copy of the sources under build/simulators, compiled again when one of them has changed. The program
+itself stays interpreted. A compiled module cannot be patched, so programs that break the machine on purpose
+are not for this.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""What all simulated worlds have in common: time, directions that are cut, and the trial of broken variants.
+"""What all simulated worlds have in common: time, one-way partitions, and running mutants.
 
-A world (`sentinel_world.py`, `cluster_world.py`, `replication_world.py`) adds the machines, whose code is the real one.
+A world (`sentinel/world.py`, `cluster/world.py`, `replication/world.py`) adds the machines, whose code is the
+real one.
 
-Invariant: what happens at the same moment happens in the order in which it was asked for, so that a seed is a history.
+Invariant: what happens at the same moment happens in the order in which it was scheduled, so that a seed
+determines the history.
 """
 
 from __future__ import annotations

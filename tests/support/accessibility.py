@@ -1,4 +1,4 @@
-"""What axe-core finds wrong with a page for those who do not see it, or use no mouse.
+"""The accessibility faults that axe-core finds in a page.
 
 `.ci/run` installs axe-core from npm into build/node.
 """

@@ -1,4 +1,4 @@
-"""Taps on the cluster bus: each stands before a node's bus port and keeps what passes, in both directions.
+"""Taps on the cluster bus: each sits in front of a node's bus port and records the traffic, in both directions.
 
 Owns the recording: packets, and when links begin and end. Must not know what packets mean.
 """

@@ -1,4 +1,4 @@
-"""One session over a keyspace in memory: data commands without an engine, and what they said on the way.
+"""One session over a keyspace in memory: data commands without an engine, and the effects that they report.
 
 Owns: how a test calls a command function and sees its reply, its events, its propagation, its changes.
 """

@@ -1,6 +1,6 @@
 """A client that writes to one shard of a cluster, and follows redirections.
 
-Owns: whom it asks. After a redirection that is where it was sent to, else the next node of the shard.
+Owns the choice of node: the target of a redirection, otherwise the next node of the shard.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""What real nodes said to one another while a primary failed and returned; our machine in the place of each.
+"""Records the bus traffic of real nodes while a primary fails and returns, and replays it to our state machine.
 
     PYTHONPATH=src:tests python -m support.cluster_trace tests/cluster/traces/redis.xz redis-server
 
-records a trace: six nodes, every packet with its time, and what each node knew at the beginning and in the end.
-Owns the file, and `Stand`, which gives a machine what reached one of the nodes and keeps what it decides.
+records a trace: six nodes, every packet with its time, and what each node knew at the beginning and in the
+end. Owns the file, and `Stand`, which feeds a state machine one node's packets and records its decisions.
 """
 
 from __future__ import annotations

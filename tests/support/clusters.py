@@ -1,8 +1,7 @@
 """Clusters of real server processes, joined in a moment: for tests of tools and clients.
 
-Owns: starting the nodes, dealing the slots, the wait until all agree. `kinds` may mix the makes, as long as each
-replica can load what its primary writes.
-Must not know: what is tested.
+Owns: starting the nodes, assigning the slots, the wait until all agree. `kinds` may mix implementations, as
+long as each replica can load what its primary writes. Must not know: what is tested.
 """
 
 from __future__ import annotations

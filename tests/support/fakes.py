@@ -1,4 +1,4 @@
-"""What tests put in the place of a disk, child processes, a log and a feed; disk and processes fail when told to."""
+"""Fakes for a disk, child processes, a log and a write feed; disk and processes fail on demand."""
 
 from mypy_extensions import i64
 

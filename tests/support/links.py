@@ -1,10 +1,9 @@
-"""TCP connections that misbehave on demand: what stands between a replica and its primary.
+"""TCP connections that misbehave on demand: a proxy between a replica and its primary.
 
-Owns: listening, carrying bytes both ways in pieces of random size, and the faults: cut (at once or behind so
-many bytes), stall, throttle, refuse.
-Must not know: what is said over it.
-Invariants: bytes arrive in order, none is made up, and none is lost but at the end of a connection that was
-cut; after `heal()` a link carries what it is given.
+Owns: listening, carrying bytes both ways in pieces of random size, and the faults: cut (at once or after so
+many bytes), stall, throttle, refuse. Must not know: the protocol. Invariants: bytes arrive in order, none is
+made up, and none is lost but at the end of a connection that was cut; after `heal()` a link carries what it
+is given.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Servers and clients, each on a machine of its own, over a network that can be cut.
 
-Owns: how servers are started on machines, paused and brought back, and the clients that write meanwhile.
-Must not know: who decides which of the servers takes the writes, or what goes wrong.
+Owns: how servers are started on machines, paused and brought back, and the clients that write meanwhile. Must
+not know: how the primary is chosen, or what goes wrong.
 """
 
 from __future__ import annotations

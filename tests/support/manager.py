@@ -1,8 +1,7 @@
 """Runs of `gossamer cluster` in tests: beside redis-cli, and killed at any change.
 
-Owns: the tool in this process with its output, the same words given to a real client program, and connections that end
-the run at the n-th thing said.
-Must not know: what is tested.
+Owns: the tool in this process with its output, the same arguments given to a real client program, and
+connections that end the run at the n-th request or reply. Must not know: what is tested.
 """
 
 from __future__ import annotations

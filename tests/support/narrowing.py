@@ -1,8 +1,9 @@
-"""Where the compiler takes an attribute for settled although a call may have changed it.
+"""Finds attributes whose narrowed type the compiler trusts although a call may have changed them.
 
-mypy keeps what a comparison or an assignment has told of an attribute until the next assignment in the same
-function, and mypyc believes it: a value that is "known" to be None is read as None, and the process meets a TypeError
-that the same lines never raise interpreted. Owns the search, by the types that mypy itself gives to each expression.
+mypy keeps what a comparison or an assignment has implied about an attribute until the next assignment in the
+same function, and mypyc relies on it: a value that is "known" to be None is read as None, and the process
+hits a TypeError that the same lines never raise interpreted. Owns the search, by the types that mypy itself
+gives to each expression.
 """
 
 from __future__ import annotations

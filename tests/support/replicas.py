@@ -1,4 +1,6 @@
-"""Attaching replicas of any make, and reading a data set in a form that is equal across makes and releases."""
+"""Attaching replicas of any implementation, and reading a data set in a form that is equal across
+implementations and releases.
+"""
 
 from support.servers import wait_until
 

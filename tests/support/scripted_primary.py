@@ -1,6 +1,7 @@
-"""A primary that says what a test wants it to say: honest up to PSYNC, and then whatever bytes it is given.
+"""A scripted primary: correct up to PSYNC, then it sends whatever bytes the test gives it.
 
-Owns the listening socket and one connection of a replica at a time. Must not know what the answers mean to the replica.
+Owns the listening socket and one connection of a replica at a time. Must not know what the answers mean to
+the replica.
 """
 
 from __future__ import annotations

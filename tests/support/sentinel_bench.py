@@ -1,6 +1,6 @@
-"""One Sentinel on a bench: everything that it does is noted, everything that it hears is said by the test.
+"""One Sentinel under test: its actions are recorded, and all its input comes from the test.
 
-Owns a backend that remembers, and the few words in which a test speaks. Must not know what is expected.
+Owns a recording backend, and the helpers that drive it. Must not know what is expected.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Sentinels of any kind over servers of any kind, as processes: started, made quick, killed, asked.
+"""Sentinels of any kind over servers of any kind, as processes: started, given short timings, killed, queried.
 
-Owns: their files, and the waits until they know one another.
-Must not know: what is tested.
-Invariants: as in servers.py; a group is ready when every Sentinel knows all replicas and all other Sentinels.
+Owns: their files, and the waits until they know one another. Must not know: what is tested. Invariants: as in
+servers.py; a group is ready when every Sentinel knows all replicas and all other Sentinels.
 """
 
 from __future__ import annotations

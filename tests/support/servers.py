@@ -1,10 +1,9 @@
 """Servers as processes for tests: redis-server, valkey-server and Gossamer, on free ports in directories of
 their own.
 
-Owns: how each is found, started, awaited and stopped.
-Must not know: what is tested.
-Invariants: no fixed port; no wait without a deadline; a server that dies tells why (the tail of its log);
-everything started is stopped by `stop()` (also at interpreter exit).
+Owns: how each is found, started, awaited and stopped. Must not know: what is tested. Invariants: no fixed
+port; no wait without a deadline; a server that dies reports why (the tail of its log); everything started is
+stopped by `stop()` (also at interpreter exit).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A small RDB file, with whatever fields a test wants to stand in it."""
+"""A small RDB file, with whatever aux fields a test wants."""
 
 from __future__ import annotations
 

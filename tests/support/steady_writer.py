@@ -1,13 +1,13 @@
 """A client that writes at a steady rate, through whatever happens to the servers.
 
-Owns: the writes, when they were answered and by whom, and what of them is left in the end. Writes leave in pipelines,
-so that thousands a second cost the machine little.
-Must not know: what goes wrong, or how to find the server that takes writes: that is its children's.
+Owns: the writes, when they were answered and by whom, and what of them is left in the end. Writes are sent in
+pipelines, so that thousands a second cost the machine little. Must not know: what goes wrong, or how to find
+the server that takes writes: subclasses do that.
 
 It adds numbers to a set, and may ask with `WAIT` whether a replica has them.
 
-Invariants: a number is written once and never again, also where its answer was lost. So what was answered and is not in
-the set in the end is lost.
+Invariants: a number is written once and never again, also where its answer was lost. So what was answered and
+is not in the set in the end is lost.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Nodes in the same frozen moment of a cluster: a real server and Gossamer that read the same nodes.conf.
 
-Owns the file, and the other members: one silent listener that takes connections and never answers. With a node
-timeout of hours nobody is suspected, so that every reply can be compared to the byte.
-Must not know: what is compared.
+Owns the file, and the other members: one silent listener that takes connections and never answers. With a
+node timeout of hours no node is suspected, so that every reply can be compared to the byte. Must not know:
+what is compared.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ def test_a_pool_of_ones_own_takes_the_connection_class() -> None:
     assert fakeredis.FakeRedis(host="pooled").get("a") == b"1"
 
 
-def test_a_server_can_be_out_of_reach() -> None:
+def test_a_server_can_be_unreachable() -> None:
     server = fakeredis.FakeServer()
     client = fakeredis.FakeRedis(server=server)
     client.set("a", 1)

@@ -15,7 +15,7 @@ import gossamer
 from support.servers import wait_until
 
 
-def test_a_server_of_its_own_is_killed_in_earnest_and_comes_back() -> None:
+def test_a_server_process_is_really_killed_and_restarts() -> None:
     with gossamer.Server(process=True, maxmemory="10mb", users={"ann": "on >secret ~* +@all"}) as server:
         client = server.client()
         assert client.config_get("maxmemory") == {"maxmemory": "10485760"}
@@ -35,7 +35,7 @@ def test_a_server_of_its_own_is_killed_in_earnest_and_comes_back() -> None:
     assert not os.path.exists(place)
 
 
-def test_a_wrong_directive_is_told() -> None:
+def test_a_wrong_directive_is_reported() -> None:
     with pytest.raises(RuntimeError, match="maxmemory"):
         gossamer.Server(process=True, maxmemory="much").start()
 
@@ -47,7 +47,7 @@ sys.stdin.read()
 """
 
 
-def test_a_test_server_ends_with_who_started_it() -> None:
+def test_a_test_server_ends_with_its_parent() -> None:
     with subprocess.Popen(
         [sys.executable, "-c", STARTER], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as starter:

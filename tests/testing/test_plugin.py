@@ -1,4 +1,4 @@
-"""The pytest plugin, as somebody who has installed Gossamer uses it: in a project of its own."""
+"""The pytest plugin, as installed and used in a separate project."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def test_a_coroutine_takes_the_plain_fixture(project: pytest.Pytester) -> None:
     run(project, "-W", "error").assert_outcomes(passed=2)
 
 
-def test_a_failure_tells_what_the_server_was_asked(project: pytest.Pytester) -> None:
+def test_a_failure_shows_the_commands_that_the_server_received(project: pytest.Pytester) -> None:
     project.makepyfile("""
         def test_cart(redis_client, redis_server):
             redis_client.set("cart:1", "apple")

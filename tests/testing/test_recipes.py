@@ -34,7 +34,7 @@ RECIPES = recipes()
 
 
 @pytest.mark.parametrize("title", RECIPES)
-def test_a_recipe_does_what_it_says(title: str, tmp_path: Path) -> None:
+def test_a_recipe_works_as_described(title: str, tmp_path: Path) -> None:
     for module in MODULES.get(title, []):
         pytest.importorskip(module)
     for name, text in RECIPES[title]:

@@ -72,7 +72,7 @@ def test_the_same_server_answers_with_and_without_a_socket(server: gossamer.Serv
         assert subscription.get_message(timeout=10)["data"] == b"hello"
 
 
-def test_who_waits_is_served_by_another_thread(server: gossamer.Server) -> None:
+def test_a_blocked_client_is_served_by_another_thread(server: gossamer.Server) -> None:
     waiting, pushing = server.client(), server.client()
 
     def push() -> None:
@@ -96,7 +96,7 @@ def test_a_client_gives_up_when_its_own_time_is_over(server: gossamer.Server) ->
         client.blpop(["queue"], timeout=30)
 
 
-def test_the_clock_moves_when_told(server: gossamer.Server) -> None:
+def test_the_clock_moves_on_request(server: gossamer.Server) -> None:
     client = server.client()
     client.set("session", "x", ex=1800)
     server.clock.shift(1799)
@@ -105,7 +105,7 @@ def test_the_clock_moves_when_told(server: gossamer.Server) -> None:
     assert client.get("session") is None
 
 
-def test_expired_keys_are_told_to_those_who_subscribed(server: gossamer.Server) -> None:
+def test_expired_keys_are_published_to_subscribers(server: gossamer.Server) -> None:
     client = server.client()
     client.config_set("notify-keyspace-events", "Ex")
     subscription = client.pubsub()
@@ -155,7 +155,7 @@ def test_a_command_may_lose_the_connection(server: gossamer.Server) -> None:
     assert client.incr("n") == 1
 
 
-def test_chance_goes_by_the_seed() -> None:
+def test_randomness_follows_the_seed() -> None:
     def failures(seed: int) -> list[bool]:
         with gossamer.Server(seed=seed) as server, server.fail("PING", "BUSY", chance=0.5):
             return [fails(server) for _ in range(50)]
@@ -191,7 +191,7 @@ def test_rollback_brings_everything_back(server: gossamer.Server) -> None:
     assert redis.Redis.from_url(server.url, username="ann", password="secret").get("a") == b"1"
 
 
-def test_rollback_serves_who_waits_for_a_key_that_is_there_again(server: gossamer.Server) -> None:
+def test_rollback_unblocks_a_client_waiting_for_a_restored_key(server: gossamer.Server) -> None:
     client = server.client()
     client.rpush("queue", "job")
     snapshot = server.snapshot()
@@ -216,7 +216,7 @@ def test_rollback_holds_in_the_append_only_file() -> None:
         assert client.mget("a", "b") == [b"kept", b"1"]
 
 
-def test_who_waits_when_the_server_stops_has_lost_the_connection() -> None:
+def test_a_blocked_client_loses_its_connection_when_the_server_stops() -> None:
     server = gossamer.Server().start()
     client = server.client(retry=Retry(NoBackoff(), 3))
     heard: list[Exception] = []
@@ -310,7 +310,7 @@ def test_users_and_directives_are_arguments() -> None:
 
 
 @pytest.mark.parametrize("process", [False, True])
-def test_certificates_of_trustme_are_taken(process: bool) -> None:
+def test_certificates_of_trustme_are_accepted(process: bool) -> None:
     trustme = pytest.importorskip("trustme")
     with gossamer.Server(tls=trustme.CA(), process=process) as server:
         assert server.url.startswith("rediss://")
@@ -322,7 +322,7 @@ def test_certificates_of_trustme_are_taken(process: bool) -> None:
         assert redis.Redis.from_url(server.url, ssl_cert_reqs="none").ping()
 
 
-def test_a_promise_that_cannot_be_kept_ends_the_server_and_not_the_process(server: gossamer.Server) -> None:
+def test_a_fatal_durability_error_ends_the_server_and_not_the_process(server: gossamer.Server) -> None:
     client = server.client(retry=None)
     with pytest.raises(redis.ConnectionError):
         client.shutdown(nosave=True)

@@ -28,7 +28,7 @@ def test_a_cluster_fails_over_while_a_client_uses_it() -> None:
         assert not killed.is_primary and len(cluster.primaries) == 3
 
 
-def test_a_primary_that_is_cut_off_is_replaced_and_follows_when_it_is_back() -> None:
+def test_a_partitioned_primary_is_replaced_and_follows_when_it_is_back() -> None:
     with gossamer.Cluster(seed=1, real_time=False) as cluster:
         client = cluster.client()
         client.set("user:1", "Ada")
@@ -105,7 +105,7 @@ def test_keys_move_between_the_nodes_of_a_cluster() -> None:
         assert target.execute("DBSIZE") == 1
 
 
-def test_sentinels_put_a_replica_in_place_of_a_dead_primary() -> None:
+def test_sentinels_replace_a_dead_primary_with_a_replica() -> None:
     with gossamer.SentinelGroup(replicas=2) as group:
         client = group.client(decode_responses=True)
         client.set("a", 1)
@@ -146,7 +146,7 @@ def test_a_topology_leaves_nothing_behind() -> None:
     assert not any(os.path.exists(place) for place in places)
 
 
-def test_replicas_go_back_with_their_primary() -> None:
+def test_replicas_roll_back_with_their_primary() -> None:
     with gossamer.Server(replicas=1) as server:
         client, replica = server.client(), server.replicas[0]
         client.set("a", "kept")

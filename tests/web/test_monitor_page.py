@@ -1,4 +1,4 @@
-"""The monitor's page lets in who knows the password, changes nothing unless allowed, and believes no foreign page."""
+"""The monitor's page requires the password, changes nothing unless allowed, and rejects cross-site requests."""
 
 import base64
 import http.client
@@ -31,7 +31,7 @@ def test_nothing_is_shown_without_the_password() -> None:
         assert "http://" not in text.replace("http://www.w3.org/2000/svg", "") and "https://" not in text
 
 
-def test_without_a_password_only_the_local_address_may_ask_by_its_own_name() -> None:
+def test_without_a_password_only_the_local_address_may_connect_by_its_own_name() -> None:
     with pytest.raises(PageError):
         Page(PageOptions(bind="0.0.0.0", has_password=False))
     with ServerProcess("gossamer") as server, served(server, has_password=False) as page:
@@ -85,7 +85,7 @@ def test_a_failover_needs_permission_and_our_own_page() -> None:
             )
 
 
-def test_the_stream_begins_with_the_history_and_goes_on_with_readings() -> None:
+def test_the_stream_begins_with_the_history_and_continues_with_readings() -> None:
     with ServerProcess("gossamer") as server, served(server) as page:
         connection = http.client.HTTPConnection("127.0.0.1", page.port, timeout=20)
         connection.request("GET", "/events", headers=LOGIN)

@@ -68,7 +68,7 @@ def drop_old_reports(core: Core, node: Node) -> None:
 
 
 def update_failure_flags(core: Core, node: Node) -> None:
-    """Turn PFAIL into FAIL if a majority agrees. Fewer must not cause a failover (scene few_miss_a_primary)."""
+    """Turn PFAIL into FAIL only if a majority agrees (scene a_minority_suspects_a_primary)."""
     if node.flags & PFAIL == 0 or node.flags & FAILED:
         return
     if not most_suspect(core, node):

@@ -214,7 +214,7 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
 
 
 def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
-    """Apply a packet's gossip. That of an unknown `sender` is ignored (scene a_stranger_at_an_address)."""
+    """Apply a packet's gossip. That of an unknown `sender` is ignored (scene a_new_node_reuses_an_address)."""
     if sender is None:
         return
     state = core.state

@@ -53,7 +53,7 @@ def record_given_up(state: State, message: Message, sender: Node) -> None:
     """Mark the slots that the sender has given up, before a packet of any type raises its config epoch.
 
     Otherwise an UPDATE would list them under the new epoch, and their real owner would delete its keys (scene
-    a_bystander_hears_only_the_epoch).
+    a_bystander_receives_only_the_epoch).
     """
     if message.primary == NO_ID:
         for slot in slots_of(without(sender.slots, message.slots)):

@@ -57,7 +57,7 @@ def claim_epoch(node: Node, config_epoch: i64) -> i64:
 
 def candidate_epoch(primary: Node, request: Message) -> i64:
     """The effective epoch of a candidate's claim: its data is as stale as its primary's (scene
-    a_stale_replica_stands).
+    a_stale_replica_requests_votes).
     """
     if primary.replaced_epoch and request.term < primary.replaced_epoch:
         return min(request.config_epoch, primary.replaced_epoch - 1)

@@ -60,7 +60,7 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
         # A delayed request. Its winner would claim the slots with an epoch that may already be in use.
         return b"reqEpoch (%d) < curEpoch(%d)" % (message.current_epoch, current)
     if state.last_vote_epoch == current:
-        # A second vote could give two candidates a majority in one epoch (scene two_voters_stand).
+        # A second vote could give two candidates a majority in one epoch (scene two_voters_request_votes).
         return b"already voted for epoch %d" % current
     if sender.is_primary():
         return b"it is a master node"
@@ -68,9 +68,9 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
         return b"I don't know its master"
     if not primary.is_failed() and message.message_flags & FORCE_ACK == 0:
         # A replica that merely cannot reach its primary must not replace it: the primary still accepts
-        # writes, which would be lost (scene few_miss_a_primary).
+        # writes, which would be lost (scene a_minority_suspects_a_primary).
         return b"its master is up"
-    # Majorities of different voter lists need not overlap (scene two_ways_to_count).
+    # Majorities of different voter lists need not overlap (scene different_voter_lists).
     refusal = quorum.refusal_of(core, message.voters, primary)
     if refusal:
         return refusal

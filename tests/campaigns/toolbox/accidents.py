@@ -1,4 +1,7 @@
-"""Rounds in which a poorer copy appears. The rule: the tools keep the better one, and never pass the poorer off."""
+"""Rounds in which a worse copy of the data appears.
+
+The tools must keep the better one, and never present the worse as good.
+"""
 
 from __future__ import annotations
 

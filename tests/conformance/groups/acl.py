@@ -1,7 +1,7 @@
-"""Users and rules: every word of SETUSER, what GETUSER makes of it, what it lets a user do, what is logged.
+"""Users and rules: every rule of SETUSER, how GETUSER shows it, what it lets a user do, what is logged.
 
-The user `default` stays as it is: other groups share the server. Every snippet makes its user anew and ends as the
-default user, so a sequence stands on its own.
+The user `default` stays as it is: other groups share the server. Every snippet recreates its user and ends as
+the default user, so a sequence is self-contained.
 """
 
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Hash fields that expire, with a second client that hears every keyspace event."""
+"""Hash fields that expire, with a second client that receives every keyspace event."""
 
 from conformance.arguments import (
     SMALL_ENCODINGS,

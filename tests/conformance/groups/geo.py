@@ -1,4 +1,4 @@
-"""Places: a few that are close together, the edges of the grid, and scores that are no places at all."""
+"""Geo: a few nearby positions, the edges of the grid, and scores that are not valid positions."""
 
 from hypothesis import strategies as st
 

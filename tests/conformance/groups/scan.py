@@ -1,4 +1,4 @@
-"""SCAN and its kin: options, errors, and the promise that a whole iteration returns everything."""
+"""SCAN and its variants: options, errors, and the guarantee that a full iteration returns everything."""
 
 from conformance.arguments import (
     SMALL_ENCODINGS,

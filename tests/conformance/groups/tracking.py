@@ -1,7 +1,7 @@
-"""Client-side caching: every mode with two clients that read and write, and what each hears.
+"""Client-side caching: every mode with two clients that read and write, and their invalidations.
 
-The clients of a sequence have other ids on the two servers, so REDIRECT names none that exists; redirection is
-test_tracking.py's.
+The clients of a sequence have other ids on the two servers, so REDIRECT names none that exists; redirection
+is test_tracking.py's.
 """
 
 from conformance.arguments import Group, command, either, key, many, options, snippet, value

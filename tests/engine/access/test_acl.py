@@ -127,7 +127,7 @@ def test_a_change_with_one_bad_rule_changes_nothing():
 
 
 @pytest.mark.parametrize("compat", VERSIONS)
-def test_a_line_declares_the_user_that_it_tells(compat):
+def test_a_users_line_recreates_the_user(compat):
     world = World(compat)
     client = world.client()
     world.line(client, "ACL SETUSER u on >pw +@read -get +config|get ~a* %R~b &c (+set ~d) (~* &* +@all)")
@@ -150,7 +150,7 @@ def test_a_request_needs_one_selector_that_allows_all_of_it():
     assert world.line(user, "COPY a1 b1").startswith(b"-NOPERM")
 
 
-def test_a_selector_may_span_words_but_must_end():
+def test_a_selector_may_span_arguments_but_must_end():
     assert merged_selectors([b"on", b"(+get", b"~a*)", b"off"], True) == [b"on", b"(+get ~a*)", b"off"]
     with pytest.raises(OpenParenthesis) as refused:
         merged_selectors([b"(+get", b"~a*"], True)
@@ -167,7 +167,7 @@ def test_the_default_user_cannot_be_removed():
 # -- what it costs -------------------------------------------------------------------------------------------
 
 
-def test_a_user_who_may_do_everything_is_not_looked_at():
+def test_an_unrestricted_user_skips_the_checks():
     world = World()
     admin = world.client()
     assert admin.flags == 0
@@ -196,7 +196,7 @@ def test_requirepass_is_the_default_users_password():
     assert world.engine.acl.default.passwords == [PW]
 
 
-def test_a_removed_user_takes_its_clients_along():
+def test_removing_a_user_disconnects_its_clients():
     world = World()
     admin = world.client()
     world.line(admin, "ACL SETUSER u on nopass +@all ~* &*")
@@ -209,7 +209,7 @@ def test_a_removed_user_takes_its_clients_along():
     assert itself.close_after_reply
 
 
-def test_a_subscriber_goes_when_its_channel_is_taken_away():
+def test_a_subscriber_is_disconnected_when_its_channel_is_revoked():
     world = World()
     admin = world.client()
     world.line(admin, "ACL SETUSER u on nopass +@all &news &old* ~*")
@@ -300,7 +300,7 @@ def test_a_server_has_users_in_its_configuration_or_in_a_file_but_not_both():
         World(users="user bob on", aclfile=b"users.acl").start()
 
 
-def test_acl_load_takes_all_of_a_file_or_nothing():
+def test_acl_load_applies_all_of_a_file_or_nothing():
     world = World(VALKEY_80, aclfile=b"users.acl")
     world.files.content[b"users.acl"] = b"user bob on nopass +@all\nuser eve on nopass +@all ~*\n"
     world.start()
@@ -316,7 +316,7 @@ def test_acl_load_takes_all_of_a_file_or_nothing():
     assert world.line(bob, "PING").startswith(b"-NOPERM")
 
 
-def test_acl_save_that_fails_says_so():
+def test_a_failed_acl_save_returns_an_error():
     world = World(aclfile=b"users.acl")
     world.files.content[b"users.acl"] = b"user bob on nopass +@all\n"
     world.start()

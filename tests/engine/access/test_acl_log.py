@@ -1,4 +1,4 @@
-"""The log of denials: equal ones are one entry, and there is an end to it."""
+"""ACL LOG: equal denials share one entry, and the log is bounded."""
 
 from gossamer.engine.access.acl_log import AclLog, AclLogEntry
 

@@ -1,4 +1,4 @@
-"""One selector: which words make which permissions, and the text that makes them again."""
+"""One ACL selector: which rules give which permissions, and the round trip through its text."""
 
 import random
 
@@ -40,7 +40,7 @@ def test_a_new_selector_allows_nothing(compat):
 
 
 @pytest.mark.parametrize("compat", VERSIONS)
-def test_the_text_of_a_selector_makes_it_again(compat):
+def test_a_selector_round_trips_through_its_text(compat):
     names = [command.full_name.decode() for command in TABLES[compat].values()]
     names += [
         sub.full_name.decode() for command in TABLES[compat].values() for sub in command.subcommands.values()
@@ -67,7 +67,7 @@ def test_the_text_of_a_selector_makes_it_again(compat):
         assert again.text() == selector.text(), rules
 
 
-def test_redis_7_0_tells_a_set_of_commands_in_the_fewest_categories():
+def test_redis_7_0_describes_a_set_of_commands_in_the_fewest_categories():
     assert (
         selector_of("+@read +@write -@write -get +set", REDIS_70).commands_text() == b"-@all +@read +set -get"
     )
@@ -76,7 +76,7 @@ def test_redis_7_0_tells_a_set_of_commands_in_the_fewest_categories():
     )
 
 
-def test_later_versions_keep_the_words_in_their_order():
+def test_later_versions_keep_the_rules_in_their_order():
     assert selector_of("+get +set -get").commands_text() == b"-@all +set -get"
     assert selector_of("+config|get +config|set +config").commands_text() == b"-@all +config"
     assert selector_of("+config -config|get").commands_text() == b"-@all +config -config|get"
@@ -117,7 +117,7 @@ def test_key_patterns_let_read_write_or_both():
     assert selector.keys_text() == b"~r* %W~w* ~b*"
 
 
-def test_a_pattern_to_listen_to_must_be_allowed_to_the_letter():
+def test_a_subscription_pattern_must_be_allowed_literally():
     selector = selector_of("&news.*")
     assert selector.allows_channel(b"news.x", False)
     assert selector.allows_channel(b"news.*", True)
@@ -128,7 +128,7 @@ def test_a_pattern_to_listen_to_must_be_allowed_to_the_letter():
 @pytest.mark.parametrize(
     "rules", ["~* ~a", "&* &a", "+nosuch", "-nosuch", "+@nosuch", "foo", "%X~a", "+config|get|x"]
 )
-def test_what_makes_no_sense_is_refused(rules):
+def test_invalid_rules_are_rejected(rules):
     with pytest.raises(RuleError):
         selector_of(rules)
 

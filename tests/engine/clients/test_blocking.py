@@ -1,4 +1,4 @@
-"""Who is served when a key comes that several clients wait for, and what a wait leaves behind."""
+"""Which client is served when a key arrives that several block on, and what blocking leaves behind."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def send(client: EngineClient, *words: str) -> None:
     client.engine.execute(client.client, [word.encode() for word in words])
 
 
-def test_those_who_wait_are_served_in_order_whatever_else_waits_between_them() -> None:
+def test_blocked_clients_are_served_in_order_whatever_else_is_blocked_between_them() -> None:
     engine = new_engine()
     clients = [EngineClient(engine) for _ in range(40)]
     for number, client in enumerate(clients):
@@ -44,7 +44,7 @@ def test_those_who_wait_are_served_in_order_whatever_else_waits_between_them() -
     assert [number for number, client in enumerate(clients) if received(client)] == list(range(2, 40, 3))
 
 
-def test_a_reader_of_a_group_hears_that_its_stream_is_gone_though_others_wait_before_it() -> None:
+def test_a_group_reader_is_unblocked_when_its_stream_is_deleted_even_behind_other_clients() -> None:
     engine = new_engine()
     clients = [EngineClient(engine) for _ in range(7)]
     pusher = EngineClient(engine)
@@ -57,7 +57,7 @@ def test_a_reader_of_a_group_hears_that_its_stream_is_gone_though_others_wait_be
     assert not any(received(client) for client in clients)
 
 
-def test_waits_that_were_served_leave_no_deadline_behind_an_earlier_one() -> None:
+def test_served_clients_leave_no_timeout_behind_an_earlier_one() -> None:
     engine = new_engine()
     first, worker, pusher = (EngineClient(engine) for _ in range(3))
     send(first, "BLPOP", "never", "1000")
@@ -72,7 +72,7 @@ def test_waits_that_were_served_leave_no_deadline_behind_an_earlier_one() -> Non
 @pytest.mark.parametrize("mode", ["OFF", "SKIP"])
 @pytest.mark.parametrize("paused", [False, True])
 @pytest.mark.parametrize("ending", ["served", "timed out", "unblocked", "error"])
-def test_an_unwanted_reply_stays_unwanted_while_its_command_waits(
+def test_a_suppressed_reply_stays_suppressed_while_its_command_blocks(
     mode: str, paused: bool, ending: str
 ) -> None:
     engine = new_engine()

@@ -1,4 +1,4 @@
-"""Who waits for a key is served by a command that makes it, and not by one that puts a value in another's place."""
+"""Blocked clients are served by a command that creates their key, but not by one that replaces its value."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ STORES = [
 
 @pytest.mark.parametrize("there", [False, True])
 @pytest.mark.parametrize(("wait", "store"), STORES)
-def test_a_store_serves_who_waits_for_a_new_key(wait: str, store: str, there: bool) -> None:
+def test_a_store_command_unblocks_clients_waiting_for_the_new_key(wait: str, store: str, there: bool) -> None:
     engine = new_engine()
     waiter, writer = EngineClient(engine), EngineClient(engine)
     for line in ("RPUSH list 3 1 2", "ZADD zset 1 a", "GEOADD geo 1 1 a"):
@@ -29,7 +29,7 @@ def test_a_store_serves_who_waits_for_a_new_key(wait: str, store: str, there: bo
     assert (waiter.client.blocked_command is None) != there
 
 
-def test_a_group_that_goes_with_its_stream_is_told_to_who_waits_for_it() -> None:
+def test_overwriting_a_stream_unblocks_its_group_readers() -> None:
     engine = new_engine()
     waiter, writer = EngineClient(engine), EngineClient(engine)
     writer.call("XGROUP", "CREATE", "k", "g", "$", "MKSTREAM")
@@ -40,7 +40,7 @@ def test_a_group_that_goes_with_its_stream_is_told_to_who_waits_for_it() -> None
 
 
 @pytest.mark.parametrize("end", ["XGROUP DESTROY k g", "CLIENT UNBLOCK 2 ERROR"])
-def test_an_error_that_ends_a_wait_is_counted(end: str) -> None:
+def test_an_error_that_ends_a_block_is_counted(end: str) -> None:
     engine = new_engine()
     writer, waiter = EngineClient(engine), EngineClient(engine)
     writer.call("XGROUP", "CREATE", "k", "g", "$", "MKSTREAM")
@@ -55,7 +55,7 @@ def test_an_error_that_ends_a_wait_is_counted(end: str) -> None:
     assert [line.rsplit(b",", 1)[1] for line in served] == [b"failed_calls=1"]
 
 
-def test_a_wait_that_the_acl_ends_counts_as_rejected() -> None:
+def test_a_block_that_the_acl_ends_counts_as_rejected() -> None:
     engine = new_engine()
     writer, waiter = EngineClient(engine), EngineClient(engine)
     writer.call("ACL", "SETUSER", "u", "on", "nopass", "+@all", "~*")

@@ -1,4 +1,4 @@
-"""CLIENT PAUSE: what stands still meanwhile."""
+"""CLIENT PAUSE: what is suspended meanwhile."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def call(client: Caller, *words: str) -> bytes:
     return answer
 
 
-def test_what_was_held_back_does_not_run_within_the_transaction_that_ends_the_pause() -> None:
+def test_postponed_commands_do_not_run_within_the_transaction_that_ends_the_pause() -> None:
     engine = new_engine()
     client, other = engine.new_client(), engine.new_client()
     call(client, "CLIENT", "PAUSE", "100000", "WRITE")
@@ -32,7 +32,7 @@ def test_what_was_held_back_does_not_run_within_the_transaction_that_ends_the_pa
     assert call(client, "GET", "k") == b"$1\r\nv\r\n"
 
 
-def test_nothing_expires_in_a_pause_and_what_is_due_is_hidden() -> None:
+def test_nothing_expires_in_a_pause_and_expired_keys_are_hidden() -> None:
     clock = ManualClock()
     engine = new_engine(clock)
     client = engine.new_client()
@@ -46,7 +46,7 @@ def test_nothing_expires_in_a_pause_and_what_is_due_is_hidden() -> None:
     assert call(client, "DBSIZE") == b":0\r\n"
 
 
-def test_who_waits_for_the_end_of_a_pause_counts_as_blocked() -> None:
+def test_a_paused_client_counts_as_blocked() -> None:
     engine = new_engine()
     client, other = engine.new_client(), engine.new_client()
     call(client, "CLIENT", "PAUSE", "100000", "WRITE")
@@ -58,7 +58,7 @@ def test_who_waits_for_the_end_of_a_pause_counts_as_blocked() -> None:
     assert other.reply.out.getvalue() == b"+OK\r\n"
 
 
-def test_a_transaction_of_scripts_that_promise_not_to_write_does_not_wait() -> None:
+def test_a_transaction_of_no_writes_scripts_is_not_paused() -> None:
     engine = new_engine()
     client = engine.new_client()
     call(client, "CLIENT", "PAUSE", "100000", "WRITE")
@@ -68,7 +68,7 @@ def test_a_transaction_of_scripts_that_promise_not_to_write_does_not_wait() -> N
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])
-def test_who_ends_a_pause_did_not_write_what_waited_for_it(in_transaction: bool) -> None:
+def test_postponed_writes_are_not_attributed_to_the_client_that_unpauses(in_transaction: bool) -> None:
     engine = new_engine()
     feed = Tape()
     engine.effects.feeds.append(feed)
@@ -88,7 +88,7 @@ def test_who_ends_a_pause_did_not_write_what_waited_for_it(in_transaction: bool)
 @pytest.mark.parametrize(
     "words", [("BLPOP", "q", "0"), ("XREAD", "BLOCK", "0", "STREAMS", "q", "$"), ("WAIT", "1", "0")]
 )
-def test_a_command_that_waits_after_a_pause_goes_on_waiting(words: tuple[str, ...]) -> None:
+def test_a_blocking_command_still_blocks_after_a_pause(words: tuple[str, ...]) -> None:
     engine = new_engine()
     client, other = engine.new_client(), engine.new_client()
     call(client, "CLIENT", "PAUSE", "100000")

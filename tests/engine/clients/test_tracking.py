@@ -1,4 +1,4 @@
-"""Caller-side caching on an engine without sockets: what it costs, and whom it forgets."""
+"""Client-side caching on an engine without sockets: its cost, and its cleanup."""
 
 import pytest
 
@@ -27,7 +27,7 @@ def tracking(engine: Engine, options: str = "") -> Caller:
     return client
 
 
-def test_who_does_not_track_costs_nothing(engine):
+def test_clients_without_tracking_cost_nothing(engine):
     client = engine.new_client()
     ask(client, "SET k v")
     ask(client, "GET k")
@@ -35,7 +35,7 @@ def test_who_does_not_track_costs_nothing(engine):
     assert not engine.tracking.active and not engine.tracking.table
 
 
-def test_a_key_is_told_once_to_each_who_read_it(engine):
+def test_a_key_is_invalidated_once_for_each_client_that_read_it(engine):
     readers = [tracking(engine), tracking(engine)]
     writer = engine.new_client()
     for reader in readers:
@@ -84,7 +84,7 @@ def test_opting_out_counts_for_one_command(engine):
     assert list(engine.tracking.table) == [b"b"]
 
 
-def test_what_a_script_reads_its_caller_tracks(engine):
+def test_keys_that_a_script_reads_are_tracked_for_its_caller(engine):
     pytest.importorskip("lupa")
     reader = tracking(engine)
     words = [b"EVAL", b"return redis.call('get', KEYS[1])", b"1", b"k"]
@@ -92,7 +92,7 @@ def test_what_a_script_reads_its_caller_tracks(engine):
     assert list(engine.tracking.table) == [b"k"]
 
 
-def test_a_message_to_oneself_follows_the_reply(engine):
+def test_an_invalidation_of_the_clients_own_key_follows_the_reply(engine):
     reader = tracking(engine)
     ask(reader, "GET k")
     assert ask(reader, "APPEND k x") == b":1\r\n>2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n"
@@ -114,7 +114,7 @@ def test_in_7_0_a_script_that_reads_anything_reads_the_keys_that_it_names(compat
     assert list(engine.tracking.table) == keys
 
 
-def test_a_table_that_is_to_be_smaller_shrinks_at_once(engine):
+def test_a_lowered_limit_shrinks_the_table_at_once(engine):
     reader = tracking(engine, "NOLOOP")
     EngineSettings(engine, engine.config).connect()
     ask(reader, "MGET a b c")
@@ -122,7 +122,7 @@ def test_a_table_that_is_to_be_smaller_shrinks_at_once(engine):
     assert len(engine.tracking.table) == 1
 
 
-def test_an_emptied_database_empties_the_table_though_nobody_tracks_any_more(engine):
+def test_a_flush_empties_the_table_even_without_tracking_clients(engine):
     client = tracking(engine)
     ask(client, "SET k v")
     ask(client, "GET k")

@@ -1,4 +1,4 @@
-"""What counts as a change of a watched key whose time was over when it was watched."""
+"""What counts as a change of a watched key that had already expired when it was watched."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def transaction(engine: Engine, client: Client) -> bytes:
     return b"".join([call(engine, client, *words) for words in (("MULTI",), ("PING",), ("EXEC",))])
 
 
-def test_emptying_a_database_does_not_touch_a_key_that_was_due_already(engine: Engine) -> None:
+def test_flushing_does_not_touch_an_already_expired_key(engine: Engine) -> None:
     client = engine.new_client()
     stale(engine, client, "k")
     call(engine, client, "WATCH", "k")
@@ -47,7 +47,7 @@ def test_emptying_a_database_does_not_touch_a_key_that_was_due_already(engine: E
 
 
 @pytest.mark.parametrize("arriving", [False, True])
-def test_exchanging_databases_does_not_touch_a_due_key_for_none_or_another_due_one(
+def test_swapdb_does_not_touch_an_expired_key_replaced_by_none_or_another_expired_one(
     engine: Engine, arriving: bool
 ) -> None:
     client = engine.new_client()
@@ -61,7 +61,7 @@ def test_exchanging_databases_does_not_touch_a_due_key_for_none_or_another_due_o
     assert transaction(engine, client) == PONG
 
 
-def test_a_due_key_that_arrives_in_place_of_none_changes_nothing(engine: Engine) -> None:
+def test_an_expired_key_that_replaces_a_missing_one_is_no_change(engine: Engine) -> None:
     client = engine.new_client()
     stale(engine, client, "k")
     call(engine, client, "SELECT", "1")
@@ -70,7 +70,7 @@ def test_a_due_key_that_arrives_in_place_of_none_changes_nothing(engine: Engine)
     assert transaction(engine, client) == PONG
 
 
-def test_a_key_that_lives_and_goes_or_comes_is_a_change(engine: Engine) -> None:
+def test_a_live_key_that_appears_or_disappears_is_a_change(engine: Engine) -> None:
     client = engine.new_client()
     call(engine, client, "SET", "k", "value")
     call(engine, client, "WATCH", "k")

@@ -84,7 +84,7 @@ def restore(key: bytes, ttl_ms: int = 0, *options: bytes, name: bytes = b"RESTOR
     return encode([name, key, ttl_ms, dump(b"value of " + key, 10), *options])
 
 
-def test_a_key_goes_when_the_target_has_it() -> None:
+def test_a_key_is_deleted_once_the_target_has_it() -> None:
     target = ScriptedTarget([b"+OK", b"+OK"])
     scene = Scene(target)
     assert scene.migrate("a", "3", "500") == b"+OK\r\n"
@@ -104,7 +104,7 @@ def test_select_is_sent_only_when_the_database_differs() -> None:
     assert [timeout for _, _, timeout in scene.targets.asked] == [1000] * 3
 
 
-def test_copy_leaves_the_key_and_tells_nobody() -> None:
+def test_copy_keeps_the_key_and_propagates_nothing() -> None:
     target = ScriptedTarget([b"+OK", b"+OK"])
     scene = Scene(target)
     assert scene.migrate("a", "0", "1", "COPY", "REPLACE") == b"+OK\r\n"
@@ -113,7 +113,7 @@ def test_copy_leaves_the_key_and_tells_nobody() -> None:
     assert scene.tape.told == []
 
 
-def test_what_a_key_still_has_to_live_goes_with_it() -> None:
+def test_the_remaining_ttl_is_sent_with_the_key() -> None:
     target = ScriptedTarget([b"+OK", b"+OK"])
     scene = Scene(target)
     scene.client.call("PEXPIRE", "a", "5000")
@@ -122,7 +122,7 @@ def test_what_a_key_still_has_to_live_goes_with_it() -> None:
     assert target.received.endswith(restore(b"a", 3500))
 
 
-def test_a_cluster_node_says_that_it_asks() -> None:
+def test_a_cluster_node_sends_restore_asking() -> None:
     target = ScriptedTarget([b"+OK", b"+OK"])
     scene = Scene(target)
     scene.engine.config.put("cluster-enabled", True)
@@ -134,14 +134,14 @@ def test_a_cluster_node_says_that_it_asks() -> None:
     ("words", "login"),
     [(["AUTH", "secret"], ["AUTH", "secret"]), (["AUTH2", "bob", "secret"], ["AUTH", "bob", "secret"])],
 )
-def test_the_login_goes_first(words: list[str], login: list[str]) -> None:
+def test_auth_is_sent_first(words: list[str], login: list[str]) -> None:
     target = ScriptedTarget([b"+OK"] * 3)
     scene = Scene(target)
     assert scene.migrate("a", "0", "1", *words) == b"+OK\r\n"
     assert target.received.startswith(encode(login) + encode(["SELECT", "0"]))
 
 
-def test_the_keys_that_are_here_go_and_the_others_do_not_count() -> None:
+def test_existing_keys_migrate_and_missing_ones_are_ignored() -> None:
     target = ScriptedTarget([b"+OK"] * 3)
     scene = Scene(target)
     assert scene.migrate("", "0", "1", "KEYS", "a", "none", "c") == b"+OK\r\n"
@@ -150,7 +150,7 @@ def test_the_keys_that_are_here_go_and_the_others_do_not_count() -> None:
     assert scene.migrate("", "0", "1", "KEYS", "none") == b"+NOKEY\r\n"
 
 
-def test_keys_that_arrived_go_although_another_is_refused() -> None:
+def test_accepted_keys_are_deleted_although_another_is_refused() -> None:
     target = ScriptedTarget([b"+OK", b"+OK", b"-BUSYKEY Target key name already exists.", b"+OK"])
     scene = Scene(target)
     reply = scene.migrate("", "0", "1", "KEYS", "a", "b", "c")
@@ -162,7 +162,7 @@ def test_keys_that_arrived_go_although_another_is_refused() -> None:
     assert target.received.count(b"SELECT") == 2, "after an error the selected database is not known"
 
 
-def test_no_key_goes_when_the_login_is_refused() -> None:
+def test_no_key_is_deleted_when_auth_fails() -> None:
     scene = Scene(ScriptedTarget([b"-WRONGPASS no", b"+OK", b"+OK"]))
     reply = scene.migrate("a", "0", "1", "AUTH", "x")
     assert reply == b"-ERR Target instance replied with error: WRONGPASS no\r\n"
@@ -176,7 +176,7 @@ def test_a_connection_that_is_gone_is_replaced_once(stale: ScriptedTarget) -> No
     assert len(scene.targets.asked) == 2
 
 
-def test_the_second_loss_is_the_answer() -> None:
+def test_a_second_connection_loss_is_returned_as_an_error() -> None:
     scene = Scene(ScriptedTarget([GONE]), ScriptedTarget([b"+OK", GONE]))
     assert scene.migrate("a", "0", "1") == b"-IOERR error or timeout reading to target instance\r\n"
     assert len(scene.targets.asked) == 2
@@ -190,7 +190,7 @@ def test_a_slow_target_is_not_tried_again() -> None:
     assert len(scene.targets.asked) == 1 and scene.targets.kept is None
 
 
-def test_a_loss_after_the_first_key_keeps_what_was_confirmed() -> None:
+def test_a_connection_loss_after_the_first_key_keeps_what_was_confirmed() -> None:
     scene = Scene(ScriptedTarget([b"+OK", b"+OK", GONE]), ScriptedTarget([b"+OK"] * 4))
     reply = scene.migrate("", "0", "1", "KEYS", "a", "b", "c")
     assert reply == b"-IOERR error or timeout reading to target instance\r\n"
@@ -199,5 +199,5 @@ def test_a_loss_after_the_first_key_keeps_what_was_confirmed() -> None:
     assert len(scene.targets.asked) == 1
 
 
-def test_a_target_out_of_reach_is_an_error() -> None:
+def test_an_unreachable_target_is_an_error() -> None:
     assert Scene().migrate("a", "0", "1") == b"-IOERR error or timeout connecting to the client\r\n"

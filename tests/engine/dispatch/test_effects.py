@@ -1,8 +1,8 @@
-"""Keyspace changed, and said so: the promise that watches, the AOF and replicas rest on, for every write command.
+"""Every write command reports exactly what it changed: WATCH, the AOF and replicas depend on that.
 
-Random sequences of every group of data commands run on an engine with a clock that only moves when it is told. After
-each command the whole data set is compared with what it was before, and with what the engine said; at the end a
-second engine, which was told nothing but the effects, must hold the same.
+Random sequences of every group of data commands run on an engine with a manual clock. After each command the
+whole data set is compared with what it was before, and with what the engine reported. At the end a second
+engine, which was given only the propagated effects, must hold the same data.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ def replayed(compat: str, group: Group, effects: list[Effect], clock: ManualCloc
 
 @pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
 @pytest.mark.parametrize("group", ALL, ids=lambda group: str(group.name))
-def test_what_changed_was_said_and_what_was_said_makes_the_same_data_set(group: Group, compat: str) -> None:
+def test_every_change_is_propagated_and_replays_to_the_same_data_set(group: Group, compat: str) -> None:
     @settings(
         max_examples=EXAMPLES,
         derandomize=not CAMPAIGN,
@@ -225,21 +225,21 @@ def told_by(*lines: str) -> list[bytes]:
     return tape.told
 
 
-def test_a_write_alone_is_fed_alone() -> None:
+def test_a_single_write_is_propagated_without_multi() -> None:
     assert told_by("SET k v", "GET k", "SELECT 3", "INCR n") == [
         b"0:SET k v",
         b"3:INCR n",
     ]
 
 
-def test_a_transaction_of_one_write_is_fed_alone_and_one_of_two_as_a_unit() -> None:
+def test_a_transaction_is_propagated_in_multi_only_with_two_writes_or_more() -> None:
     one = told_by("MULTI", "GET k", "SET k v", "EXEC")
     assert one == [b"0:SET k v"]
     two = told_by("MULTI", "SET k v", "SELECT 1", "DEL none", "SET k w", "EXEC")
     assert two == [b"MULTI", b"0:SET k v", b"1:SET k w", b"EXEC"]
 
 
-def test_messages_are_for_replicas_and_stand_in_the_unit_of_their_transaction() -> None:
+def test_messages_go_only_to_replicas_and_inside_their_transaction() -> None:
     assert told_by("PUBLISH c m", "SPUBLISH s m") == [
         b"message 0:PUBLISH c m",
         b"message 0:SPUBLISH s m",
@@ -248,27 +248,27 @@ def test_messages_are_for_replicas_and_stand_in_the_unit_of_their_transaction() 
     assert unit == [b"MULTI", b"message 2:PUBLISH c m", b"2:SET k v", b"EXEC"]
 
 
-def test_a_key_that_a_read_found_due_is_told_at_once() -> None:
+def test_a_key_that_a_read_expires_is_propagated_at_once() -> None:
     calls = told_by("SET k v PX 1", "DEBUG SLEEP 0.005", "GET k", "GET k")
     assert calls[1:] == [b"0:DEL k"]
     calls = told_by("SET k v PX 1", "DEBUG SLEEP 0.005", "SET k w")
     assert calls[1:] == [b"MULTI", b"0:DEL k", b"0:SET k w", b"EXEC"]
 
 
-def test_a_key_that_a_refused_command_found_due_is_told() -> None:
+def test_a_key_that_a_rejected_command_expires_is_propagated() -> None:
     calls = told_by("SET k v PX 1", "RPUSH l x", "DEBUG SLEEP 0.005", "RENAME k l", "MSETNX l y k z")
     assert calls[2:] == [b"0:DEL k"]
 
 
 @pytest.mark.parametrize("weights", ["MSET wa 1 wb 1", "SET other 1"])
-def test_a_sort_with_ties_is_told_by_its_result(weights: str) -> None:
+def test_a_sort_with_ties_is_propagated_as_its_result(weights: str) -> None:
     calls = told_by(weights, "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
     assert calls[2:] == [b"MULTI", b"0:DEL r", b"0:RPUSH r b a", b"EXEC"]
     calls = told_by("SET wa 1", "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
     assert calls[2:] == [b"0:SORT l BY w* ALPHA STORE r"]
 
 
-def test_commands_count_changes_by_saying_them_and_not_by_hand() -> None:
+def test_commands_report_changes_instead_of_counting_them_by_hand() -> None:
     sources = Path(importlib.import_module("gossamer").__file__ or "").parent
     by_hand = [
         f"{path.relative_to(sources)}:{number}"

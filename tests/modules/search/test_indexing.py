@@ -187,7 +187,7 @@ def test_reported_memory_is_near_the_allocated_and_is_freed_without_the_collecto
         gc.enable()
 
 
-def test_a_bad_value_takes_its_document_out():
+def test_a_bad_value_removes_its_document_from_the_index():
     client = new_client()
     for line in ("FT.CREATE i SCHEMA t TEXT n NUMERIC", "HSET a t x n 1", "FT.INFO i", "HSET a n one"):
         ask(client, line)

@@ -119,7 +119,7 @@ def test_errors_name_the_choices():
     assert b"['name']" in client.answer("JSON.GET", "j", "$.größe")
 
 
-def test_an_index_of_the_last_release_opens_whole(tmp_path):
+def test_an_index_of_the_last_release_loads_completely(tmp_path):
     shutil.unpack_archive(Path(__file__).parents[2] / "data" / "released" / "embedded.zip", tmp_path)
     with gossamer.Server(dir=tmp_path, appendonly=True) as server:
         for query, count in {"οδός": 1, "δρόμος": 1, "@g:{οδος}": 1, "istanbul": 1, "της*": 0}.items():

@@ -101,7 +101,7 @@ def test_scores(pets, scorer, score):
     assert float(reply[2]) == pytest.approx(score)
 
 
-def test_redis_8_scores_by_bm25_and_refuses_unknown_fields():
+def test_redis_8_scores_by_bm25_and_rejects_unknown_fields():
     client = prepared(PETS, REDIS_80)
     expected = 0.693147 * 2 * 2.2 / (2 + 1.2 * (0.25 + 0.75 * 6 / 5.75))
     assert float(client.answer("FT.SEARCH", "i", "cat", "WITHSCORES")[2]) == pytest.approx(expected)

@@ -65,7 +65,7 @@ def test_spelling_with_dictionaries(call):
     assert call("FT.DICTDUMP d") == b"could not open dict key"
 
 
-def test_highlights_summaries_and_sounds(call):
+def test_highlights_summaries_and_phonetics(call):
     call("FT.CREATE i SCHEMA t TEXT p TEXT PHONETIC dm:en")
     filler = " ".join(f"w{n}" for n in range(10))
     call(f"HSET a p 'John Smith' t '{filler} Running, {filler} fox runs {filler}'")

@@ -26,7 +26,7 @@ def check_and_save(server):
         assert client.call("SAVE").plain() == b"OK"
 
 
-def test_a_dump_of_redis_is_loaded_and_saved_whole(tmp_path):
+def test_a_dump_of_redis_is_loaded_and_saved_completely(tmp_path):
     shutil.copy(WRITTEN_BY_REDIS, tmp_path / "dump.rdb")
     for _ in range(2):
         check_and_save(ServerProcess("gossamer", ["--dir", str(tmp_path)]))

@@ -69,7 +69,9 @@ def group(request: pytest.FixtureRequest) -> Iterator[list[ServerWithFile]]:
 
 
 @pytest.mark.parametrize("group", ["redis-server", "gossamer"], indirect=True)
-def test_a_failover_takes_the_other_replicas_along_and_outlives_restarts(group: list[ServerWithFile]) -> None:
+def test_a_failover_reconfigures_the_other_replicas_and_survives_restarts(
+    group: list[ServerWithFile],
+) -> None:
     first, second, third = group
     first.ask("SET", "kept", "yes")
     status, output, _ = run_tool(["failover", str(third), "--to", str(second), "--dry-run"])
@@ -106,7 +108,7 @@ def test_a_primary_that_is_gone_is_replaced_on_demand_only(
     assert f"master_port:{third.port}" in second.ask("INFO", "replication")
 
 
-def test_sentinels_are_asked_where_they_watch() -> None:
+def test_sentinels_perform_the_failover_where_they_monitor() -> None:
     with SentinelGroup(["gossamer"] * 3) as watched:
         primary = watched.sentinels[0].primary_port()
         seeds = [("127.0.0.1", sentinel.port) for sentinel in watched.sentinels]
@@ -170,7 +172,7 @@ def test_a_setting_is_changed_everywhere_or_nowhere(group: list[ServerWithFile])
     assert "hidden" not in secret + run_tool(["config", "get", at, "masterauth"])[1]
 
 
-def test_a_server_that_stands_still_is_no_heir_and_no_change_goes_past_it(
+def test_a_stalled_server_is_not_promoted_and_blocks_changes(
     group: list[ServerWithFile], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def impatient(address: Address, access: Access) -> Connection:
@@ -189,7 +191,7 @@ def test_a_server_that_stands_still_is_no_heir_and_no_change_goes_past_it(
         second.resume()
 
 
-def test_append_only_is_written_down_after_the_file_has_all_keys(group: list[ServerWithFile]) -> None:
+def test_appendonly_is_saved_to_the_config_after_the_aof_has_all_keys(group: list[ServerWithFile]) -> None:
     server = group[0]
     for number in range(100):
         server.ask("SET", f"k{number}", "x")
@@ -225,7 +227,7 @@ def test_a_shard_of_a_cluster_changes_its_primary() -> None:
         assert b"myself,slave" in cluster.call(4, "CLUSTER", "NODES")
 
 
-def test_a_tool_that_reaches_nobody_says_so() -> None:
+def test_a_tool_that_reaches_no_server_reports_it() -> None:
     port = free_port()
     status, output, errors = run_tool(["config", "get", f"127.0.0.1:{port}", "*"])
     assert (status, output) == (1, "") and f"127.0.0.1:{port}: Connection refused" in errors

@@ -1,4 +1,4 @@
-"""The doctor says what will go wrong, with what helps, and nothing of what is right."""
+"""The doctor reports each risk with its remedy, and nothing about a healthy system."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def findings(
     return {finding.kind: finding for finding in examine(evidence)}
 
 
-def test_a_sound_system_has_no_findings() -> None:
+def test_a_healthy_system_has_no_findings() -> None:
     assert findings(node("a:1", PRIMARY), node("b:1", REPLICA)) == {}
 
 
@@ -55,7 +55,7 @@ def test_a_sound_system_has_no_findings() -> None:
         ("persistence", CRITICAL, {"rdb_last_bgsave_status": "err"}),
     ],
 )
-def test_what_a_server_says_of_itself_is_judged(kind: str, severity: str, fields: dict[str, object]) -> None:
+def test_a_servers_info_is_evaluated(kind: str, severity: str, fields: dict[str, object]) -> None:
     found = findings(node("a:1", PRIMARY, **fields), node("b:1", REPLICA))
     assert list(found) == [kind] and found[kind].severity == severity
     assert found[kind].where.startswith("a") and found[kind].remedy
@@ -68,12 +68,12 @@ def test_a_backlog_is_measured_in_seconds() -> None:
     assert found.text == "The backlog lasts 8 s" and "repl-backlog-size 2400mb" in found.remedy
 
 
-def test_copies_on_one_host_count_for_nothing() -> None:
+def test_copies_on_one_host_give_no_redundancy() -> None:
     assert "same-host" in findings(node("a:1", PRIMARY), node("a:2", REPLICA))
     assert "same-host" not in findings(node("a:1", PRIMARY), node("a:2", REPLICA), node("b:1", REPLICA))
 
 
-def test_a_primary_that_forgets_everything_is_graver_than_a_cache() -> None:
+def test_a_primary_without_persistence_is_more_severe_than_a_cache() -> None:
     off = {"save": ""}
     pair = findings(node("a:1", PRIMARY), node("b:1", REPLICA), settings=off)
     assert pair["persistence-off"].where == "b:1" or pair["persistence-off"].severity == CRITICAL
@@ -81,7 +81,7 @@ def test_a_primary_that_forgets_everything_is_graver_than_a_cache() -> None:
     assert alone["persistence-off"].severity == WARNING
 
 
-def test_a_door_without_a_lock_is_grave_where_strangers_pass() -> None:
+def test_a_missing_password_is_severe_on_a_public_address() -> None:
     pair = node("a:1", PRIMARY), node("b:1", REPLICA)
     assert findings(*pair, is_open=True)["no-password"].severity == CRITICAL
     assert (

@@ -11,7 +11,7 @@ from support.sentinels import NAME, SentinelGroup
 from support.servers import start_gossamer, wait_until
 
 
-def test_the_old_primary_is_told_although_a_sentinel_closes_the_connection() -> None:
+def test_the_old_primary_is_demoted_although_a_sentinel_closes_the_connection() -> None:
     with start_gossamer() as server, server.client() as sentinel:
         made: list[Connection] = []
 

@@ -66,7 +66,7 @@ def test_an_archiver_is_no_replica(stage):
         assert b",port=0," in stage.primary.call("INFO")
 
 
-def test_without_config_the_doctor_says_what_it_cannot_tell(stage):
+def test_without_config_the_doctor_reports_what_it_cannot_check(stage):
     found = findings(stage.start("--rename-command", "CONFIG", ""))
     assert "cannot tell" in found["no-password"]["why"] and "no-config" in found
 

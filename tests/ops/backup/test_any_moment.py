@@ -1,8 +1,8 @@
-"""A cluster under load, taken back to random moments: each shard is exactly what its history made of it up to a write,
-and that write is the last one of the moment, within the second that is promised.
+"""A cluster under load is restored to random times. Each shard must equal its history up to the last write of
+that time, within the promised second.
 
-Hundreds of moments are taken from the archive by a few lines that know the three commands of the load, and some by the
-real restore. GOSSAMER_MOMENTS is how many of the latter, GOSSAMER_SEED which ones.
+Hundreds of states are rebuilt from the archive by a few lines that know the three commands of the load, and
+some by the real restore. GOSSAMER_MOMENTS is how many of the latter, GOSSAMER_SEED which ones.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ def play(content: dict[bytes, Content], argv: list[bytes]) -> None:
 
 @pytest.mark.peers
 @pytest.mark.slow
-def test_any_moment_is_what_history_says(tmp_path: Path) -> None:
+def test_a_restore_to_any_time_matches_the_history(tmp_path: Path) -> None:
     pytest.importorskip("zstandard", reason="zstandard is not installed")
     seed = int(os.environ.get("GOSSAMER_SEED", "1"))
     history = History(seed)

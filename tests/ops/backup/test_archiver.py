@@ -1,4 +1,4 @@
-"""The archiver promises only what it has stored, and offers only moments that hold every key."""
+"""The archiver acknowledges only what it has stored, and offers only restore points that hold every key."""
 
 import errno
 import re
@@ -137,7 +137,7 @@ def keys_at(store, backup, window, at_ms):
 
 @pytest.mark.peers
 @pytest.mark.parametrize("taker", ["existing", "slotless", "new"])
-def test_every_moment_on_offer_during_a_reshard_holds_each_key_once(tmp_path, taker):
+def test_every_restorable_time_during_a_reshard_holds_each_key_once(tmp_path, taker):
     keys = sorted(f"{HOT_TAGS[0]}{number}".encode() for number in range(60))
     with ExitStack() as stack:
         system = System(stack, "redis-server", "cluster+replicas", 2, None)

@@ -1,4 +1,4 @@
-"""A backup holds everything or is none, and comes back into other makes and topologies."""
+"""A backup is complete or does not exist, and restores into other implementations and topologies."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def test_a_restore_that_wrote_nothing_leaves_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.peers
-def test_a_replica_as_the_target_is_told(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_replica_as_the_target_is_reported(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     dump = Path(__file__).resolve().parents[2] / "data" / "rdb" / "redis-7.0.rdb"
     with ServerProcess("redis-server", AT_ONCE) as primary, ServerProcess("redis-server") as replica:
         with replica.client() as client:
@@ -105,7 +105,7 @@ def test_a_replica_as_the_target_is_told(tmp_path: Path, capfd: pytest.CaptureFi
 @pytest.mark.peers
 @pytest.mark.parametrize("key", [None, KEY])
 @pytest.mark.parametrize("scans", [False, True])
-def test_a_server_comes_back_in_another_make(
+def test_a_backup_restores_into_another_implementation(
     filled: ServerProcess, tmp_path: Path, key: bytes | None, scans: bool
 ) -> None:
     manifest = save(filled, tmp_path, BackupOptions(key, scans=scans))
@@ -118,7 +118,7 @@ def test_a_server_comes_back_in_another_make(
 
 
 @pytest.mark.peers
-def test_a_cluster_comes_back_with_another_number_of_shards(tmp_path: Path) -> None:
+def test_a_cluster_restores_into_another_number_of_shards(tmp_path: Path) -> None:
     keys = [b"key:%d" % number for number in range(300)]
     with ClusterOfProcesses(["redis-server"], 2, 1, AT_ONCE) as cluster:
         written = dict.fromkeys(keys, b"")
@@ -142,7 +142,7 @@ def test_a_cluster_comes_back_with_another_number_of_shards(tmp_path: Path) -> N
 
 
 @pytest.mark.peers
-def test_a_cluster_with_a_hole_gives_no_backup(tmp_path: Path) -> None:
+def test_a_cluster_with_uncovered_slots_is_not_backed_up(tmp_path: Path) -> None:
     options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
     with ServerProcess("redis-server", options) as server, server.client() as client:
         client.call("CLUSTER", "ADDSLOTSRANGE", 0, 16000)
@@ -152,7 +152,7 @@ def test_a_cluster_with_a_hole_gives_no_backup(tmp_path: Path) -> None:
 
 
 @pytest.mark.peers
-def test_where_nobody_may_replicate_keys_are_scanned_and_it_says_so(tmp_path: Path) -> None:
+def test_without_replication_keys_are_scanned_and_that_is_reported(tmp_path: Path) -> None:
     with ServerProcess("redis-server", ["--rename-command", "PSYNC", ""]) as server:
         with server.client() as client:
             fill(client)
@@ -187,7 +187,7 @@ def test_only_some_keys_go_into_a_live_server(filled: ServerProcess, tmp_path: P
 
 
 @pytest.mark.peers
-def test_keys_keep_the_time_that_they_had_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_keep_their_remaining_ttl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with ServerProcess("redis-server", AT_ONCE) as server, server.client() as client:
         client.call("SET", "short", 1, "EX", 100)
         save(server, tmp_path)
@@ -205,9 +205,7 @@ def test_keys_keep_the_time_that_they_had_left(tmp_path: Path, monkeypatch: pyte
 
 
 @pytest.mark.peers
-def test_a_restore_that_was_killed_goes_on_where_it_was(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_killed_restore_resumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with ServerProcess("redis-server", AT_ONCE) as server, server.client() as client:
         fill(client)
         save(server, tmp_path)
@@ -227,7 +225,7 @@ def test_a_restore_that_was_killed_goes_on_where_it_was(
 
 
 @pytest.mark.peers
-def test_the_proof_finds_what_is_not_equal(
+def test_verification_finds_differences(
     filled: ServerProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = open_place(str(tmp_path))
@@ -247,7 +245,7 @@ def test_the_proof_finds_what_is_not_equal(
 
 
 @pytest.mark.peers
-def test_with_a_key_nothing_is_taken_that_was_not_encrypted(filled: ServerProcess, tmp_path: Path) -> None:
+def test_with_a_key_unencrypted_files_are_rejected(filled: ServerProcess, tmp_path: Path) -> None:
     save(filled, tmp_path)
     with ServerProcess("redis-server") as other, pytest.raises(StoreError, match="is not encrypted"):
         bring(tmp_path, other, key=KEY)
@@ -293,7 +291,7 @@ class FailingUpload:
 
 
 @pytest.mark.peers
-def test_whichever_request_fails_there_is_a_whole_backup_or_none(tmp_path: Path) -> None:
+def test_whichever_request_fails_there_is_a_complete_backup_or_none(tmp_path: Path) -> None:
     with ServerProcess("redis-server", AT_ONCE) as server:
         with server.client() as client:
             client.call("SET", "a", "b")
@@ -336,7 +334,7 @@ def test_a_manifest_that_was_changed_is_refused_with_the_key() -> None:
 
 
 @pytest.mark.peers
-def test_a_sentinel_is_seed_enough(filled: ServerProcess, tmp_path: Path) -> None:
+def test_a_sentinel_is_enough_as_a_seed(filled: ServerProcess, tmp_path: Path) -> None:
     sentinel = SentinelProcess("redis-server", [f"sentinel monitor orders 127.0.0.1 {filled.port} 1"])
     with sentinel:
         sentinel.start()
@@ -381,7 +379,7 @@ class FailingOnce(http.server.BaseHTTPRequestHandler):
 
 
 @pytest.mark.peers
-def test_whichever_request_to_an_object_store_is_lost_the_backup_is_whole(
+def test_whichever_request_to_an_object_store_is_lost_the_backup_is_complete(
     s3: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pytest.importorskip("obstore", reason="obstore is not installed")

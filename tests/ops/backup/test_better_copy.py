@@ -1,4 +1,4 @@
-"""A poorer copy never replaces a better one, and is never chosen over it."""
+"""A worse copy of the data never replaces a better one, and is never chosen over it."""
 
 import json
 import shutil
@@ -111,7 +111,7 @@ def test_a_clock_in_the_future_does_not_remove_a_running_archive(source, tmp_pat
 
 
 @pytest.mark.parametrize("days", [(900, 0), (0, -900)])
-def test_the_last_backup_is_restored_whatever_the_clocks_said(source, target, tmp_path, monkeypatch, days):
+def test_the_last_backup_is_restored_regardless_of_clock_changes(source, target, tmp_path, monkeypatch, days):
     for number, shift in enumerate(days):
         restart(source)  # so that no history orders them
         do(source, f"SET version {number}")
@@ -120,7 +120,7 @@ def test_the_last_backup_is_restored_whatever_the_clocks_said(source, target, tm
     assert run("restore", tmp_path, target) == 0 and do(target, "GET version") == b"1"
 
 
-def test_the_archiver_goes_on_when_the_clock_is_set_back(source, target, tmp_path, monkeypatch):
+def test_the_archiver_continues_when_the_clock_is_set_back(source, target, tmp_path, monkeypatch):
     real = time.time
     with following(source.port, tmp_path) as lines:
         monkeypatch.setattr(time, "time", lambda: real() - 3600)
@@ -246,7 +246,7 @@ def test_a_renamed_command_is_reported_with_its_remedy(target, tmp_path, capfd):
 
 
 @pytest.mark.parametrize("fault", ["replay", "damaged", "absent"])
-def test_snapshot_files_are_judged_by_their_manifest_however_they_are_named(target, tmp_path, fault):
+def test_snapshot_files_are_checked_against_their_manifest_however_they_are_named(target, tmp_path, fault):
     folder = tmp_path / max(path.name for path in (STORES / "cluster").iterdir())
     shutil.copytree(STORES / "cluster" / folder.name, folder)
     files = sorted(folder.glob("shard-*"))

@@ -50,7 +50,7 @@ def test_a_managed_cluster_with_replicas_is_read_by_scan(tmp_path):
 @pytest.mark.parametrize(
     "denied", ["dump", "scan", "select", "function", "function|list", "time", "pexpiretime"]
 )
-def test_a_denied_command_gives_a_whole_backup_or_none(denied, tmp_path):
+def test_a_denied_command_gives_a_complete_backup_or_none(denied, tmp_path):
     with ServerProcess(REDIS) as source:
         do(source, library(), "SET a 1 EX 900", "SELECT 2", "SET b 2")
         wanted = data(source)

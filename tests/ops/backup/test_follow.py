@@ -1,4 +1,4 @@
-"""Every write is archived, and a restore ends at the moment that was asked for."""
+"""Every write is archived, and a restore ends at the requested time."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def settle() -> int:
 
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server", "gossamer"])
-def test_a_restore_ends_at_the_moment_that_was_asked_for(kind: str, tmp_path: Path) -> None:
+def test_a_restore_ends_at_the_requested_time(kind: str, tmp_path: Path) -> None:
     key = KEY if kind == "redis-server" else None
     history: list[tuple[int, Any]] = []
     with ServerProcess(kind, AT_ONCE) as server, server.client() as client:
@@ -130,7 +130,7 @@ def test_a_restore_ends_at_the_moment_that_was_asked_for(kind: str, tmp_path: Pa
 
 
 @pytest.mark.peers
-def test_a_gap_is_told_with_the_size_that_would_have_been_enough(tmp_path: Path) -> None:
+def test_a_gap_is_reported_with_the_backlog_size_that_would_have_been_enough(tmp_path: Path) -> None:
     with ServerProcess("redis-server", [*AT_ONCE, "--repl-backlog-size", "16384"]) as server:
         with server.client() as client, following(server.port, tmp_path) as lines:
             client.call("MULTI")
@@ -185,7 +185,7 @@ def test_a_failover_leaves_no_gap(tmp_path: Path) -> None:
 
 
 @pytest.mark.peers
-def test_a_cluster_comes_back_as_of_a_moment_with_other_shards(tmp_path: Path) -> None:
+def test_a_cluster_restores_to_a_point_in_time_with_other_shards(tmp_path: Path) -> None:
     chance = random.Random(7)
     names = [b"key:%d" % number for number in range(60)]
     recorded: dict[bytes, bytes] = {}
@@ -220,7 +220,7 @@ def test_a_cluster_comes_back_as_of_a_moment_with_other_shards(tmp_path: Path) -
 # -- segments -----------------------------------------------------------------------------------------------
 
 
-def test_segments_join_without_losing_a_byte_or_a_moment(
+def test_segments_join_without_losing_a_byte_or_a_timestamp(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = [1000.0]
@@ -246,7 +246,7 @@ def test_segments_join_without_losing_a_byte_or_a_moment(
     assert b"".join(frames_of(store, segments, 502, until_ms, KEY)) == b"".join(d for _, d in sent[1:31])
 
 
-def test_what_came_late_is_no_moment_to_go_back_to() -> None:
+def test_late_data_is_not_offered_as_a_restore_point() -> None:
     window = Window(100, 900, [], [(100, 150), (400, 500), (450, 600)])
     assert window.periods() == [(150, 400), (600, 900)]
     assert [at for at in (99, 100, 149, 150, 400, 401, 599, 600, 900, 901) if window.holds(at)] == [
@@ -259,7 +259,7 @@ def test_what_came_late_is_no_moment_to_go_back_to() -> None:
     assert Window(100, 900, [], []).periods() == [(100, 900)]
 
 
-def test_a_chain_ends_before_a_gap_and_passes_over_what_is_held_twice() -> None:
+def test_a_chain_ends_before_a_gap_and_skips_overlaps() -> None:
     spans = [(0, 10), (10, 20), (0, 20), (20, 25), (26, 40)]
     files = [f"s/{start:016x}-{end:016x}-1-2.zst" for start, end in spans]
     assert [(each.start, each.end) for each in chain(files, 0)] == [(0, 20), (20, 25)]
@@ -268,7 +268,7 @@ def test_a_chain_ends_before_a_gap_and_passes_over_what_is_held_twice() -> None:
     assert chain(["s/notes.txt"], 0) == []
 
 
-def test_only_whole_commands_and_transactions_pass() -> None:
+def test_only_complete_commands_and_transactions_pass() -> None:
     ping, multi = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$5\r\nMULTI\r\n"
     command, run = b"*2\r\n$3\r\nDEL\r\n$5\r\na\r\nbc\r\n", b"*1\r\n$4\r\nexec\r\n"
     stream = ping + multi + command + command + run + command + multi + command

@@ -1,4 +1,6 @@
-"""A copy follows its source into another make and other shards, and has every write when it is told to switch."""
+"""A live copy follows its source into another implementation and other shards, and has every write at the
+switch.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +78,7 @@ def copying(source: int, target: int, **options: object) -> Iterator[Running]:
 
 
 @pytest.mark.peers
-def test_a_server_moves_to_another_make_with_its_transactions_and_databases() -> None:
+def test_a_server_moves_to_another_implementation_with_its_transactions_and_databases() -> None:
     with ServerProcess("valkey-server", AT_ONCE) as source, ServerProcess("redis-server") as target:
         with source.client() as client, target.client() as other:
             fill(client)

@@ -211,7 +211,7 @@ def test_an_interrupted_selective_restore_resumes(source, target, monkeypatch):
     assert data(target) == data(source)
 
 
-def test_libraries_are_carried_without_keys_or_said_to_be_left_out(source, target):
+def test_libraries_are_carried_without_keys_or_reported_as_omitted(source, target):
     do(source, library())
     assert "left out because of --keys: lib" in succeeds("restore", source, target, "--keys", "*")
     for options in ([], ["--db", 0]):
@@ -287,7 +287,7 @@ def test_a_full_disk_is_blamed_on_the_file(tmp_path):
 
 
 @pytest.mark.parametrize("options", [[], ["--db", 0], ["--into-db", 0]])
-def test_if_empty_does_not_take_half_of_an_older_backup_for_data(
+def test_if_empty_does_not_mistake_a_partial_older_restore_for_data(
     source, target, monkeypatch, tmp_path, options
 ):
     def interrupt():
@@ -334,7 +334,7 @@ def test_a_huge_value_is_not_in_memory_beside_the_existing_one(source, target, t
         assert do(target, "GETRANGE big -1 -1") == last.encode()
 
 
-def test_compare_tells_stream_bookkeeping_from_content(source, target):
+def test_compare_distinguishes_stream_metadata_from_content(source, target):
     do(source, "XADD s 1 a b", "XGROUP CREATE s g 0")
     succeeds("restore", source, target)
     words = ["compare", source, target, "--rechecks", 0]
@@ -344,7 +344,7 @@ def test_compare_tells_stream_bookkeeping_from_content(source, target):
     assert "different value: s" in fails(*words, status=3)
 
 
-def test_the_base_of_an_aof_is_not_taken_for_all_of_it(target, tmp_path):
+def test_the_base_of_an_aof_is_not_mistaken_for_the_whole_aof(target, tmp_path):
     base, write = (MODULES / "stack74-plain.rdb").read_bytes(), b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n"
     (tmp_path / "dir").mkdir()
     files = {"dir/a.1.base.rdb": base, "dir/a.1.incr.aof": write, "a.aof": base + write, "two": base * 2}
@@ -359,7 +359,7 @@ def test_the_base_of_an_aof_is_not_taken_for_all_of_it(target, tmp_path):
     succeeds("compare", tmp_path / "padded", tmp_path / "dir/a.1.base.rdb")
 
 
-def test_a_linked_or_renamed_backup_is_not_taken_for_none(source, target, tmp_path):
+def test_a_linked_or_renamed_backup_is_recognized(source, target, tmp_path):
     do(source, "SET a 1")
     (tmp_path / "key").write_text("ab" * 32)
     succeeds("backup", source, tmp_path / "store", "--key-file", tmp_path / "key")
@@ -391,7 +391,7 @@ def test_a_selective_copy_by_scan_reads_only_the_selected_keys(source, target):
     assert list(data(target)) == [(0, b"app:1")]
 
 
-def test_a_full_target_is_not_taken_for_one_that_forbids_the_marker(source, target):
+def test_a_full_target_is_not_mistaken_for_one_that_forbids_the_marker(source, target):
     do(source, "SET a 1")
     do(target, "CONFIG SET maxmemory 1")
     output = fails("restore", source, target)

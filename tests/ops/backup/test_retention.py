@@ -67,7 +67,7 @@ def leaving(store, rules):
     return removable(store, backups_in(store)[-1], parse_keep(rules) if rules else {}, NOW)
 
 
-def test_the_newest_of_each_period_is_kept_and_leftovers_go(store):
+def test_the_newest_of_each_period_is_kept_and_leftovers_are_deleted(store):
     names = [backup_at(store, NOW - timedelta(hours=12 * number)) for number in range(60)]
     old_leftover = backup_at(store, NOW - timedelta(days=2, hours=1), False)
     backup_at(store, NOW - timedelta(hours=1), False)
@@ -236,7 +236,7 @@ def test_a_backup_set_aside_by_name_outlives_the_nightly_retention(server, store
 
 
 @pytest.mark.peers
-def test_the_startup_restore_takes_no_store_error_for_an_empty_store(server, tmp_path):
+def test_the_startup_restore_does_not_mistake_a_store_error_for_an_empty_store(server, tmp_path):
     call(server, "FLUSHALL")
     for name in ("cut", "lost", "several"):
         shutil.copytree(STORES / "cluster", tmp_path / name)

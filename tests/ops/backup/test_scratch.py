@@ -38,7 +38,7 @@ def test_a_signal_ends_the_server_and_removes_its_files(number):
     assert not os.path.exists(os.path.dirname(path))
 
 
-def test_the_signal_handlers_are_put_back():
+def test_the_signal_handlers_are_restored():
     before = signal.getsignal(signal.SIGTERM)
     ScratchServer().close()
     assert signal.getsignal(signal.SIGTERM) == before

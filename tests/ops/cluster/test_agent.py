@@ -79,7 +79,7 @@ def start_agent(records: Records, *more: str) -> subprocess.Popen[bytes]:
 
 
 @pytest.mark.peers
-def test_two_agents_make_one_cluster_that_grows_with_what_dns_says(records: Records) -> None:
+def test_two_agents_make_one_cluster_that_grows_with_dns(records: Records) -> None:
     with ClusterOfProcesses(["redis-server"], shards=4, replicas=1, join=False) as nodes:
         ports = [node.port for node in nodes.nodes]
         at = f"127.0.0.1:{ports[0]}"

@@ -1,4 +1,4 @@
-"""`gossamer cluster fix` heals what a broken move leaves, and no key is lost over it."""
+"""`gossamer cluster fix` repairs what a broken move leaves, and no key is lost."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def value(cluster: ClusterOfProcesses, key: str) -> bytes:
     return found
 
 
-def test_a_move_that_was_broken_off_is_ended(cluster: ClusterOfProcesses) -> None:
+def test_an_interrupted_move_is_finished(cluster: ClusterOfProcesses) -> None:
     cluster.call(0, "SET", KEY, "here")
     cluster.call(1, "CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.node_id(0))
     cluster.call(0, "CLUSTER", "SETSLOT", 0, "MIGRATING", cluster.node_id(1))
@@ -99,7 +99,7 @@ def test_two_values_of_one_key_are_both_kept(cluster: ClusterOfProcesses, journa
     assert cluster.call(1, "CLUSTER", "COUNTKEYSINSLOT", 0) == b":0\r\n"
 
 
-def test_slots_that_nobody_serves_go_to_who_has_their_keys(cluster: ClusterOfProcesses) -> None:
+def test_uncovered_slots_go_to_the_node_that_has_their_keys(cluster: ClusterOfProcesses) -> None:
     cluster.call(0, "SET", KEY, "found")
     for index in range(3):
         cluster.call(index, "CLUSTER", "DELSLOTS", 0, 16383)

@@ -162,7 +162,7 @@ class ToyCluster:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_any_story_ends_in_one_cluster(seed: int) -> None:
+def test_any_sequence_of_events_ends_in_one_cluster(seed: int) -> None:
     rng = random.Random(seed)
     world = ToyCluster(rng)
     world.add(5)
@@ -195,7 +195,7 @@ def test_any_story_ends_in_one_cluster(seed: int) -> None:
     world.check_whole()
 
 
-def test_there_is_no_second_cluster_where_a_first_one_may_live() -> None:
+def test_no_second_cluster_is_created_while_a_first_may_exist() -> None:
     world = ToyCluster(random.Random(1))
     world.add(6)
     assert "does not answer" in world.settle(DesiredLayout(3, 1), has_lived=True)
@@ -218,7 +218,7 @@ def test_two_clusters_are_left_alone() -> None:
     assert all(set(world.nodes[name].known) == first for name in first)
 
 
-def test_a_node_with_keys_of_its_own_is_not_taken_in() -> None:
+def test_a_node_with_keys_of_its_own_is_not_admitted() -> None:
     world = ToyCluster(random.Random(1))
     world.add(6)
     stranger = next(iter(world.nodes))

@@ -46,7 +46,7 @@ def slots(cluster: ClusterOfProcesses, index: int) -> list[str]:
 
 
 @pytest.mark.peers
-def test_a_reshard_killed_at_any_request_or_reply_goes_on(
+def test_a_reshard_killed_at_any_request_or_reply_resumes(
     cluster: ClusterOfProcesses, journals: Path
 ) -> None:
     for key in FIRST_SLOT_KEYS:

@@ -1,7 +1,7 @@
-"""What `gossamer cluster` says, beside redis-cli --cluster and valkey-cli --cluster in the same state.
+"""The output of `gossamer cluster`, beside redis-cli --cluster and valkey-cli --cluster in the same state.
 
-Lines that only Gossamer has (what a plan costs, which nodes disagree) are left out; all others are equal to the byte,
-as are the exit status and what goes to standard error.
+Lines that only Gossamer has (what a plan costs, which nodes disagree) are left out; all others are equal to
+the byte, as are the exit status and what goes to standard error.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def same(program: str, words: list[str], answers: str = "") -> str:
     return shown
 
 
-def test_reading_verbs_say_the_same(peer: tuple[str, ClusterOfProcesses]) -> None:
+def test_read_only_verbs_print_the_same(peer: tuple[str, ClusterOfProcesses]) -> None:
     program, cluster = peer
     for node in (cluster.nodes[0], cluster.nodes[4]):
         at = f"127.0.0.1:{node.port}"
@@ -109,7 +109,7 @@ def test_refusals_are_the_same(peer: tuple[str, ClusterOfProcesses]) -> None:
             same(program, words)
 
 
-def test_an_open_slot_is_told_and_stops_what_would_move_others(peer: tuple[str, ClusterOfProcesses]) -> None:
+def test_an_open_slot_is_reported_and_blocks_moving_others(peer: tuple[str, ClusterOfProcesses]) -> None:
     program, cluster = peer
     at, ids = f"127.0.0.1:{cluster.nodes[0].port}", [cluster.node_id(index) for index in range(3)]
     cluster.call(0, "CLUSTER", "SETSLOT", 5, "MIGRATING", ids[1])
@@ -125,7 +125,7 @@ def test_an_open_slot_is_told_and_stops_what_would_move_others(peer: tuple[str, 
             cluster.call(index, "CLUSTER", "SETSLOT", 5, "STABLE")
 
 
-def test_a_reshard_without_options_asks_for_them(peer: tuple[str, ClusterOfProcesses]) -> None:
+def test_a_reshard_without_options_prompts_for_them(peer: tuple[str, ClusterOfProcesses]) -> None:
     """Redis-cli asks the same, but reads a pipe in one gulp: there is no comparing."""
     _, cluster = peer
     ids = [cluster.node_id(index) for index in range(3)]

@@ -50,7 +50,7 @@ def test_by_load_the_heavy_slots_are_shared_out_and_the_light_ones_stay() -> Non
     assert by_load(shares, loads) == [[Move(0, "a", "b")]]
 
 
-def test_replicas_stand_away_from_their_primary_and_from_each_other() -> None:
+def test_replicas_are_placed_away_from_their_primary_and_each_other() -> None:
     hosts = {name: f"host{index % 3}" for index, name in enumerate("abcdefghi")}
     members = [member(name, host) for name, host in hosts.items()]
     ordered = over_hosts(members)
@@ -86,7 +86,7 @@ def test_the_pace_follows_how_long_keys_take(monkeypatch: pytest.MonkeyPatch) ->
     assert fixed.keys == 10
 
 
-def test_a_journal_is_found_by_the_same_words_until_the_work_is_done(tmp_path: Path) -> None:
+def test_a_journal_is_found_by_the_same_arguments_until_the_work_is_done(tmp_path: Path) -> None:
     moves = [Move(1, "a", "b"), Move(2, "a", "b"), Move(9, "a", "c")]
     assert Journal("reshard", ["x"], str(tmp_path)).write({"moves": moves_to_journal(moves)}) == ""
     assert Journal("reshard", ["y"], str(tmp_path)).read() == {}
@@ -98,5 +98,5 @@ def test_a_journal_is_found_by_the_same_words_until_the_work_is_done(tmp_path: P
     assert "no journal in" in Journal("reshard", ["x"], "/proc/none").write({})
 
 
-def test_ranges_are_written_short() -> None:
+def test_ranges_are_abbreviated() -> None:
     assert ranges_text([5, 1, 2, 3, 9]) == "1-3,5,9"

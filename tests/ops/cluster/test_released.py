@@ -37,6 +37,6 @@ def test_an_interrupted_reshard_resumes_after_an_upgrade(tmp_path):
         assert [cluster.call(1, "GET", tag_of(slot))[:3] for slot in range(3)] == [b"$-1", b"$-1", b"-MO"]
 
 
-def test_an_unheard_claim_is_still_in_doubt():
+def test_an_unconfirmed_claim_is_still_verified():
     state = read_file((DATA / "nodes-unheard.conf").read_bytes(), 1)
     assert state.is_in_doubt() and state.myself.owns(7)

@@ -74,7 +74,7 @@ def test_a_cluster_of_redis_becomes_one_of_valkey_under_writes() -> None:
         assert run(["check", places(new)[0]])[0] == 0, "nothing was changed"
 
 
-def test_a_move_goes_on_however_often_it_is_killed() -> None:
+def test_a_move_resumes_however_often_it_is_killed() -> None:
     with (
         ClusterOfProcesses(["redis-server"], arguments=QUICK) as old,
         ClusterOfProcesses(["redis-server"], arguments=QUICK, join=False) as new,

@@ -162,7 +162,7 @@ def test_a_killed_primary_is_replaced_in_both_directions(peer):
 
 
 @pytest.mark.peers
-def test_a_cut_off_redis_primary_is_given_no_slot(monkeypatch):
+def test_a_partitioned_redis_primary_is_given_no_slot(monkeypatch):
     with ProxiedCluster(["redis-server-8.8"], 2, 1, QUICK) as cluster:
         for index in cluster.indices():
             cluster.call(index, "CONFIG", "SET", "cluster-node-timeout", 600_000)

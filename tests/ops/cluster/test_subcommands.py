@@ -36,7 +36,7 @@ def places(cluster: ClusterOfProcesses) -> list[str]:
     return [f"127.0.0.1:{node.port}" for node in cluster.nodes]
 
 
-def test_create_killed_at_each_step_makes_one_whole_cluster(nodes: ClusterOfProcesses) -> None:
+def test_create_killed_at_each_step_makes_one_complete_cluster(nodes: ClusterOfProcesses) -> None:
     words = ["create", "--replicas", "1", *places(nodes)]
     step = 1
     while not run_until([*words, "--yes"], step):  # the next run goes on where the one before was killed
@@ -49,7 +49,7 @@ def test_create_killed_at_each_step_makes_one_whole_cluster(nodes: ClusterOfProc
     assert status == 1 and "is not empty" in output, "a cluster that is whole is no half of another one"
 
 
-def test_create_names_who_cannot_reach_whom(nodes: ClusterOfProcesses) -> None:
+def test_create_names_the_nodes_that_cannot_reach_each_other(nodes: ClusterOfProcesses) -> None:
     hidden = nodes.nodes[1]
     hidden.stop()
     wrong_bus = ["--cluster-announce-bus-port", str(free_port())]
@@ -61,7 +61,7 @@ def test_create_names_who_cannot_reach_whom(nodes: ClusterOfProcesses) -> None:
         assert f"cannot reach 127.0.0.1:{again.port} on its bus port {wrong_bus[1]}" in output
 
 
-def test_a_cluster_grows_is_balanced_restarted_and_forgets_its_dead(
+def test_a_cluster_grows_is_balanced_restarted_and_forgets_dead_nodes(
     nodes: ClusterOfProcesses, tmp_path: Path
 ) -> None:
     at = places(nodes)
@@ -156,7 +156,7 @@ def test_up_and_down_keep_a_cluster_with_its_data(server: str, tmp_path: Path) -
         assert run(["down", *words])[0] == 0
 
 
-def test_slots_move_between_makes_with_their_keys() -> None:
+def test_slots_move_between_implementations_with_their_keys() -> None:
     with ClusterOfProcesses(["redis-server", "valkey-server", "gossamer"]) as mixed:
         mixed.call(0, "SET", "{06S}", "kept")
         mixed.call(0, "ZADD", "{06S}z", 1, "a")

@@ -5,7 +5,7 @@ from gossamer.ops.common.targets import Address
 from support.servers import ServerProcess
 
 
-def test_the_length_of_a_large_argument_leaves_with_the_start_of_its_request(monkeypatch):
+def test_the_length_of_a_large_argument_is_sent_with_the_start_of_its_request(monkeypatch):
     """Redis 8.8 falls silent if it reads them apart and the length exceeds proto-max-bulk-len."""
     with ServerProcess("gossamer") as server, Connection(Address("127.0.0.1", server.port)) as connection:
         writes, send = [], connection.send_bytes

@@ -1,4 +1,4 @@
-"""One seed is enough: the tools find the whole system, whoever made its servers."""
+"""One seed is enough: the tools find the whole system, whichever implementation its servers are."""
 
 import pytest
 
@@ -17,7 +17,7 @@ dd 10.0.0.4:7000@17000 slave,fail zz 0 0 3 connected
 """
 
 
-def test_cluster_nodes_tells_slots_open_slots_and_names() -> None:
+def test_cluster_nodes_gives_slots_open_slots_and_names() -> None:
     first, second, third, _ = parse_nodes(NODES, ASKED)
     assert (first.address, first.bus_port, first.hostname) == (
         Address("10.0.0.1", 7000),
@@ -32,7 +32,7 @@ def test_cluster_nodes_tells_slots_open_slots_and_names() -> None:
     )
 
 
-def test_replicas_stand_with_their_primary_and_orphans_alone() -> None:
+def test_replicas_are_grouped_with_their_primary_and_orphans_alone() -> None:
     shards = shards_of(parse_nodes(NODES, ASKED))
     assert [[node.node_id for node in shard.nodes()] for shard in shards] == [["aa", "cc"], ["bb"], ["dd"]]
 
@@ -42,7 +42,7 @@ def at(*servers: ServerProcess) -> tuple[Address, ...]:
 
 
 @pytest.mark.peers
-def test_a_cluster_of_mixed_makes_is_found_from_any_node_past_a_dead_seed() -> None:
+def test_a_mixed_cluster_is_discovered_from_any_node_despite_a_dead_seed() -> None:
     makes = ["redis-server"] * 3 + [
         "valkey-server"
     ] * 3  # a replica of Redis 7.0 could not load what Valkey 8 writes
@@ -78,7 +78,7 @@ def test_a_chain_of_replicas_is_found_from_its_end(kind: str) -> None:
 
 
 @pytest.mark.peers
-def test_a_sentinel_tells_of_its_primary_by_name() -> None:
+def test_a_sentinel_gives_its_primary_by_name() -> None:
     with ServerProcess("redis-server") as primary:
         program_of("redis-sentinel")
         directory = primary.directory / "sentinel.conf"
@@ -94,7 +94,7 @@ def test_a_sentinel_tells_of_its_primary_by_name() -> None:
             assert system.shards[0].primary.address == at(primary)[0]
 
 
-def test_a_password_opens_the_door_and_a_wrong_one_is_told_with_the_address() -> None:
+def test_a_password_is_used_and_a_wrong_one_is_reported_with_the_address() -> None:
     with ServerProcess("gossamer", ["--requirepass", "secret"]) as server:
         address = at(server)[0]
         with Connection(address, Access(password="secret")) as connection:
@@ -105,7 +105,7 @@ def test_a_password_opens_the_door_and_a_wrong_one_is_told_with_the_address() ->
             Connection(address, Access(password="wrong"))
 
 
-def test_where_nobody_listens_the_address_and_the_reason_are_told() -> None:
+def test_a_refused_connection_is_reported_with_address_and_reason() -> None:
     address = Address("127.0.0.1", free_port())
     with pytest.raises(Unreachable, match=f"{address}: Connection refused"):
         discover(Target((address,)))

@@ -69,7 +69,7 @@ def test_a_temporary_error_does_not_lower_the_quality_of_a_backup(source, reply,
     assert status == 1 and "SCAN" not in output + errors
 
 
-def test_following_says_what_works_instead(source, tmp_path):
+def test_following_suggests_an_alternative(source, tmp_path):
     with denying(source, REPLICATION, DENIALS[0]) as managed:
         status, _, errors = run_tool(["backup", "follow", str(managed), str(tmp_path)])
     assert status == 1 and "needs replication" in errors
@@ -101,7 +101,7 @@ def test_a_service_older_than_functions_has_none_to_lose(source, tmp_path):
         assert "5 keys" in succeed(f"backup {managed} {tmp_path}")
 
 
-def test_a_cluster_that_calls_itself_standalone_is_read_whole(tmp_path):
+def test_a_cluster_that_calls_itself_standalone_is_read_completely(tmp_path):
     ports = {}
 
     def disguise(text):

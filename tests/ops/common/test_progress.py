@@ -1,4 +1,4 @@
-"""The bar: where it is drawn, where it is not, and what it says."""
+"""The progress bar: where it is drawn, and what it shows."""
 
 import io
 
@@ -28,7 +28,7 @@ def work(progress: Progress, clock: Clock, steps: int, step_s: float) -> None:
     progress.end()
 
 
-def test_nothing_is_written_where_nobody_looks():
+def test_nothing_is_written_without_a_terminal():
     stream = io.StringIO()
     clock = Clock()
     work(Progress(stream, None, clock), clock, 100, 1.0)
@@ -54,7 +54,7 @@ def test_a_terminal_shows_one_line_that_is_gone_at_the_end():
     assert shown[-2].strip() == "" and shown[-1] == ""
 
 
-def test_a_terminal_is_not_drawn_on_more_often_than_people_see():
+def test_terminal_redraws_are_rate_limited():
     stream = Terminal()
     clock = Clock()
     work(Progress(stream, None, clock), clock, 10_000, 0.001)
@@ -70,7 +70,7 @@ def test_a_log_gets_a_line_for_each_tenth_when_that_is_asked_for():
     assert lines[-1].startswith("dump.rdb  100%")
 
 
-def test_a_terminal_can_be_told_to_show_nothing():
+def test_terminal_progress_can_be_disabled():
     stream = Terminal()
     clock = Clock()
     work(Progress(stream, False, clock), clock, 10, 1.0)
@@ -87,11 +87,11 @@ def test_a_terminal_can_be_told_to_show_nothing():
         (1 << 62, "4194304.0 TiB"),
     ],
 )
-def test_a_size_for_people(size: int, text: str):
+def test_human_readable_sizes(size: int, text: str):
     assert size_text(size) == text
 
 
-def test_a_duration_for_people():
+def test_human_readable_durations():
     assert [duration_text(seconds) for seconds in (0.2, 59.4, 61, 3600)] == [
         "0 s",
         "59 s",

@@ -1,4 +1,4 @@
-"""What users write where a server is asked for."""
+"""The syntax of targets."""
 
 from pathlib import Path
 
@@ -40,7 +40,7 @@ def test_an_address_prints_as_it_is_written() -> None:
 @pytest.mark.parametrize(
     "text", ["host:", "host:0", "host:65536", "host:7a", "host:-1", "[::1", "[::1]7000", "host:٣", "-1"]
 )
-def test_what_is_no_address_is_refused_with_its_text(text: str) -> None:
+def test_an_invalid_address_is_rejected_with_its_text(text: str) -> None:
     with pytest.raises(TargetError, match="not a"):
         parse_address(text)
 
@@ -57,7 +57,7 @@ def test_what_is_no_address_is_refused_with_its_text(text: str) -> None:
         ("redis://secret@host", "", "secret"),
     ],
 )
-def test_user_and_password_stand_before_or_behind_the_host(text: str, user: str, password: str) -> None:
+def test_user_and_password_may_precede_or_follow_the_host(text: str, user: str, password: str) -> None:
     target = parse_target(text)
     assert (target.access.user, target.access.password) == (user, password)
     assert target.seeds[0].host == "host"
@@ -72,7 +72,7 @@ def test_a_url_may_name_the_database_and_ask_for_tls() -> None:
 
 
 @pytest.mark.parametrize("text", ["http://host", "redis://host/x", "redis://host:99999", "redis://[::1"])
-def test_a_url_that_no_server_has_is_refused(text: str) -> None:
+def test_an_unsupported_url_is_rejected(text: str) -> None:
     with pytest.raises(TargetError):
         parse_target(text)
 
@@ -83,7 +83,7 @@ def write_names(tmp_path: Path, text: str) -> Path:
     return path
 
 
-def test_a_name_stands_for_seeds_and_access(tmp_path: Path) -> None:
+def test_a_name_resolves_to_seeds_and_credentials(tmp_path: Path) -> None:
     path = write_names(
         tmp_path,
         '[orders]\nseeds = ["a", "b:7"]\nuser = "ada"\npassword-command = "echo secret"\n'
@@ -106,14 +106,14 @@ def test_a_name_stands_for_seeds_and_access(tmp_path: Path) -> None:
         ("seeds = ['a']", "outside of a"),
     ],
 )
-def test_a_name_that_says_too_little_or_too_much_is_refused(
+def test_an_incomplete_or_conflicting_named_target_is_rejected(
     tmp_path: Path, text: str, complaint: str
 ) -> None:
     with pytest.raises(TargetError, match=complaint):
         named_target("orders", write_names(tmp_path, text), Access())
 
 
-def test_the_password_of_the_environment_counts_where_none_is_given(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_password_of_the_environment_is_the_default(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
     assert access_from_environment(Access()).password == "secret"
     assert access_from_environment(Access("", "mine")).password == "mine"
@@ -133,13 +133,13 @@ def test_a_password_does_not_show_in_messages() -> None:
         ("sftp://ada@host", "sftp://ada@host"),
     ],
 )
-def test_no_complaint_about_a_target_tells_its_password(word: str, shown: str) -> None:
+def test_no_error_about_a_target_reveals_its_password(word: str, shown: str) -> None:
     with pytest.raises(TargetError) as caught:
         parse_target(word)
     assert shown in str(caught.value) and "s3c" not in str(caught.value)
 
 
-def test_neither_does_one_about_a_file_or_a_store(capfd: pytest.CaptureFixture[str]) -> None:
+def test_no_error_about_a_file_or_a_store_reveals_a_password(capfd: pytest.CaptureFixture[str]) -> None:
     for words in (
         "rdb ada:s3cret@host:x",
         "backup list redis://ada:s3cret@host",
@@ -185,7 +185,7 @@ def test_an_ambiguous_target_is_not_guessed(text):
         "redis://h?db=1&sentinel_password=s3c",
     ],
 )
-def test_a_password_is_hidden_whole_in_every_form(text):
+def test_a_password_is_hidden_completely_in_every_form(text):
     assert "s3c" not in str(TargetError(f"{text}: failed"))
 
 

@@ -65,7 +65,7 @@ def test_it_is_not_read_when_a_sentinel_lists_it(servers):
     assert feed.node is primary
 
 
-def test_it_is_not_taken_for_the_primary_of_a_replica(servers):
+def test_it_is_not_mistaken_for_the_primary_of_a_replica(servers):
     primary, replica, other = servers
     with pytest.raises(DataError, match="its primary cannot be reached"):
         SystemRouter(parse_target(at(replica)), misdirecting(primary, other))

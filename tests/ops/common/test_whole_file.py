@@ -1,4 +1,4 @@
-"""What the tools write is there as a whole or not at all, whoever else writes it and whatever it is."""
+"""The tools write a file completely or not at all, also with concurrent writers and special files."""
 
 import os
 
@@ -7,7 +7,7 @@ import pytest
 from gossamer.ops.common.whole_file import WholeFile
 
 
-def test_a_file_has_its_name_when_it_is_whole(tmp_path):
+def test_a_file_gets_its_name_only_when_complete(tmp_path):
     (tmp_path / "name.incomplete").write_bytes(b"of a run that was killed, and longer")
     with WholeFile(tmp_path / "name") as file:
         file.write(b"new")
@@ -15,7 +15,7 @@ def test_a_file_has_its_name_when_it_is_whole(tmp_path):
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"name": b"new"}
 
 
-def test_what_is_given_up_leaves_what_was_there(tmp_path):
+def test_an_aborted_write_keeps_the_old_file(tmp_path):
     (tmp_path / "name").write_bytes(b"old")
     with pytest.raises(ZeroDivisionError), WholeFile(tmp_path / "name") as file:
         file.write(b"new")

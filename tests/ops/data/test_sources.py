@@ -36,21 +36,21 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_packed_or_not_by_name_pattern_or_folder_the_bytes_are_the_same(folder: Path) -> None:
+def test_compressed_or_not_by_name_pattern_or_folder_the_bytes_are_the_same(folder: Path) -> None:
     for words in ([str(folder)], [str(folder / "*.rdb*")], [str(folder / f) for f in ("a.rdb", "b.rdb.gz")]):
         found = sources_of(words)
         assert len(found) >= 2
         assert all(whole(source.open()) == CONTENT for source in found)
 
 
-def test_what_was_taken_ends_at_the_size_that_was_stated(folder: Path) -> None:
+def test_a_source_ends_at_its_stated_size(folder: Path) -> None:
     for source in sources_of([str(folder)]):
         stream = source.open()
         whole(stream)
         assert stream.taken_bytes == source.size_bytes
 
 
-def test_standard_input_is_a_minus(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_dash_means_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(gzip.compress(CONTENT))))
     assert whole(sources_of(["-"])[0].open()) == CONTENT
 
@@ -65,12 +65,12 @@ def test_standard_input_is_a_minus(monkeypatch: pytest.MonkeyPatch) -> None:
         ("127.0.0.1:1", "127.0.0.1:1"),
     ],
 )
-def test_what_cannot_be_found_is_told_by_name(word: str, part: str) -> None:
+def test_a_missing_source_is_named(word: str, part: str) -> None:
     with pytest.raises(SourceError, match=part.replace("*", ".")):
         sources_of([word])
 
 
-def test_a_file_that_is_cut_short_is_an_error_with_its_name(folder: Path) -> None:
+def test_a_truncated_file_is_an_error_with_its_name(folder: Path) -> None:
     path = folder / "b.rdb.gz"
     path.write_bytes(path.read_bytes()[:-30])
     with pytest.raises(SourceError, match=r"b\.rdb\.gz"):
@@ -124,7 +124,7 @@ def names_of(stream: SourceStream) -> set[tuple[int, bytes]]:
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server", "gossamer"])
 @pytest.mark.parametrize("diskless", ["yes", "no"])
-def test_a_live_server_gives_all_its_keys_without_a_file_of_ours(kind: str, diskless: str) -> None:
+def test_a_live_server_gives_all_its_keys_without_a_temporary_file(kind: str, diskless: str) -> None:
     options = ["--repl-diskless-sync", diskless, "--repl-diskless-sync-delay", "0"]
     with ServerProcess(kind, options) as server, server.client() as client:
         fill(client)

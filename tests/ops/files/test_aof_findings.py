@@ -1,4 +1,4 @@
-"""What is found in one append only file: where it can be cut, what that leaves, and what stands behind damage."""
+"""What is found in one append only file: where it can be cut, what that leaves, and what follows the damage."""
 
 import io
 import random
@@ -47,7 +47,7 @@ def complete_commands(data: bytes) -> int:
     return sum(1 for _ in commands_of(data))
 
 
-def test_a_sound_file_is_counted():
+def test_a_valid_file_is_counted():
     recording = recorded(True)
     findings = findings_of(recording.data())
     assert findings.fault is None
@@ -58,7 +58,7 @@ def test_a_sound_file_is_counted():
     assert (findings.first_timestamp_s, findings.last_timestamp_s) == (1_700_000_000, 1_700_000_030)
 
 
-def test_an_empty_file_is_sound():
+def test_an_empty_file_is_valid():
     assert findings_of(b"").fault is None
 
 
@@ -79,7 +79,7 @@ def test_every_cut_is_kept_up_to_its_longest_complete_prefix(checksums: bool):
         assert fault.lost_commands - fault.found_commands == findings.commands - fault.keep_commands
 
 
-def test_every_flipped_bit_of_a_file_with_check_sums_is_found_and_never_kept():
+def test_every_flipped_bit_of_a_file_with_checksums_is_found_and_never_kept():
     data = recorded(True, 16).data()
     for index in range(len(data)):
         for bit in range(8):
@@ -92,7 +92,7 @@ def test_every_flipped_bit_of_a_file_with_check_sums_is_found_and_never_kept():
             assert findings_of(data[: fault.keep_bytes]).fault is None
 
 
-def test_a_wrong_check_sum_costs_its_batch_and_what_follows():
+def test_a_wrong_checksum_costs_its_batch_and_what_follows():
     sums = ChecksumState()
     pieces: list[bytes] = []
     for number in range(3):
@@ -111,7 +111,7 @@ def test_a_wrong_check_sum_costs_its_batch_and_what_follows():
     assert fault.lost_commands == 5
 
 
-def test_damage_without_check_sums_is_cut_behind_the_last_complete_unit():
+def test_damage_without_checksums_is_truncated_after_the_last_complete_unit():
     unit = command(b"MULTI") + SET + SET + command(b"EXEC")
     for before, kept, commands in ((SET * 3, 3 * len(SET), 3), (SET + unit, len(SET + unit), 5)):
         damaged = bytearray(before + SET + SET)
@@ -130,7 +130,7 @@ def test_damage_inside_a_unit_costs_the_whole_unit():
     assert fault.doing == f"in the transaction that begins at offset {len(SET)}"
 
 
-def test_a_tear_says_where_it_is_and_what_of():
+def test_a_torn_write_is_reported_with_its_position_and_kind():
     fault = findings_of(SET + SET[:-4]).fault
     assert fault is not None
     assert fault.reason == "The file ends inside a command"
@@ -145,7 +145,7 @@ def test_a_tear_says_where_it_is_and_what_of():
     assert fault.reason == "The file ends inside an annotation"
 
 
-def test_a_damaged_length_that_looks_like_a_tear_is_told_by_the_commands_behind_it():
+def test_a_damaged_length_is_distinguished_from_a_torn_write_by_the_commands_after_it():
     damaged = bytearray(SET * 20)
     damaged[len(SET) + 14 : len(SET) + 15] = b"99999"
     fault = findings_of(bytes(damaged)).fault
@@ -162,7 +162,7 @@ def test_a_damaged_length_that_looks_like_a_tear_is_told_by_the_commands_behind_
         (SET + command(b"EXEC"), "EXEC without MULTI"),
     ],
 )
-def test_units_that_do_not_fit_are_damage(data: bytes, reason: str):
+def test_unbalanced_transactions_are_damage(data: bytes, reason: str):
     fault = findings_of(data + SET).fault
     assert fault is not None and fault.kind == DAMAGED
     assert fault.reason == reason
@@ -192,7 +192,7 @@ def test_damage_of_the_snapshot_cannot_be_cut_away():
         assert fault is not None and fault.kind == SNAPSHOT_DAMAGED
 
 
-def test_check_sums_behind_a_snapshot_hold_and_a_wrong_one_cuts_back_to_it():
+def test_checksums_after_a_preamble_hold_and_a_wrong_one_truncates_back_to_it():
     base = snapshot(2)
     sums = ChecksumState(len(base))
     sums.add(SET)
@@ -204,7 +204,7 @@ def test_check_sums_behind_a_snapshot_hold_and_a_wrong_one_cuts_back_to_it():
     assert fault is not None and fault.keep_bytes == len(base)
 
 
-def test_a_time_is_cut_at_the_first_annotation_behind_it():
+def test_truncating_to_a_time_cuts_at_the_first_later_annotation():
     first, second, third = (timestamp(1000 + number) for number in range(3))
     data = first + SET + second + SET + SET + third + SET
     for until_s, items in ((1000, first + SET), (1001, first + SET + second + SET + SET), (999, b"")):
@@ -216,7 +216,7 @@ def test_a_time_is_cut_at_the_first_annotation_behind_it():
     assert findings_of(data, 1002).cut is None
 
 
-def test_a_time_within_a_unit_cuts_in_front_of_the_unit():
+def test_a_time_within_a_unit_truncates_before_the_unit():
     data = SET + command(b"MULTI") + SET + timestamp(1000) + SET + command(b"EXEC")
     cut = findings_of(data, 999).cut
     assert cut is not None
@@ -224,7 +224,7 @@ def test_a_time_within_a_unit_cuts_in_front_of_the_unit():
 
 
 @pytest.mark.parametrize("shift", range(-20, 60, 4))
-def test_the_search_finds_what_lies_across_two_pieces_of_the_file(shift: int):
+def test_the_search_finds_a_match_across_two_chunks(shift: int):
     place = READ_BYTES + shift
     line = b"#CRC64:%016x:%016x\r\n" % (place + len(SET), 5)
     data = b"x" * (place - 1) + b"\n" + SET + line
@@ -233,7 +233,7 @@ def test_the_search_finds_what_lies_across_two_pieces_of_the_file(shift: int):
     assert find_checksum_line(io.BytesIO(b"x" + data), 1) == -1
 
 
-def test_the_search_behind_damage_is_bounded_for_hostile_bytes():
+def test_the_search_after_damage_is_bounded_for_hostile_bytes():
     """Each line claims a value that goes to the end of the file."""
     data = b"\n" + b"*2\r\n$3\r\nSET\r\n$100000\r\n" * 20_000
     passed = 0

@@ -1,4 +1,4 @@
-"""check-aof on whole data sets: what a path stands for, what is said, what is cut and what is refused."""
+"""check-aof on whole data sets: what a path selects, what is printed, what is cut and what is refused."""
 
 import io
 import random
@@ -81,7 +81,7 @@ FIX_YES = CheckAofOptions(fix=True, yes=True)
 
 
 @pytest.mark.parametrize("path", [MANIFEST, "", ".."])
-def test_a_manifest_its_directory_and_the_servers_own_are_one_data_set(case: Case, path: str):
+def test_a_manifest_its_directory_and_the_server_directory_give_one_data_set(case: Case, path: str):
     assert case.check(path=path)
     assert "manifest, 3 files" in case.said
     assert "snapshot     RDB version 10" in case.said and "2 keys" in case.said
@@ -89,24 +89,24 @@ def test_a_manifest_its_directory_and_the_servers_own_are_one_data_set(case: Cas
     assert case.said.endswith("sound: everything can be loaded")
 
 
-def test_a_file_stands_for_itself(case: Case):
+def test_a_single_file_is_checked_on_its_own(case: Case):
     assert case.check(path=FIRST) and "commands     3" in case.said
     assert case.check(path=BASE) and "2 keys" in case.said
 
 
-def test_an_old_single_file_with_a_snapshot_in_front_is_read_whole(case: Case):
+def test_an_old_single_file_with_a_preamble_is_read_completely(case: Case):
     case.put("old.aof", snapshot() + SET)
     assert case.check(path="old.aof")
     assert "2 keys" in case.said and "commands     1" in case.said
 
 
-def test_an_empty_file_is_sound(case: Case):
+def test_an_empty_file_is_valid(case: Case):
     case.put(LAST, b"")
     assert case.check()
     assert "empty" in case.said
 
 
-def test_a_manifest_with_comments_is_known_as_one(case: Case):
+def test_a_manifest_with_comments_is_recognized(case: Case):
     case.put(MANIFEST, b"# ours\n" + LINES.encode())
     assert case.check()
 
@@ -120,7 +120,7 @@ def test_a_manifest_with_comments_is_known_as_one(case: Case):
         (b"file a seq 1 type z\n", "Unknown AOF file type"),
     ],
 )
-def test_a_manifest_that_no_server_follows_is_named(
+def test_a_manifest_that_no_server_would_load_is_reported(
     case: Case, text: bytes, reason: str, capsys: pytest.CaptureFixture[str]
 ):
     case.put(MANIFEST, text)
@@ -130,7 +130,7 @@ def test_a_manifest_that_no_server_follows_is_named(
     assert "manifest DAMAGED" in capsys.readouterr().out
 
 
-def test_a_directory_without_a_manifest_or_with_two_is_told(case: Case, tmp_path: Path):
+def test_a_directory_without_a_manifest_or_with_two_is_reported(case: Case, tmp_path: Path):
     case.put("other.manifest", LINES.encode())
     with pytest.raises(
         CheckError, match="2 manifests, name one of them: appendonly.aof.manifest, other.manifest"
@@ -150,7 +150,7 @@ def test_a_missing_file_is_named_and_nothing_repairs_it(case: Case):
         case.check(FIX_YES)
 
 
-def test_files_that_no_line_names_are_told_of_and_do_no_harm(case: Case):
+def test_files_not_in_the_manifest_are_reported_and_harmless(case: Case):
     case.put("appendonly.aof.7.incr.aof", b"junk")
     case.put("temp-rewriteaof-bg-123.aof", b"junk")
     case.put("notes.txt", b"mine")
@@ -164,7 +164,7 @@ def test_files_that_no_line_names_are_told_of_and_do_no_harm(case: Case):
 # -- a torn end ---------------------------------------------------------------------------------------------
 
 
-def test_a_torn_end_is_told_and_left_alone_without_fix(case: Case):
+def test_a_torn_end_is_reported_and_left_alone_without_fix(case: Case):
     case.put(LAST, SET * 2 + SET[:9])
     assert not case.check()
     assert f"{LAST}: incr, TORN" in case.said
@@ -190,7 +190,7 @@ def test_fix_cuts_a_torn_end_after_a_yes_and_keeps_a_copy(case: Case):
     assert case.check() and "never loaded" not in case.said
 
 
-def test_fix_asks_nobody_with_yes_and_keeps_no_copy_when_told_so(case: Case):
+def test_fix_does_not_prompt_with_yes_and_can_skip_the_copy(case: Case):
     case.put(LAST, SET * 2 + command(b"MULTI") + SET)
     before = case.names()
     assert case.check(CheckAofOptions(fix=True, yes=True, backup=False))
@@ -207,14 +207,14 @@ def test_a_second_fix_does_not_overwrite_the_copy_of_the_first(case: Case):
     assert case.read(LAST + ".before-fix.2") == SET * 2 + b"*"
 
 
-def test_fix_leaves_a_sound_data_set_alone(case: Case):
+def test_fix_leaves_a_valid_data_set_alone(case: Case):
     before = {name: case.read(name) for name in case.names()}
     assert case.check(FIX_YES)
     assert {name: case.read(name) for name in case.names()} == before
 
 
 @pytest.mark.parametrize("name", [FIRST, BASE])
-def test_fix_refuses_to_cut_what_others_follow(case: Case, name: str):
+def test_fix_refuses_to_truncate_a_file_that_others_follow(case: Case, name: str):
     case.put(name, case.read(name)[:-3])
     before = case.read(name)
     assert not case.check()
@@ -231,7 +231,7 @@ def test_fix_cuts_a_file_that_only_empty_ones_follow(case: Case):
     assert case.read(FIRST) == SET * 3
 
 
-def test_a_file_that_changed_since_it_was_looked_at_is_not_cut(case: Case):
+def test_a_file_that_changed_since_it_was_checked_is_not_cut(case: Case):
     case.put(LAST, SET + b"*")
     request = CutRequest(str(case.directory / LAST), len(SET) + 1, len(SET), True, False)
     case.put(LAST, SET + SET)
@@ -243,7 +243,7 @@ def test_a_file_that_changed_since_it_was_looked_at_is_not_cut(case: Case):
 # -- damage -------------------------------------------------------------------------------------------------
 
 
-def test_damage_with_commands_behind_it_is_cut_only_on_a_whole_yes(case: Case):
+def test_damage_followed_by_commands_is_truncated_only_on_a_spelled_out_yes(case: Case):
     damaged = SET + b"junk" + SET * 5
     case.put(LAST, damaged)
     assert not case.check()
@@ -267,7 +267,7 @@ def checksummed() -> tuple[bytes, int]:
     return first + SET * 3 + sums.line(), len(first)
 
 
-def test_a_wrong_check_sum_is_named_with_its_range(case: Case):
+def test_a_wrong_checksum_is_named_with_its_range(case: Case):
     data, second = checksummed()
     damaged = bytearray(data)
     damaged[second + len(SET) - 3] ^= 1
@@ -280,7 +280,7 @@ def test_a_wrong_check_sum_is_named_with_its_range(case: Case):
     assert case.read(LAST) == data[:second]
 
 
-def test_what_a_check_sum_puts_in_doubt_is_kept_on_demand(case: Case):
+def test_data_under_a_wrong_checksum_is_kept_on_request(case: Case):
     data, second = checksummed()
     damaged = bytearray(data)
     damaged[second + len(SET) - 3] ^= 1
@@ -289,7 +289,7 @@ def test_what_a_check_sum_puts_in_doubt_is_kept_on_demand(case: Case):
     assert case.read(LAST) == bytes(damaged[: second + 3 * len(SET)])
 
 
-def test_check_sums_that_hold_are_said_to_vouch_for_all_bytes(case: Case):
+def test_valid_checksums_are_reported_as_covering_all_bytes(case: Case):
     data, _ = checksummed()
     case.put(LAST, data)
     assert case.check() and "checksums    2 lines, all bytes verified" in case.said
@@ -298,7 +298,7 @@ def test_check_sums_that_hold_are_said_to_vouch_for_all_bytes(case: Case):
     assert f"2 lines hold, up to offset {len(data)}; {len(SET)} bytes behind not verified" in case.said
 
 
-def test_a_damaged_length_that_looks_like_a_tear_is_not_cut_lightly(case: Case):
+def test_a_damaged_length_that_looks_like_a_torn_write_is_not_truncated_lightly(case: Case):
     damaged = SET + SET.replace(b"$1\r\nk", b"$9999\r\nk") + SET * 4
     case.put(LAST, damaged)
     assert not case.check()
@@ -345,7 +345,7 @@ def test_a_time_before_the_last_file_is_refused(case: Case):
     assert case.read(LAST) == case.read(FIRST) == stamped()
 
 
-def test_damage_before_the_point_in_time_is_refused_and_behind_it_is_cut_away(case: Case):
+def test_damage_before_the_point_in_time_is_refused_and_after_it_is_cut_away(case: Case):
     case.put(LAST, timestamp(1000) + b"junk" + stamped())
     with pytest.raises(CheckError, match="damaged before"):
         case.check(CheckAofOptions(until_s=1000, yes=True))
@@ -357,7 +357,7 @@ def test_damage_before_the_point_in_time_is_refused_and_behind_it_is_cut_away(ca
 # -- hostile bytes ------------------------------------------------------------------------------------------
 
 
-def test_names_that_are_no_text_are_shown_escaped(case: Case, capsys: pytest.CaptureFixture[str]):
+def test_binary_names_are_shown_escaped(case: Case, capsys: pytest.CaptureFixture[str]):
     case.put(MANIFEST, b'file "\\xff\\x1b[2J.aof" seq 1 type i\n')
     assert run(str(case.directory), CheckAofOptions()) == 1
     said = capsys.readouterr()

@@ -1,4 +1,4 @@
-"""check-rdb: what it says of sound files, of damaged ones, and what can be salvaged."""
+"""check-rdb: its reports on valid and damaged files, and what can be salvaged."""
 
 import io
 import os
@@ -49,7 +49,7 @@ def said_of(path: Path, salvage: str = "") -> tuple[bool, str]:
     return sound, "\n".join(lines)
 
 
-def test_a_sound_file_is_counted(tmp_path: Path):
+def test_a_valid_file_is_counted(tmp_path: Path):
     data, _ = small_file()
     path = tmp_path / "dump.rdb"
     path.write_bytes(data)
@@ -68,7 +68,7 @@ def test_a_sound_file_is_counted(tmp_path: Path):
 
 
 @pytest.mark.parametrize("name", [f"{name}.rdb" for name in DUMPS] + [f"legacy/{name}" for name in LEGACY])
-def test_the_files_of_every_server_are_sound_and_counted_whole(name: str):
+def test_the_files_of_every_server_are_valid_and_fully_counted(name: str):
     data = read_data(name)
     findings = findings_of(data)
     assert findings.damage is None and findings.complete
@@ -84,7 +84,7 @@ def test_every_type_byte_that_is_read_has_a_name():
     assert set(FORMS) == {*range(TYPE_SET_METADATA + 1), TYPE_PATH_HASH} - unused
 
 
-def test_every_cut_is_told_with_the_keys_that_survive_it():
+def test_a_truncation_is_reported_with_the_keys_that_survive_it():
     data, collector = small_file()
     keys = [(index, key) for index, held in collector.databases.items() for key in held]
     survivors = 0
@@ -100,7 +100,7 @@ def test_every_cut_is_told_with_the_keys_that_survive_it():
     assert survivors == len(keys)
 
 
-def test_what_stands_before_a_cut_can_be_salvaged(tmp_path: Path):
+def test_keys_before_a_truncation_can_be_salvaged(tmp_path: Path):
     data, collector = small_file()
     path = tmp_path / "dump.rdb"
     target = tmp_path / "salvaged.rdb"
@@ -119,7 +119,7 @@ def test_what_stands_before_a_cut_can_be_salvaged(tmp_path: Path):
         target.unlink()
 
 
-def test_every_flipped_bit_is_told():
+def test_every_flipped_bit_is_reported():
     data, _ = small_file()
     for index in range(len(data)):
         damaged = bytearray(data)
@@ -129,7 +129,7 @@ def test_every_flipped_bit_is_told():
         assert findings.damage.doing
 
 
-def test_damage_is_told_with_the_key_and_the_form_under_way(tmp_path: Path):
+def test_damage_is_reported_with_the_current_key_and_encoding(tmp_path: Path):
     data, _ = small_file()
     begin = data.index(b"zset\n") - 2
     damaged = bytearray(data)
@@ -146,7 +146,7 @@ def test_damage_is_told_with_the_key_and_the_form_under_way(tmp_path: Path):
     assert "before the damage:" in said and "zset, listpack" not in said
 
 
-def test_a_wrong_check_sum_is_told_from_damage_of_a_key(tmp_path: Path):
+def test_a_wrong_checksum_is_distinguished_from_damage_of_a_key(tmp_path: Path):
     data, _ = small_file()
     damaged = bytearray(data)
     damaged[data.index(b"plain")] ^= 1
@@ -158,14 +158,14 @@ def test_a_wrong_check_sum_is_told_from_damage_of_a_key(tmp_path: Path):
     assert "every key can be read, but some byte of the file has changed" in said
 
 
-def test_a_file_that_ends_too_early_is_called_so(tmp_path: Path):
+def test_a_truncated_file_is_reported_as_such(tmp_path: Path):
     data, _ = small_file()
     path = tmp_path / "dump.rdb"
     path.write_bytes(data[:-30])
     assert "the file ends too early" in said_of(path)[1]
 
 
-def test_a_file_without_a_check_sum_is_sound_and_said_to_have_none(tmp_path: Path):
+def test_a_file_without_a_checksum_is_valid_and_reported_as_having_none(tmp_path: Path):
     path = tmp_path / "dump.rdb"
     path.write_bytes(write_all(small_file()[1], checksum=False))
     sound, said = said_of(path)
@@ -184,7 +184,7 @@ def test_a_file_without_a_check_sum_is_sound_and_said_to_have_none(tmp_path: Pat
         (b"REDIS0099..", "not checked: RDB version 99 is newer"),
     ],
 )
-def test_what_is_no_rdb_file_is_told_what_it_looks_like(tmp_path: Path, content: bytes, hint: str):
+def test_a_non_rdb_file_is_reported_with_its_likely_format(tmp_path: Path, content: bytes, hint: str):
     path = tmp_path / "dump.rdb"
     path.write_bytes(content)
     sound, said = said_of(path)
@@ -194,7 +194,7 @@ def test_what_is_no_rdb_file_is_told_what_it_looks_like(tmp_path: Path, content:
     assert not (tmp_path / "new").exists()
 
 
-def test_bytes_behind_the_end_are_refused_as_a_server_does(tmp_path: Path):
+def test_bytes_after_the_end_are_refused_as_a_server_does(tmp_path: Path):
     path = tmp_path / "dump.rdb"
     data = small_file()[0]
     path.write_bytes(data + b"*1\r\n$4\r\nPING\r\n")
@@ -241,7 +241,7 @@ def test_the_status_is_1_when_one_of_the_files_is_bad(tmp_path: Path, capsys: py
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may read everything")
-def test_a_file_that_may_not_be_read_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
+def test_a_file_that_may_not_be_read_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     path = tmp_path / "dump.rdb"
     path.write_bytes(small_file()[0])
     path.chmod(0)

@@ -1,4 +1,4 @@
-"""Snapshots made of others: what the target can hold is all there, and what it cannot is said."""
+"""Converted, merged and split snapshots keep all that the target can hold, and report the rest."""
 
 import gzip
 import json
@@ -38,7 +38,7 @@ def plain(path: Path, with_times: bool = True) -> dict:
 
 @pytest.mark.parametrize("name", DUMPS)
 @pytest.mark.parametrize("target", TARGETS)
-def test_a_converted_snapshot_has_the_content_or_says_what_it_lost(name, target, tmp_path, capfd):
+def test_a_converted_snapshot_has_the_content_or_reports_its_losses(name, target, tmp_path, capfd):
     source, made = DATA / f"{name}.rdb", tmp_path / "made.rdb"
     status, account = run(capfd, "convert", "--to", target, source, made)
     assert status == 0
@@ -61,7 +61,7 @@ def test_the_real_server_loads_what_was_made_for_it(name, target, tmp_path, capf
         pytest.skip(str(absent))
 
 
-def test_a_split_by_slot_merges_into_the_same_again(tmp_path, capfd):
+def test_a_split_by_slot_merges_back_into_the_original(tmp_path, capfd):
     source = DATA / "redis-7.0.rdb"
     status, account = run(capfd, "split", "--into", 3, source, tmp_path / "shard-{}.rdb")
     assert status == 0 and account.count("keys") == 3
@@ -80,7 +80,7 @@ def test_keys_of_no_range_are_left_out_and_counted(tmp_path, capfd):
     assert re.search(rf"{330 - kept} keys belong to none", account)
 
 
-def test_a_key_that_stands_twice_is_refused_or_chosen(tmp_path, capfd):
+def test_a_duplicate_key_is_rejected_or_resolved(tmp_path, capfd):
     first, second, made = DATA / "redis-6.2.rdb", DATA / "redis-7.0.rdb", tmp_path / "made.rdb"
     assert run(capfd, "merge", first, second, made)[0] == 1
     assert not made.exists()
@@ -90,7 +90,7 @@ def test_a_key_that_stands_twice_is_refused_or_chosen(tmp_path, capfd):
     assert plain(made) == plain(first) | plain(second)
 
 
-def test_no_file_is_written_over_unless_told_to_and_none_is_left_half(tmp_path, capfd):
+def test_no_file_is_overwritten_unless_requested_or_left_incomplete(tmp_path, capfd):
     made = tmp_path / "made.rdb"
     made.write_bytes(b"mine")
     status, error = run(capfd, "convert", "--to", "redis-7.0", DATA / "redis-7.0.rdb", made)
@@ -100,7 +100,7 @@ def test_no_file_is_written_over_unless_told_to_and_none_is_left_half(tmp_path, 
     assert made.read_bytes() == b"mine" and len(list(tmp_path.iterdir())) == 2
 
 
-def test_a_difference_tells_every_key_that_changed(tmp_path, capfd):
+def test_a_diff_lists_every_changed_key(tmp_path, capfd):
     old, new = DATA / "redis-7.0.rdb", tmp_path / "new.rdb.gz"
     new.write_bytes(gzip.compress((DATA / "redis-8.0.rdb").read_bytes()))
     assert main(["rdb", "diff", "--json", str(old), str(new)]) == 0

@@ -1,4 +1,4 @@
-"""Damaged snapshots through every way of looking at them: each ends, and tells damage as damage."""
+"""Every RDB tool terminates on a damaged snapshot, and reports it as damaged."""
 
 from collections.abc import Callable
 from random import Random
@@ -66,7 +66,7 @@ def samples() -> list[bytes]:
 
 
 @pytest.mark.parametrize("way", PASSERS)
-def test_damage_is_told_as_damage_whatever_is_asked(way: str) -> None:
+def test_damage_is_reported_as_damage_whatever_is_asked(way: str) -> None:
     chance = Random(way)
     for sample in samples():
         for _ in range(ROUNDS):
@@ -80,7 +80,7 @@ def test_damage_is_told_as_damage_whatever_is_asked(way: str) -> None:
                 pass
 
 
-def test_damage_is_told_as_damage_while_entries_are_moved() -> None:
+def test_damage_is_reported_as_damage_while_entries_are_moved() -> None:
     chance = Random(1)
     for sample in samples():
         for _ in range(ROUNDS):

@@ -56,7 +56,7 @@ def test_a_click_on_a_prefix_goes_into_it_and_back(browser: Browser, page: Path)
     assert "job:" in column(browser, "prefixes", 0)
 
 
-def test_a_click_on_a_title_sorts_and_another_turns_the_order(browser: Browser, page: Path) -> None:
+def test_a_click_on_a_title_sorts_and_another_reverses_the_order(browser: Browser, page: Path) -> None:
     browser.open(page)
     title = (
         "[...document.querySelectorAll('#prefixes th button')].find(b => b.textContent.startsWith('keys'))"

@@ -39,7 +39,7 @@ def test_a_prefix_has_a_star_for_each_number_and_identifier(key, prefix):
     assert prefix_of(key, character_classes(b":")) == prefix
 
 
-def test_the_prefix_above_ends_somewhere():
+def test_the_chain_of_parent_prefixes_ends():
     classes = character_classes(b":")
     assert [prefix_above(p, classes) for p in (b"a:b:", b"a:", b"", b"::")] == [b"a:", b"", b"", b":"]
 
@@ -55,7 +55,7 @@ def test_sums_are_those_of_the_keys(capfd):
     assert found["largest"][0]["memory_bytes"] == largest[1][4]
 
 
-def test_shards_make_one_report_and_packed_ones_the_same(tmp_path, capfd):
+def test_shards_make_one_report_and_compressed_ones_the_same(tmp_path, capfd):
     (tmp_path / "b.rdb.gz").write_bytes(gzip.compress((DATA / "redis-6.2.rdb").read_bytes()))
     parts = [report(capfd, path) for path in (FILE, DATA / "redis-6.2.rdb")]
     both = report(capfd, FILE, tmp_path)
@@ -69,7 +69,7 @@ def test_processes_that_share_a_file_find_what_one_finds(capfd, monkeypatch):
     assert report(capfd, "--jobs", 3, FILE) == alone
 
 
-def test_very_many_prefixes_are_counted_to_those_above(monkeypatch):
+def test_excess_prefixes_are_counted_under_their_parents(monkeypatch):
     from gossamer.rdb import summary
     from gossamer.rdb.measure import KeyStats
     from gossamer.rdb.reader import KeyAttributes
@@ -85,7 +85,7 @@ def test_very_many_prefixes_are_counted_to_those_above(monkeypatch):
     assert sum(row[0] for row in prefixes.values()) == summary.PREFIXES_MAX + 5000
 
 
-def test_the_page_is_one_file_whose_data_cannot_end_its_place(hostile, tmp_path, capfd):  # noqa: F811
+def test_the_page_is_one_file_whose_data_cannot_escape_its_element(hostile, tmp_path, capfd):  # noqa: F811
     page = tmp_path / "page.html"
     run(capfd, "--html", page, hostile)
     text = page.read_text()
@@ -101,6 +101,6 @@ def test_an_empty_snapshot_is_no_error(capfd, tmp_path):
     assert json.loads(run(capfd, "-c", "json", old_file(tmp_path, "empty"))) == []
 
 
-def test_what_cannot_be_found_is_a_one(capfd):
+def test_a_missing_file_exits_with_1(capfd):
     assert main(["rdb", "absent.rdb"]) == 1
     assert "absent.rdb" in capfd.readouterr().err

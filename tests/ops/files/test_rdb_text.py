@@ -1,4 +1,4 @@
-"""What rdbtools' users have scripts for comes out as rdbtools writes it, and names of keys command nothing."""
+"""Output formats match rdbtools, and key names cannot inject anything."""
 
 import csv
 import io
@@ -84,7 +84,7 @@ def test_diff_and_key_values_have_a_line_for_what_rdbtools_has_one(capfd, tmp_pa
     assert run(capfd, "-c", "justkeyvals", path) == ("\r\nfirst a,\r\nthird b")
 
 
-def test_protocol_is_what_a_server_takes_with_the_expiry_that_is_asked_for(capfd, tmp_path):
+def test_protocol_output_is_accepted_by_a_server_with_the_requested_expiry(capfd, tmp_path):
     path = old_file(tmp_path, "milliseconds")
     plain = run(capfd, "-c", "protocol", "-x", path)
     assert (
@@ -106,20 +106,20 @@ def test_no_name_of_a_key_leaves_its_cell_or_becomes_a_formula(hostile, capfd):
     assert found[4]["key"] == 'say "x"'
 
 
-def test_a_damaged_file_is_named_with_the_place(tmp_path, capfd):
+def test_a_damaged_file_is_named_with_the_offset(tmp_path, capfd):
     path = tmp_path / "cut.rdb"
     path.write_bytes((DATA / "redis-7.0.rdb").read_bytes()[:5000])
     assert main(["rdb", "-c", "memory", str(path)]) == 1
     assert "cut.rdb: damaged at offset" in capfd.readouterr().err
 
 
-def test_a_command_line_that_cannot_be_understood_is_a_two(capfd):
+def test_a_usage_error_exits_with_2(capfd):
     assert main(["rdb", "-c", "nothing", "x.rdb"]) == 2
     assert main(["rdb", "-k", "(", "x.rdb"]) == 2
 
 
 @pytest.mark.parametrize("escape", ESCAPES)
-def test_a_large_value_is_spelled_in_pieces_as_in_one(escape: str) -> None:
+def test_a_large_value_is_encoded_the_same_in_chunks(escape: str) -> None:
     rng = random.Random(1)
     for _ in range(300):
         parts = [

@@ -1,8 +1,8 @@
-"""The verdicts beside those of redis-check-rdb and redis-check-aof: what they refuse is never called sound, and an
-append only file is cut where the real tool cuts it.
+"""The verdicts beside those of redis-check-rdb and redis-check-aof: what they refuse is never called valid,
+and an append only file is cut where the real tool cuts it.
 
-The other way round ours may be stricter, and cut earlier: it refuses what a Gossamer server refuses, lengths that are
-no plain digits for example.
+The other way round ours may be stricter, and cut earlier: it refuses what a Gossamer server refuses, lengths
+that are no plain digits for example.
 """
 
 import io
@@ -81,7 +81,7 @@ def test_an_append_only_file_is_cut_where_the_real_tool_cuts(tmp_path: Path):
     assert equal >= refused * 0.95
 
 
-def test_no_snapshot_is_sound_that_the_real_tool_refuses(tmp_path: Path):
+def test_no_snapshot_is_valid_that_the_real_tool_refuses(tmp_path: Path):
     program = tool("redis-check-rdb")
     chance = random.Random(5)
     whole = small_file()

@@ -64,7 +64,7 @@ def test_a_majority_counts_the_sentinels_that_do_not_answer():
     assert [majority_of(list(answers), 3) for answers in ("a", "ab", "aa", "abb")] == ["", "", "a", "b"]
 
 
-def test_a_sentinel_without_its_file_does_not_name_the_first_pod_if_anybody_knows_better():
+def test_a_sentinel_without_its_file_does_not_name_the_first_pod_if_another_sentinel_knows_the_primary():
     servers = {"first": FULL, "second": Peer("second", role="master")}
     assert first_primary([(3, "first"), (4, "third")], servers, {}, 0) == (4, "third")
     assert first_primary([], servers, {"s": None}, 0) == (0, "second")

@@ -220,7 +220,7 @@ def test_a_directive_that_the_pod_sets_is_refused(pods):
     assert "`requirepass` is set by the pod" in pods.log(SERVERS[0])
 
 
-def test_a_sentinel_keeps_its_state_and_takes_its_settings_anew():
+def test_a_sentinel_keeps_its_state_and_reloads_its_settings():
     previous = """sentinel monitor mymaster redis-1.nodes 6379 2
 sentinel parallel-syncs mymaster 9
 requirepass "old"

@@ -1,4 +1,4 @@
-"""What is wrong is said once, with its reason, and not said when it is right."""
+"""Each problem raises one alert with its reason; a healthy system raises none."""
 
 from typing import Any
 
@@ -53,14 +53,14 @@ def test_a_healthy_system_has_no_alerts() -> None:
         )
 
 
-def test_the_loss_of_a_primary_is_graver_than_that_of_a_replica() -> None:
+def test_the_loss_of_a_primary_is_more_severe_than_that_of_a_replica() -> None:
     story = Story()
     story.tell(primary(), replica())
     assert story.tell(primary(), down(replica()))["down"].severity == WARNING
     assert story.tell(down(primary()), replica())["down"].severity == CRITICAL
 
 
-def test_a_failover_is_told_of_with_the_former_primary_for_ten_minutes() -> None:
+def test_a_failover_is_reported_with_the_former_primary_for_ten_minutes() -> None:
     story = Story()
     story.tell(primary("a:1"), replica("b:1"))
     alerts = story.tell(down(primary("a:1")), primary("b:1"))
@@ -85,14 +85,14 @@ def test_lag_alarms_only_where_it_grows_each_time() -> None:
     assert said == [False, False, False, True, False, False, False, True]
 
 
-def test_memory_near_its_limit_is_an_alarm_unless_keys_make_room() -> None:
+def test_memory_near_its_limit_is_an_alarm_unless_keys_can_be_evicted() -> None:
     full: dict[str, Any] = {"maxmemory": 10 * MB, "used_memory": int(9.5 * MB)}
     assert Story().tell(primary(**full))["memory"].severity == WARNING
     assert Story().tell(primary(**full, maxmemory_policy="allkeys-lru"))["memory"].severity == NOTICE
     assert Story().tell(primary(maxmemory=10 * MB, used_memory=8 * MB)) == {}
 
 
-def test_a_cut_that_the_backlog_does_not_cover_is_told_with_the_size_that_would() -> None:
+def test_an_outage_that_the_backlog_does_not_cover_is_reported_with_the_needed_size() -> None:
     story = Story()
     story.tell(primary(master_repl_offset=100), replica(slave_repl_offset=100))
     assert "backlog" not in story.tell(primary(master_repl_offset=MB // 2), down(replica()))
@@ -101,14 +101,14 @@ def test_a_cut_that_the_backlog_does_not_cover_is_told_with_the_size_that_would(
     assert "5.0 MB" in alert.why and "1.0 MB" in alert.why
 
 
-def test_a_short_cut_is_forgotten() -> None:
+def test_a_short_outage_is_forgotten() -> None:
     story = Story()
     story.tell(primary(master_repl_offset=100), replica(slave_repl_offset=100))
     story.tell(primary(master_repl_offset=200), down(replica()))
     assert story.tell(primary(master_repl_offset=300), replica(slave_repl_offset=300)) == {}
 
 
-def test_slots_failed_writes_and_refused_clients_are_told() -> None:
+def test_slots_failed_writes_and_refused_clients_are_reported() -> None:
     story = Story()
     story.tell(primary(rejected_connections=1))
     alerts = story.tell(
@@ -126,7 +126,7 @@ def test_an_alert_keeps_the_time_when_it_began() -> None:
     assert story.tell(primary(), down(replica()))["down"].since == began
 
 
-def test_an_answer_that_lay_unread_makes_no_peak() -> None:
+def test_a_delayed_reply_causes_no_spike() -> None:
     """A busy machine reads one answer late and the next at once; the server's clock tells when they were made."""
     readings = Readings()
     for at, second, commands in ((10.0, 9, 0), (19.99, 10, 1000), (20.0, 20, 11_000)):

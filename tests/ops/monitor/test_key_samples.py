@@ -1,4 +1,4 @@
-"""The biggest keys are found on replicas, at the given pace, and their names cannot command a terminal."""
+"""The biggest keys are found on replicas, at the given pace, and their names cannot inject terminal escapes."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def calls(server: ServerProcess, command: str) -> int:
     return int(line.partition("=")[2].partition(",")[0])
 
 
-def test_sizes_are_asked_of_the_replica_and_the_biggest_stands_first() -> None:
+def test_sizes_are_sampled_on_the_replica_and_the_biggest_comes_first() -> None:
     with ServerProcess("gossamer") as primary, ServerProcess("gossamer") as replica:
         replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
         client = primary.client()
@@ -51,7 +51,7 @@ def test_the_pace_is_kept_over_all_servers() -> None:
         assert 50 <= sampler.findings.looked_at <= 200
 
 
-def test_a_primary_that_counts_uses_tells_its_hottest_keys() -> None:
+def test_a_primary_with_lfu_reports_its_hottest_keys() -> None:
     with (
         ServerProcess("gossamer", ["--maxmemory-policy", "allkeys-lfu"]) as server,
         server.client() as client,
@@ -68,7 +68,7 @@ def test_a_primary_that_counts_uses_tells_its_hottest_keys() -> None:
 
 
 @pytest.mark.peers
-def test_elsewhere_the_hottest_slots_are_told_where_the_server_counts_them() -> None:
+def test_elsewhere_the_hottest_slots_are_reported_where_the_server_counts_them() -> None:
     options = ["--cluster-slot-stats-enabled", "yes"]
     with ClusterOfProcesses(["valkey-server"], shards=1, arguments=options) as cluster:
         for _ in range(50):

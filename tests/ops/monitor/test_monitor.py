@@ -153,7 +153,7 @@ def test_a_mixed_cluster_is_shown_right_through_kill_failover_and_reshard() -> N
             assert watching.nodes()[address_of(source)].slots == [(5462, 10921)]
 
 
-def test_servers_that_were_merely_named_are_not_taken_for_one_system() -> None:
+def test_servers_that_were_merely_named_are_not_mistaken_for_one_system() -> None:
     with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
         other.client().call("SET", "a", "1")
         with Watching(target_of(one), target_of(other)) as watching:
@@ -162,7 +162,7 @@ def test_servers_that_were_merely_named_are_not_taken_for_one_system() -> None:
             assert reading.columns["keys"] == 1 and not reading.alerts
 
 
-def test_a_server_that_stands_still_delays_nobody_for_long() -> None:
+def test_a_stalled_server_does_not_delay_the_others_for_long() -> None:
     with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
         with Watching(target_of(one), target_of(other)) as watching:
             watching.look()

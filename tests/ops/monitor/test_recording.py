@@ -46,7 +46,7 @@ def test_a_replay_has_the_readings_of_the_live_view(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["a.jsonl", "a.jsonl.gz"])
-def test_what_a_crash_cut_short_ends_the_recording(tmp_path: Path, name: str) -> None:
+def test_a_record_torn_by_a_crash_ends_the_recording(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     recorder = Recorder(path)
     for sample in samples():
@@ -57,7 +57,7 @@ def test_what_a_crash_cut_short_ends_the_recording(tmp_path: Path, name: str) ->
 
 
 @pytest.mark.parametrize("name", ["a.jsonl", "a.jsonl.gz"])
-def test_the_next_run_is_there_whole_behind_one_that_was_killed(tmp_path: Path, name: str) -> None:
+def test_a_run_after_a_killed_one_is_complete(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
     for cut in (1, 20, 70, 71, 72, 150):
         path.unlink(missing_ok=True)

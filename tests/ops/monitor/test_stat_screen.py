@@ -67,7 +67,7 @@ def test_the_table_has_the_servers_and_the_filter_chooses() -> None:
         use(options_for(one, other), story)
 
 
-def test_the_slow_log_shows_strangers_bytes_as_text() -> None:
+def test_the_slow_log_shows_untrusted_bytes_as_text() -> None:
     with ServerProcess("gossamer", ["--slowlog-log-slower-than", "0"]) as server:
         server.client().call("SET", b"[red]\x1b[2J", "1")
 
@@ -84,7 +84,7 @@ def test_the_slow_log_shows_strangers_bytes_as_text() -> None:
         use(options_for(server), story)
 
 
-def test_a_failover_is_asked_about_and_needs_permission() -> None:
+def test_a_failover_needs_confirmation_and_permission() -> None:
     with ServerProcess("gossamer") as primary, ServerProcess("gossamer") as replica:
         replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
         wait_until(

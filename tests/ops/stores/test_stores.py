@@ -1,4 +1,4 @@
-"""Every kind of store keeps the same promises: a whole file or none, in folders that can be listed."""
+"""Every kind of store gives the same guarantees: a complete file or none, in folders that can be listed."""
 
 import getpass
 import os
@@ -95,7 +95,7 @@ def test_a_folder_is_claimed_once(store: Store) -> None:
     assert filled_folders(store) == [] and store.claim("a")
 
 
-def test_a_file_that_was_given_up_was_never_there(store: Store) -> None:
+def test_an_aborted_file_never_appears(store: Store) -> None:
     for size in (1, PART_BYTES + 1):
         upload = store.begin("a/half")
         upload.write(bytes(size))
@@ -110,7 +110,7 @@ def test_a_file_that_was_given_up_was_never_there(store: Store) -> None:
     assert store.get("a/whole").endswith(b"\x00end")
 
 
-def test_what_a_killed_run_left_goes_with_its_folder(store: Store) -> None:
+def test_leftovers_of_a_killed_run_are_deleted_with_their_folder(store: Store) -> None:
     store.begin("a/deep/half").write(b"x")
     store.put("a/whole", b"x")
     store.delete(["a/whole"])
@@ -122,7 +122,7 @@ def test_what_a_killed_run_left_goes_with_its_folder(store: Store) -> None:
     ("place", "part"),
     [("ftp://host/x", "ftp://"), ("sftp:///x", "no host"), ("/proc/none", "/proc/none")],
 )
-def test_a_store_that_cannot_be_used_is_told_by_name(place: str, part: str) -> None:
+def test_an_unusable_store_is_named(place: str, part: str) -> None:
     with pytest.raises(StoreError, match=part):
         open_place(place).put("a", b"")
 
@@ -145,7 +145,7 @@ def read(store: Store, name: str, key: bytes | None, sha256: str = "") -> bytes:
 
 @pytest.mark.parametrize("key", [None, KEY])
 @pytest.mark.parametrize("content", [b"", b"x", CONTENT])
-def test_bytes_come_back_as_they_were(tmp_path: Path, key: bytes | None, content: bytes) -> None:
+def test_bytes_round_trip(tmp_path: Path, key: bytes | None, content: bytes) -> None:
     store = open_place(str(tmp_path))
     assert read(store, "a", key, stored(store, "a", key, content)) == content
 
@@ -175,7 +175,7 @@ def test_an_encrypted_file_can_neither_be_changed_cut_moved_nor_read_with_anothe
             read(store, name, key)
 
 
-def test_damage_without_encryption_is_found_by_the_sum(tmp_path: Path) -> None:
+def test_damage_without_encryption_is_found_by_the_checksum(tmp_path: Path) -> None:
     store = open_place(str(tmp_path))
     sha256 = stored(store, "a", None)
     data = store.get("a")

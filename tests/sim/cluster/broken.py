@@ -1,14 +1,14 @@
-"""Cluster nodes that break one rule each: the simulator must detect every one of them.
+"""Mutants of the cluster node, each breaking one rule: the simulator must detect every one of them.
 
     PYTHONPATH=src:tests python -m sim.cluster.broken
     PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote"               the first seed
-    PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote" --seed 17     told event by event
+    PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote" --seed 17     traced event by event
 
-Owns the variants, each a patch of the real machine. The nodes are run from their sources, and call one another's
-functions through their modules, so a function or a method can be replaced where it stands.
+Owns the variants, each a patch of the real machine. The nodes are run from their sources, and call one
+another's functions through their modules, so a function or a method can be replaced in place.
 
-Random worlds judge a variant, unless `STAGED` names a scene for it. The sound node must pass every scene. An exception
-detects nobody: it may come from the patch.
+A variant runs in random worlds, unless `STAGED` names a scene for it. The correct node must pass every scene.
+An exception does not count as a detection: it may come from the patch.
 """
 
 from __future__ import annotations
@@ -362,7 +362,7 @@ def plain_epoch(original: Original) -> Original:
 
 
 BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
-    handover_scenes.the_source_hears_late: {
+    handover_scenes.the_source_gets_the_claim_late: {
         "lifts the fence after a timeout": (handover, "advance", fence_expires),
         "takes writes to fenced slots": (State, "handover_of", nothing),
         "keeps no handover record as a replica": (rounds, "mirror", nothing),
@@ -393,7 +393,7 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
     handover_scenes.a_bystander_restarts: {
         "does not save which slots were given up": omits(rb"unclaimed-\d+ "),
     },
-    handover_scenes.a_bystander_hears_only_the_epoch: {
+    handover_scenes.a_bystander_receives_only_the_epoch: {
         "extends a new epoch to slots that were given up": (ownership, "record_given_up", nothing),
     },
     succession_scenes.the_successor_restarts: {
@@ -403,7 +403,7 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
     succession_scenes.the_successor_is_down: {
         "serves although it was replaced": (succession, "on_refusal", nothing),
     },
-    succession_scenes.a_stale_replica_stands: {
+    succession_scenes.a_stale_replica_requests_votes: {
         "votes for a replica of a replaced primary": (succession, "candidate_epoch", plain_epoch),
     },
     succession_scenes.the_old_primary_is_elected_again: {
@@ -468,21 +468,21 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     **{name: [patch] for patches in BY_SCENE.values() for name, patch in patches.items()},
 }
 STAGED: Final[dict[str, Scene]] = {
-    "votes for replicas of primaries that are well": scenes.few_miss_a_primary,
-    "gives nodes up alone": scenes.few_miss_a_primary,
-    "counts every report twice": scenes.few_miss_a_primary,
+    "votes for replicas of primaries that are well": scenes.a_minority_suspects_a_primary,
+    "gives nodes up alone": scenes.a_minority_suspects_a_primary,
+    "counts every report twice": scenes.a_minority_suspects_a_primary,
     "believes reports for ever": scenes.an_old_report,
     "counts all primaries for the majority": scenes.empty_primaries_end,
     "takes back at once": scenes.a_crash_loop,
-    "believes strangers": scenes.a_stranger_at_an_address,
-    "votes for itself and for another": scenes.two_voters_stand,
-    "votes twice in an epoch": scenes.two_voters_stand,
+    "believes strangers": scenes.a_new_node_reuses_an_address,
+    "votes for itself and for another": scenes.two_voters_request_votes,
+    "votes twice in an epoch": scenes.two_voters_request_votes,
     "sends the last replica to another shard": scenes.a_shard_loses_its_replica,
     "counts any vote": scenes.late_votes,
-    "counts voters beside a primary that counts none": scenes.two_ways_to_count,
+    "counts voters beside a primary that counts none": scenes.different_voter_lists,
     "never resolves equal epochs": scenes.two_takeovers,
     "takes slots at equal epochs": scenes.two_takeovers,
-    "takes a slot without a new epoch": scenes.only_the_target_is_told,
+    "takes a slot without a new epoch": scenes.setslot_reaches_only_the_target,
     "never gives up": scenes.a_replaced_primary_returns,
     "does not answer old claims": scenes.a_replaced_primary_returns,
     "takes writes as soon as it is back": scenes.a_replaced_primary_returns,

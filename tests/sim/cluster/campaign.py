@@ -1,9 +1,9 @@
-"""The evidence for Cluster as a program: thousands of worlds in which things go wrong.
+"""The Cluster simulation campaign: thousands of worlds with random faults.
 
     PYTHONPATH=src:tests python -m sim.cluster.campaign --seeds 10000
-    PYTHONPATH=src:tests python -m sim.cluster.campaign --seed 17              one world, told event by event
+    PYTHONPATH=src:tests python -m sim.cluster.campaign --seed 17              one world, traced event by event
 
-Owns: the figures. What is claimed stands in `cluster_rules.py`; nodes that are broken have `cluster_broken.py`.
+Owns: the figures. The invariants are in `rules.py`, the mutants in `broken.py`.
 """
 
 from __future__ import annotations

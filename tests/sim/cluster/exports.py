@@ -2,8 +2,8 @@
 
     PYTHONPATH=src:tests python -m sim.cluster.migrations --atomic --seeds 1000
 
-Owns what stands in for the engine and for the connection of two nodes; `cluster/migration/jobs.py` is the real one.
-Nobody mends anything afterwards: the nodes themselves must leave each key at one primary.
+Owns what stands in for the engine and for the connection of two nodes; `cluster/migration/jobs.py` is the
+real one. Nothing is repaired afterwards: the nodes themselves must leave each key at one primary.
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ def expect_no_loss(stage: Stage) -> None:
 
 
 @scene
-def the_source_hears_late(stage: Stage) -> None:
+def the_source_gets_the_claim_late(stage: Stage) -> None:
     """Clients keep writing while the source misses the claim."""
     nodes = run_to_claim(stage)
     drop_packets(stage, 1500, nodes[0])
@@ -220,7 +220,7 @@ def a_bystander_restarts(stage: Stage) -> None:
 
 
 @scene
-def a_bystander_hears_only_the_epoch(stage: Stage) -> None:
+def a_bystander_receives_only_the_epoch(stage: Stage) -> None:
     """The source's new epoch reaches it in a packet that is no heartbeat."""
     nodes = outrank_target_unseen(stage, 0, 1, 3, 4)
     source = stage.world.node_of(nodes[0], nodes[5])

@@ -1,10 +1,10 @@
-"""Slots on their way that are interrupted at every step, on either side, with a failover and without; and mended then.
+"""Slot migrations interrupted at every step, on either side, with and without a failover, and then repaired.
 
     PYTHONPATH=src:tests python -m sim.cluster.migrations --seeds 1000              step by step, and `fix`
     PYTHONPATH=src:tests python -m sim.cluster.migrations --seeds 1000 --atomic     CLUSTER MIGRATESLOTS
 
-A seed says after which step which side ends, and whether it is back before anybody misses it. In the end every key must
-be at the primary that serves its slot, and at no other one.
+A seed chooses which side crashes after which step, and whether it restarts before the failure is detected. In
+the end every key must be at the primary that serves its slot, and at no other one.
 """
 
 from __future__ import annotations

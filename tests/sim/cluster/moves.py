@@ -1,8 +1,8 @@
-"""Slots that move while things go wrong, and the operator who brings them to an end afterwards.
+"""Slots that move while things go wrong, and the operator who finishes the moves afterwards.
 
-Owns: the steps of a move, as `redis-cli --cluster reshard` makes them, each at a moment of its own; and `fix`. A step
-at a node that is down ends the move where it is. Keys are copied, and deleted at the source when the target's
-replicas have them.
+Owns: the steps of a move, as `redis-cli --cluster reshard` makes them, each at a moment of its own; and
+`fix`. A step at a node that is down ends the move where it is. Keys are copied, and deleted at the source
+when the target's replicas have them.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ minority     a primary that has not reached most of the others for long takes no
 places       two nodes do not take writes to the same slots for long
 writes       what a replica acknowledged, and then was confirmed to the client, is there in the end
 agreement    after everything has healed, all agree on members, roles and slots, soon
-forgotten    a node that all were told to forget does not come back
+forgotten    a node that all have forgotten does not come back
 """
 
 from __future__ import annotations

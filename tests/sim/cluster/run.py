@@ -1,4 +1,4 @@
-"""One seed: a world of cluster nodes, clients that write, what goes wrong, and the verdict."""
+"""One seed: a world of cluster nodes, writing clients, faults, and the result."""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
-"""A world for thousands of cluster nodes: the real machines, in virtual time, with as little around them as possible.
+"""A world for thousands of cluster nodes: the real machines, in virtual time, with as little around them as
+possible.
 
-Owns: a network without faults but dead nodes, clusters that know one another from the start, and how one is joined by a
-chain of MEETs. What goes wrong in smaller clusters is cluster_world.py's.
+Owns: a network without faults but dead nodes, clusters that know one another from the start, and how one is
+joined by a chain of MEETs. What goes wrong in smaller clusters is world.py's.
 
-Messages are handed on as the objects that they are: nobody changes them. A node that is killed is gone at once, and
-whoever had a link to it hears of that, as the kernel of its machine would tell.
+Messages are delivered as objects, which are never modified. A node that is killed is gone at once, and its
+peers see their links reset, as they would from its kernel.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """How large clusters behave, in virtual time: `make scale`.
 
-    PYTHONPATH=tests python -m sim.cluster.scale_runs                         all that docs/benchmarks.md tells
+    PYTHONPATH=tests python -m sim.cluster.scale_runs                         all that docs/benchmarks.md reports
     PYTHONPATH=tests python -m sim.cluster.scale_runs --shards 100 --killed 10,50 --rules valkey-9
 
-Owns: what is asked of a `ScaleWorld`: to join, to be idle for a minute, and to get over the death of many primaries.
-The recovery time is Valkey's: from the moment when any node suspects a primary until all slots are served, and every
-node that is left says that the cluster is up.
+Owns: what is asked of a `ScaleWorld`: to join, to be idle for a minute, and to recover from the death of many
+primaries. The recovery time is Valkey's: from the moment when any node suspects a primary until all slots are
+served, and every node that is left reports that the cluster is up.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Staged scenes: short stories in the simulated world that random worlds seldom reach, or cannot judge.
+"""Scenes: short scripted scenarios that random worlds seldom reach, or cannot check.
 
-A scene knows what went wrong, so it can ask for more than `cluster_rules.py`: no needless failover, no lost write.
-It judges what a client or an operator can see. Must not know how a node is broken (cluster_broken.py).
+A scene knows what went wrong, so it can ask for more than `rules.py`: no needless failover, no lost write. It
+checks what a client or an operator can see. Must not know how a node is broken (broken.py).
 
 The first nodes are the primaries. With three shards, n3 and n6 are the replicas of n0, which serves `SLOT`.
 """
@@ -134,7 +134,7 @@ def scene(story: Scene) -> Scene:
 
 
 @scene
-def few_miss_a_primary(stage: Stage) -> None:
+def a_minority_suspects_a_primary(stage: Stage) -> None:
     """Its replica and one primary of three do not reach it. That is no reason for a failover."""
     nodes = stage.begin()
     stage.cut(nodes[0], nodes[1], nodes[3])
@@ -189,7 +189,7 @@ def a_crash_loop(stage: Stage) -> None:
 
 
 @scene
-def a_stranger_at_an_address(stage: Stage) -> None:
+def a_new_node_reuses_an_address(stage: Stage) -> None:
     """A new node gets the address of a member, and so its PINGs. Without a MEET it must stay alone."""
     process = stage.begin()[-1]
     process.crash()
@@ -205,7 +205,7 @@ def a_stranger_at_an_address(stage: Stage) -> None:
 
 
 @scene
-def two_voters_stand(stage: Stage) -> None:
+def two_voters_request_votes(stage: Stage) -> None:
     """Two replicas that are voters ask for votes at the same moment."""
     nodes = stage.begin(shards=1, replicas=2)
     stage.name_voters(*nodes)
@@ -229,7 +229,7 @@ def late_votes(stage: Stage) -> None:
 
 
 @scene
-def two_ways_to_count(stage: Stage) -> None:
+def different_voter_lists(stage: Stage) -> None:
     """Most voters are on one side of a cut. Most primaries are on the other, have no list, and replace n0."""
     nodes = stage.begin(empty=1)
     for process in nodes:
@@ -297,7 +297,7 @@ def a_failover_under_load(stage: Stage) -> None:
 
 
 @scene
-def only_the_target_is_told(stage: Stage) -> None:
+def setslot_reaches_only_the_target(stage: Stage) -> None:
     """A move ends with SETSLOT NODE at the target alone. Its claim must win, though its epoch was the lowest."""
     target, _, source = stage.begin()[:3]
     moves, slot = Moves(stage.world), 16383

@@ -74,7 +74,7 @@ def the_successor_is_replaced(stage: Stage) -> None:
 
 
 @scene
-def a_stale_replica_stands(stage: Stage) -> None:
+def a_stale_replica_requests_votes(stage: Stage) -> None:
     """A replica was cut off with the old primary, and asks for votes with that one's epoch."""
     nodes = stage.begin(replicas=2)
     for process in nodes:

@@ -1,11 +1,11 @@
-"""A world for nodes of a cluster: virtual time, a network that can be cut, disks that keep and fail, replicated data.
+"""A world for nodes of a cluster: virtual time, a network that can be cut, disks that can fail, replicated data.
 
-Owns: processes, links, what survives a crash, writes and where they are. The machines in it are the real ones, and
-their disks hold what the real nodes.conf says. Must not know what ought to be true (cluster_rules.py listens through
-`Observer`), nor when anything goes wrong (cluster_faults.py).
+Owns: processes, links, what survives a crash, writes and where they are. The machines in it are the real
+ones, and their disks hold real nodes.conf text. Must not know what ought to be true (rules.py listens through
+`Observer`), nor when anything goes wrong (faults.py).
 
-Invariants: one seed, one history. A link keeps its order. What is sent into a cut is lost, and the link with it: its
-ends learn of it when something is sent after the cut has healed, or by their own means.
+Invariants: one seed, one history. A link keeps its order. What is sent into a cut is lost, and the link with
+it: its ends learn of it when something is sent after the cut has healed, or by their own means.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The evidence of durability as a program: crash states, broken servers, failing operations.
+"""The durability campaign: crash states, broken servers, failing operations.
 
     PYTHONPATH=src:tests python -m sim.disk.crash_campaign --states 100000 --seed 1
 
-Owns: the order of the three and the tables. What is claimed stands in `crash_histories.py`, `broken_servers.py` and
-`fault_campaign.py`.
+Owns: the order of the three and the tables. The invariants are in `crash_histories.py`, `broken_servers.py`
+and `fault_campaign.py`.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""Every crash of a random history: what the disk model may leave is loaded and held against what was promised.
+"""Every crash of a random history: what the disk model may leave is loaded and checked against the durability
+guarantee.
 
-Owns: the histories (scenarios), the judging of each state, and the counting.
-Must not know: how a campaign is told to people (`crash_campaign.py`).
+Owns: the histories (scenarios), the check of each state, and the counting. Must not know: how a campaign is
+reported (`crash_campaign.py`).
 
-Claims, for every state: a server starts on it; it holds what stood there after some whole number of units (commands
-that stand alone, transactions); no unit is missing that the setting in force had promised to keep. A snapshot is the
-old or the new one, a configuration file has the old content or the new. A server that goes on from such a state keeps
-its own promises at the next crash (`again`).
+Claims, for every state: a server starts on it; it holds the data as it was after some whole number of units
+(commands that run alone, transactions); no unit is missing that the setting in force had promised to keep. A
+snapshot is the old or the new one, a configuration file has the old content or the new. A server that
+continues from such a state keeps its own promises at the next crash (`again`).
 """
 
 from __future__ import annotations

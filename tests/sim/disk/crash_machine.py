@@ -1,12 +1,12 @@
 """A server on a disk that can lose power: the real engine and the real persistence, driven by hand.
 
-Owns: the backends (disk, child processes, the other thread) as a schedule turns them, and what the server promised at
-every point of the disk's journal.
-Must not know: which schedule it follows (`crash_histories.py`), how persistence works.
+Owns: the backends (disk, child processes, the other thread) as a schedule drives them, and what the server
+promised at every point of the disk's journal. Must not know: which schedule it follows
+(`crash_histories.py`), how persistence works.
 
-A child's job runs when it is forked, so it sees the memory of that moment; what it does to the disk is kept and done
-later, piece by piece, when the schedule says so. A task of the other thread covers what was written when it was
-submitted and is durable when the schedule lets it end: both are the worst that may happen.
+A child's job runs when it is forked, so it sees the memory of that moment; what it does to the disk is kept
+and done later, piece by piece, when the schedule allows. A task of the other thread covers what was written
+when it was submitted and is durable when the schedule lets it end: both are the worst that may happen.
 """
 
 from __future__ import annotations

@@ -2,10 +2,11 @@
 
 Owns: the scenarios as lists of steps, the ways to fail, and what must hold afterwards.
 
-Claims, for every operation and every way: after each iteration of the loop either every answered write would be found
-by a server that starts on what the files hold now, or the next write is refused with MISCONF, or the process has ended
-itself before it answered. A start that fails says so and changes nothing that a later start needs. When the disk works
-again the server goes on without a restart: writes are taken, and a loss of power a little later takes nothing.
+Claims, for every operation and every way: after each iteration of the loop either every answered write would
+be found by a server that starts on what the files hold now, or the next write is refused with MISCONF, or the
+process has ended itself before it answered. A start that fails reports that and changes nothing that a later
+start needs. When the disk works again the server continues without a restart: writes are accepted, and a loss
+of power a little later loses nothing.
 """
 
 from __future__ import annotations

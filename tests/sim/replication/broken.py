@@ -1,7 +1,7 @@
-"""Replication that breaks one rule each: the simulator must detect every variant.
+"""Mutants of replication, each breaking one rule: the simulator must detect every variant.
 
-Owns the variants, each a patch of one real method. They can only be made where the sources are run as they are
-(interpreted): a compiled class takes no patch.
+Owns the variants, each a patch of one real method. They can only be made where the sources are run as they
+are (interpreted): a compiled class cannot be patched.
 """
 
 from __future__ import annotations

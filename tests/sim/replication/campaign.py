@@ -1,10 +1,10 @@
-"""The evidence for replication as a program: thousands of worlds in which things go wrong, and broken variants.
+"""The replication campaign: thousands of simulated worlds with random faults, and the mutants.
 
     PYTHONPATH=src:tests python -m sim.replication.campaign --seeds 5000          the code, then the broken ones
-    PYTHONPATH=src:tests python -m sim.replication.campaign --seed 17             one world, told event by event
+    PYTHONPATH=src:tests python -m sim.replication.campaign --seed 17             one world, traced event by event
     PYTHONPATH=src:tests python -m sim.replication.campaign --seed 17 --variant "no SELECT at all"
 
-Owns: the figures and tables. The rules stand in `replication_run.py`, the variants in `replication_broken.py`.
+Owns: the figures and tables. The rules are in `run.py`, the variants in `broken.py`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What a data set holds, as one value: equal for two servers exactly when they hold the same.
 
-Says more than DEBUG DIGEST (when keys expire, consumer groups, functions), and costs a part of it: the simulator
-asks after every step.
+Covers more than DEBUG DIGEST (when keys expire, consumer groups, functions), and costs less, since the
+simulator computes it after every step.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What clients of simulated servers do: scenes of every command group, and WAIT with what it promises.
 
-Owns the clients and what they were promised. Which server they turn to is `replication_run.py`'s.
+Owns the clients and what they were promised. `run.py` chooses their server.
 
 Rule:
   wait   where WAIT answers n, so many other servers have held what the client wrote

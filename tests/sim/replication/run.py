@@ -1,12 +1,12 @@
 """One simulated run of replication: a few servers, a random load, and everything that can go wrong; and what must hold.
 
-Owns the faults, the load and the rules. `replication_world.py` has the servers and the network.
+Owns the faults, the load and the rules. `world.py` has the servers and the network.
 
 The rules:
   place     at one offset of one history all servers hold the same
-  prefix    what a server keeps of a history are the bytes that its primary told
+  prefix    what a server keeps of a history are the bytes that its primary sent
   half      what is half loaded is never served; what cannot be loaded leaves nothing
-  ack       nobody acknowledges what it has not run
+  ack       no server acknowledges what it has not run
   wait      where WAIT answers n, so many other servers have held what the client wrote
   link      a replica without a link to its primary takes no replicas of its own
   refusal   a replica never answers its primary with an error, and no command meets a bug

@@ -1,10 +1,10 @@
-"""Servers that replicate in a world of its own time: real engines with the replication and persistence that ship.
+"""Servers that replicate in virtual time: real engines with the replication and persistence that ship.
 
-Owns the clock, the network between the servers (bytes delayed, split anywhere, cut, kept apart), their disks, and their
-child processes, whose work takes time. What goes wrong and when is `replication_run.py`'s.
+Owns the clock, the network between the servers (bytes delayed, split anywhere, cut, kept apart), their disks,
+and their child processes, whose work takes time. `run.py` chooses the faults.
 
-Invariants: everything that happens follows from the seed; bytes of one direction of a connection arrive in order and
-only while it lives; a crash leaves of a server what it has on its disk and nothing else.
+Invariants: everything that happens follows from the seed; bytes of one direction of a connection arrive in
+order and only while it lives; a crash leaves of a server what it has on its disk and nothing else.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Sentinels that break one rule each: the simulator must detect every one of them.
+"""Mutants of the Sentinel, each breaking one rule: the simulator must detect every one of them.
 
-Owns the variants, each a patch of the real machine, and how a patch is put into it. Sentinels are run from their
-sources (the package is not compiled), so a function can be replaced wherever it is used.
+Owns the variants, each a patch of the real machine, and how a patch is put into it. Sentinels are run from
+their sources (the package is not compiled), so a function can be replaced wherever it is used.
 """
 
 from __future__ import annotations

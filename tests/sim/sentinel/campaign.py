@@ -1,10 +1,10 @@
-"""The evidence for Sentinel as a program: thousands of worlds in which things go wrong, and Sentinels that are broken.
+"""The Sentinel campaign: thousands of simulated worlds with random faults, and the mutants.
 
     PYTHONPATH=src:tests python -m sim.sentinel.campaign --seeds 5000            the machine, then the broken ones
-    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed 17               one world, told event by event
+    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed 17               one world, traced event by event
     PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed 17 --variant "votes twice per epoch"
 
-Owns: the figures and tables. What is claimed stands in `sentinel_rules.py`, broken variants in `sentinel_broken.py`.
+Owns: the figures and tables. The invariants are in `rules.py`, the mutants in `broken.py`.
 """
 
 from __future__ import annotations

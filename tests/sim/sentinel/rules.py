@@ -1,15 +1,15 @@
 """What must be true in every world of Sentinels, whatever goes wrong, and what must come true when nothing does.
 
 At every moment:
-  votes        a Sentinel tells of one vote per epoch, over all its lives, and only after its disk holds it
+  votes        a Sentinel reports one vote per epoch, across restarts, and only after its disk holds it
   epochs       a failover has an epoch of its own, which the asking Sentinel's disk holds
   leaders      one leader per epoch; it has the votes of a majority of all Sentinels, and of `quorum` of them
-  down         a primary is objectively down only if `quorum` Sentinels held it for down a moment ago
+  down         a primary is objectively down only if `quorum` Sentinels considered it down a moment ago
   orders       REPLICAOF NO ONE comes from an elected leader only; a promotion is announced when it has happened;
-               replicas are turned to the promoted one, no more than `parallel-syncs` at a time; who has not heard
+               replicas are pointed at the promoted one, no more than `parallel-syncs` at a time; a Sentinel unaware
                of the newest promotion does not undo it before it had time to
   choice       the chosen replica has the most data of those that are preferred alike
-  calm         where only clocks jump, or the primary restarts in time, nobody holds it for down
+  calm         where only clocks jump, or the primary restarts in time, no Sentinel considers it down
   agreement    one configuration epoch, one address; it is on the disk before it is published; it never goes back
 In the end, when everything has worked again for a while:
   convergence  all Sentinels name one primary, of one epoch; it is a primary; every other server follows it

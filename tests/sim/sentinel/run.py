@@ -1,4 +1,4 @@
-"""One seed: a world, what goes wrong in it, and the verdict."""
+"""One seed: a world, its faults, and the result."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""The servers that simulated Sentinels watch: what a redis-server answers them, how it replicates, what a crash leaves.
+"""The servers that simulated Sentinels watch: what a redis-server answers them, how it replicates, what a
+crash leaves.
 
-Owns the processes of the simulated machines and the connections between them. Must not know the network: the world
-(sentinel_world.py) carries what they send.
+Owns the processes of the simulated machines and the connections between them. Must not know the network: the
+world (world.py) carries what they send.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""A world for Sentinels: virtual time, a network that can be cut, servers that replicate, disks that keep and fail.
+"""A world for Sentinels: virtual time, a network that can be cut, servers that replicate, disks that can fail.
 
-Owns: nodes, connections, what a server answers, what survives a crash. The Sentinels in it are the real state machine,
-their disks hold what the real sentinel.conf rows say. Must not know what ought to be true (sentinel_rules.py listens
-through `Observer`), nor when anything goes wrong (sentinel_faults.py).
+Owns: nodes, connections, what a server answers, what survives a crash. The Sentinels in it are the real state
+machine, their disks hold real sentinel.conf lines. Must not know what ought to be true (rules.py listens
+through `Observer`), nor when anything goes wrong (faults.py).
 
-Invariants: one seed, one history, to the byte. A connection keeps its order. What is sent into a cut is lost, and the
-connection with it: its ends learn of it when something is sent after the cut has healed, or by their own means.
+Invariants: one seed, one history, to the byte. A connection keeps its order. What is sent into a cut is lost,
+and the connection with it: its ends learn of it when something is sent after the cut has healed, or by their
+own means.
 """
 
 from __future__ import annotations

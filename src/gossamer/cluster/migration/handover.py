@@ -133,7 +133,7 @@ def decide(core: Core, record: Handover) -> None:
     elif is_claimed_elsewhere(core, record, NO_RECORD):
         # The new owner has finished and serves the slots. Releasing on its bare claim would delete the last
         # copy if it then restarted empty (scene the_target_loses_its_data). Lifting the fence on a timeout
-        # would accept writes that the new owner never gets (scene the_source_hears_late).
+        # would accept writes that the new owner never gets (scene the_source_gets_the_claim_late).
         enter(core, record, RELEASED)
     elif (stage == ABORTED or stage == FENCED) and claimed_elsewhere(core, record, NO_RECORD):
         # The record is stale, and other nodes serve some of its slots. Reclaiming those would replace their
