@@ -68,7 +68,7 @@ def show(arguments: Arguments, options: StatOptions) -> int:
         try:
             from gossamer.ops.monitor import stat_screen
         except ImportError:
-            arguments.warn("the full-screen view needs the ops extra: pip install '.[ops]' in a clone")
+            arguments.warn("the full-screen view needs the ops extra: pip install 'WHEEL_OR_CLONE[ops]'")
         else:
             for name in sorted(arguments.given & {"--verbose", "--style"}):
                 arguments.warn(f"{name} has no effect without --lines")

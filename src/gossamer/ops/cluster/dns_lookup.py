@@ -36,7 +36,7 @@ class Lookup:
         try:
             from dns.resolver import NoResolverConfiguration, Resolver
         except ImportError:
-            raise TargetError("SRV records and --resolver need pip install '.[ops]' in a clone") from None
+            raise TargetError("SRV records and --resolver need pip install 'WHEEL_OR_CLONE[ops]'") from None
         try:
             resolver = Resolver()  # --resolver replaces the servers, but not the search domains
         except NoResolverConfiguration:

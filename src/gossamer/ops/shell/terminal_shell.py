@@ -161,7 +161,7 @@ def run_terminal(options: ShellOptions) -> int:
             editor = Editor(shell.look, shell.help_line)
             shell.write(b"\r" if os.environ.get("TERM") == "dumb" else b"\r\x1b[K")
             return read_lines(shell, editor.read_line, editor.read_answer)
-    print_error("\nCompletion and help need prompt_toolkit: pip install '.[ops]' in a clone")
+    print_error("\nCompletion and help need prompt_toolkit: pip install 'WHEEL_OR_CLONE[ops]'")
     return read_lines(shell, input, input)
 
 

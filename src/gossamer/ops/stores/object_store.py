@@ -47,7 +47,9 @@ class ExtraMissing(Exception):
     """A necessary library is not installed; the text says how to install it."""
 
     def __init__(self, what: str) -> None:
-        super().__init__(f"{what} needs the ops extra: run pip install '.[ops]' in a clone of Gossamer")
+        super().__init__(
+            f"{what} needs the ops extra: pip install 'WHEEL_OR_CLONE[ops]', with the path of either"
+        )
 
 
 def is_object_url(text: str) -> bool:
