@@ -94,3 +94,17 @@ def checksum_behind(crc: i64, word: i64) -> i64:
     crc ^= i64(read_i16_le(_TABLE, 0xC00 + 2 * ((word >> 48) & 0xFF)))
     crc ^= i64(read_i16_le(_TABLE, 0xE00 + 2 * ((word >> 56) & 0xFF)))
     return crc & 0xFFFF
+
+
+def pattern_slot(pattern: bytes) -> i64:
+    """The slot of every key that matches a glob pattern, or -1: its hash tag must come before any wildcard."""
+    start: i64 = -1
+    for index in range(len(pattern)):
+        code: i64 = pattern[index]
+        if code == 42 or code == 63 or code == 91 or code == 92:  # * ? [ and the backslash
+            return -1
+        if code == 123 and start < 0:
+            start = index
+        elif code == 125 and start >= 0:
+            return key_slot(pattern[: index + 1]) if index > start + 1 else i64(-1)
+    return key_slot(pattern)

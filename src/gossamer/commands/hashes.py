@@ -362,7 +362,13 @@ def hrandfield(session: Session, argv: list[bytes]) -> None:
     reply = session.reply
     flat: list[bytes] = []
     if len(argv) == 2:
-        value = lookup_visible(session, argv[1])
+        value = session.db.lookup_hash(argv[1], False)
+        if value is not None and value.hidden_before_ms != 0:
+            sample = value.sample_visible(session.rng, 1, False)
+            if sample is not None:
+                reply.bulk(sample[0])
+                return
+            value = value.visible()
         if value is None or value.length() == 0:
             reply.null()
         else:
@@ -375,7 +381,15 @@ def hrandfield(session: Session, argv: list[bytes]) -> None:
         raise CommandError(SYNTAX)
     if with_values and (count < -_WITHVALUES_LIMIT or count > _WITHVALUES_LIMIT):
         raise CommandError(OUT_OF_RANGE)
-    value = lookup_visible(session, argv[1])
+    value = session.db.lookup_hash(argv[1], False)
+    if value is not None and value.hidden_before_ms != 0 and count != 0:
+        wanted: i64 = min(count if count > 0 else -count, value.length())
+        sample = value.sample_visible(session.rng, wanted, count > 0)
+        if sample is not None:
+            start_pairs(session, wanted, with_values)
+            reply_pairs(session, sample, with_values)
+            return
+        value = value.visible()
     if value is None or count == 0 or value.length() == 0:
         reply.array(0)
         return

@@ -4,6 +4,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from gossamer.base.crc16 import pattern_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
 from gossamer.commands.arguments import int32_argument, integer_argument_or
@@ -60,7 +61,9 @@ def type_command(session: Session, argv: list[bytes]) -> None:
 def keys(session: Session, argv: list[bytes]) -> None:
     """KEYS pattern"""
     pattern = argv[1]
-    names = session.db.shown(session.db.live_keys())
+    db = session.db
+    slot: i64 = pattern_slot(pattern) if session.keyspace.is_by_slot() else i64(-1)
+    names = db.shown(db.live_keys(slot))
     if pattern != b"*":
         names = [name for name in names if match(pattern, name, False)]
     session.reply.bulk_array(names)

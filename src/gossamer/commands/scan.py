@@ -13,6 +13,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
+from gossamer.base.crc16 import pattern_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
 from gossamer.base.intrinsics import upper
@@ -159,8 +160,10 @@ def scan(session: Session, argv: list[bytes]) -> None:
     names: list[bytes] = []
     count: i64 = options.count
     buckets: i64 = count * 10
+    pattern = options.pattern
+    slot: i64 = pattern_slot(pattern) if pattern is not None and session.keyspace.is_by_slot() else i64(-1)
     while True:
-        cursor = db.scan(cursor, names)
+        cursor = db.scan(cursor, names) if slot < 0 else db.scan_slot(slot, cursor, names)
         buckets -= 1
         if cursor == 0 or buckets < 0 or i64(len(names)) >= count:
             break

@@ -23,7 +23,7 @@ from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.listpack_replies import write_bulk, write_run
-from gossamer.datatypes.packed_table import common_keys, write_entries
+from gossamer.datatypes.packed_table import common_keys, keys_in, write_entries
 from gossamer.datatypes.sets import Set
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_SET
@@ -299,15 +299,30 @@ def intersect(found: list[Set | None], limit: i64) -> list[bytes]:
         large = present[1].table
         if small is not None and large is not None:
             return common_keys(small, large)
-    for member in present[0].members():
+    table = present[0].table
+    if table is None or limit == 0:
+        add_common(present, present[0].members(), limit, common)
+        return common
+    bucket: i64 = 0
+    while bucket < table.bucket_count() and len(common) < limit:
+        members: list[bytes] = []
+        keys_in(table, bucket, members)
+        add_common(present, members, limit, common)
+        bucket += 1
+    return common
+
+
+def add_common(present: list[Set], members: list[bytes], limit: i64, common: list[bytes]) -> None:
+    """Append those members of the first set that the others have too, until there are `limit`."""
+    sets: i64 = len(present)
+    for member in members:
         index: i64 = 1
         while index < sets and present[index].contains(member):
             index += 1
         if index == sets:
             common.append(member)
             if limit > 0 and len(common) >= limit:
-                break
-    return common
+                return
 
 
 def unite(found: list[Set | None]) -> list[bytes]:

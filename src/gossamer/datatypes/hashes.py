@@ -380,6 +380,27 @@ class Hash(Value):
         flat.append(table.found_key())
         flat.append(table.found_payload())
 
+    def sample_visible(self, rng: Random64, count: i64, distinct: bool) -> list[bytes] | None:
+        """`count` random fields that are not hidden, with their values. None if a copy of all would be less work."""
+        table = self.table
+        if table is None or count * 4 > table.count:
+            return None
+        flat: list[bytes] = []
+        seen: set[bytes] = set()
+        draws: i64 = table.count
+        while len(flat) < 2 * count:
+            draws -= 1
+            if draws < 0:
+                return None
+            find_random(table, rng)
+            field = table.found_key()
+            if not 0 < table.at_expire < self.hidden_before_ms and field not in seen:
+                flat.append(field)
+                flat.append(table.found_payload())
+                if distinct:
+                    seen.add(field)
+        return flat
+
     def random_pairs(self, rng: Random64, count: i64) -> list[bytes]:
         """`count` fields with their values, drawn one by one: a field may come several times."""
         table = self.table

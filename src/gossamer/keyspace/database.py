@@ -1068,11 +1068,12 @@ class Database:
             keys += all_keys(table)
         return keys
 
-    def live_keys(self) -> list[bytes]:
-        """Every key that has not expired."""
+    def live_keys(self, slot: i64 = -1) -> list[bytes]:
+        """Every key that has not expired. In cluster mode, given a slot: those in the table that holds that slot."""
+        by_slot = self.by_slot
         keys: list[bytes] = []
         shows_all: bool = not (self.state.expires_now or self.state.hides_expired)
-        for table in self.tables():
+        for table in self.tables() if by_slot is None or slot < 0 else [by_slot.peek(slot)]:
             if table.expires_count == 0 or shows_all:
                 keys += all_keys(table)
                 continue

@@ -400,9 +400,7 @@ class IncomingSnapshot(LinkBackend):
         """Replace the old data set with the complete new one. False until it is indexed."""
         engine = self.engine
         beside = self.beside
-        engine.functions.load_all(
-            loading.target.functions
-        )  # may fail, so the old data set must still exist
+        engine.functions.load_all(loading.target.functions)  # may fail, so the old data set must still exist
         if beside is not None:
             self.link.drop_history()
             self.persistence.suspend_appending()

@@ -57,9 +57,7 @@ class Replica:
         self.acknowledged: i64 = 0
         self.durable: i64 = 0
         self.acknowledged_us: i64 = 0
-        self.left_of_snapshot: i64 = (
-            0  # forwarded bytes that its connection has not sent yet
-        )
+        self.left_of_snapshot: i64 = 0  # forwarded bytes that its connection has not sent yet
         self.progress_us: i64 = 0  # when that last changed
         self.since_us: i64 = 0  # when it started waiting for a snapshot
         self.awaits_acknowledgement: bool = False  # the stream starts after its first ACK

@@ -40,9 +40,7 @@ class ReplicationStream(WriteFeed):
         self.database: i64 = -1
         self.told: i64 = 0  # the offset of the last byte while there is no backlog
         self.required: dict[bytes, i64] = {}  # for each requirement, the end of the last write that has it
-        self.names: dict[
-            bytes, bytes
-        ] = {}  # name as sent -> lower case, or empty if it has no requirements
+        self.names: dict[bytes, bytes] = {}  # name as sent -> lower case, or empty if it has no requirements
         self.last_spelling: bytes = b""
 
     def offset(self) -> i64:

@@ -29,6 +29,7 @@ from gossamer.modules.json.nodes import (
     NUMBER,
     OBJECT,
     STRING,
+    ArrayBranch,
     Node,
     array_text,
     divided,
@@ -264,14 +265,19 @@ def json_objkeys(session: Session, argv: list[bytes]) -> None:
 
 
 def _index_in(array: Node, sought: Node, start: i64, stop: i64) -> i64:
-    nodes = elements(array)
-    length: i64 = len(nodes)
+    length: i64 = length_of(array)
     index = min(clamped(start, length), length - 1)
     end = length if stop == 0 else clamped(stop, length)
-    while 0 <= index < end:
-        if equal(nodes[index], sought):
-            return index
-        index += 1
+    first: i64 = 0  # the index of the page's first element
+    for page in range(len(array.pages) if isinstance(array, ArrayBranch) else 1):
+        if not 0 <= index < end:
+            break
+        nodes = array.unpack(page, page + 1) if isinstance(array, ArrayBranch) else elements(array)
+        while index < end and index - first < len(nodes):
+            if equal(nodes[index - first], sought):
+                return index
+            index += 1
+        first += len(nodes)
     return -1
 
 
