@@ -1,4 +1,4 @@
-"""Reads numbers from the arguments of commands; an argument that is no number raises Redis's error reply."""
+"""Reads numbers from the arguments of commands; an argument that is not a number raises Redis's error reply."""
 
 from typing import Final
 
@@ -47,7 +47,7 @@ def negatable_argument(argument: bytes) -> i64:
 
 
 def refuses_notation(session: Session, text: bytes) -> bool:
-    """Whether a double is hexadecimal or begins with a blank, and the release reads only plain decimals."""
+    """Whether a double is hexadecimal or begins with whitespace, and the release reads only plain decimals."""
     if not session.limits.compat.decimal_doubles_only or session.state.is_replaying():
         return False
     size: i64 = len(text)

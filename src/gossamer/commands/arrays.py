@@ -20,7 +20,7 @@ _SLICES_PER_DIRECTORY: Final = 2048
 
 
 def index_argument(argument: bytes, is_cursor: bool = False) -> int:
-    """An index; a cursor may also stand behind the last one."""
+    """An index; a cursor may also point just past the last one."""
     try:
         index = parse_number(argument)
     except NotAnId:

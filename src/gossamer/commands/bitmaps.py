@@ -1,4 +1,4 @@
-"""Commands on strings as bits: SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP, and BITFIELD with its read-only twin.
+"""Commands on strings as bits: SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP, and BITFIELD with BITFIELD_RO.
 
 BITFIELD lengthens a string by zero bytes even where its OVERFLOW FAIL refuses the write. Here that is
 propagated like any other change. The real servers do not propagate it, and their replicas differ afterwards.
@@ -54,7 +54,7 @@ _BYTE: Final = [bytes([byte]) for byte in range(256)]
 
 
 def bit_offset(session: Session, argument: bytes, bits: i64) -> i64:
-    """The position of a bit; `#n` stands for the n-th field of `bits` bits. Raises CommandError."""
+    """The position of a bit; `#n` means the n-th field of `bits` bits. Raises CommandError."""
     text = argument
     if bits > 0 and len(text) > 0 and text[0] == 35:
         text = text[1:]
@@ -476,7 +476,7 @@ def bitfield_ro(session: Session, argv: list[bytes]) -> None:
 
 def run_field_operations(session: Session, key: bytes, operations: list[FieldOperation]) -> None:
     db = session.db
-    needed: i64 = 0  # bytes that the string must have to take all writes
+    needed: i64 = 0  # the length that the string needs for all writes
     for operation in operations:
         if operation.kind != _GET and operation.last_byte() >= needed:
             needed = operation.last_byte() + 1
@@ -526,7 +526,7 @@ def run_field_operations(session: Session, key: bytes, operations: list[FieldOpe
 def beyond_distance(value: int, bits: i64) -> int:
     """2^64 for a value whose distance to the top of its field does not fit an i64, else 0.
 
-    The real servers compute it in 64 bits: such a value counts as too large, and SAT takes the top.
+    The real servers compute it in 64 bits: such a value counts as too large, and SAT gives the maximum.
     """
     top = (1 << int(bits - 1)) - 1
     return 1 << 64 if value < top - INT64_MAX else 0

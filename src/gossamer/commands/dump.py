@@ -1,6 +1,6 @@
-"""DUMP and RESTORE: a value as a payload that any server of the family takes.
+"""DUMP and RESTORE: a value as a payload that Redis and Valkey accept too.
 
-Owns options, errors and propagation; the payload is `rdb/payload.py`'s.
+Owns options, errors and propagation; `rdb/payload.py` owns the payload format.
 """
 
 from typing import Final, final
@@ -53,7 +53,8 @@ def own_payload(session: Session, value: bytes | Value) -> bytes:
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:
     """Replace a relative TTL (if `absolute_ms` is not 0), and a payload that a replica may not read.
 
-    No payload of an ambiguous stream suits every release, so an empty one is restored and filled by commands.
+    No payload of an ambiguous stream (rdb/ambiguous.py) suits every release, so an empty one is restored and
+    filled by commands.
     """
     is_too_new = argv[3][0] > TYPE_ARRAY or not includes(session.limits.compat.dump_version, argv[3][-10])
     is_ambiguous: bool = session.listener.wants_effects() and form_of_payload(argv[3]) != UNKNOWN
@@ -170,7 +171,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
 
 
 def set_access(session: Session, key: bytes, options: RestoreOptions) -> None:
-    """Give a restored key the idle time or frequency that it had, if this server keeps that one."""
+    """Give a restored key the idle time or frequency that it had, whichever the eviction policy tracks."""
     state = session.state
     if state.access_mode == ACCESS_LFU:
         if options.frequency >= 0:

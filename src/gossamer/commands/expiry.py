@@ -1,4 +1,4 @@
-"""Commands on the expire times of keys: EXPIRE and its kin, TTL and its kin, PERSIST."""
+"""Commands on the expire times of keys: EXPIRE and its variants, TTL and its variants, PERSIST."""
 
 from typing import Final
 
@@ -21,7 +21,7 @@ _LT: Final = 8
 
 
 def expire_option(word: bytes) -> i64:
-    """The option that a word names; 0 where it names none."""
+    """The flag for an option name; 0 if it is unknown."""
     word = upper(word)
     if word == b"NX":
         return _NX

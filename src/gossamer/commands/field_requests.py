@@ -56,7 +56,7 @@ class FieldRequest:
         self.expire_ms = time if time > 0 else 1
 
     def set_option(self, argument: bytes, may_repeat: bool) -> bytes:
-        """Take an option of HGETEX or HSETEX; returns Redis's error for it, or nothing."""
+        """Apply an option of HGETEX or HSETEX; return Redis's error for it, if any."""
         word = upper(argument)
         flag = b"KEEPTTL" if self.is_set else b"PERSIST"
         if self.is_set and (word == b"FNX" or word == b"FXX"):
@@ -175,7 +175,8 @@ def parse_valkey(session: Session, argv: list[bytes], name: bytes) -> FieldReque
             index += 1
             if index >= len(argv) - 1:
                 raise CommandError(VALKEY_FIELDS)
-    elif upper(argv[2]) != b"FIELDS" and not session.state.is_replaying():  # Valkey 9.1.0 takes any word
+    # Valkey 9.1.0 accepts any keyword here.
+    elif upper(argv[2]) != b"FIELDS" and not session.state.is_replaying():
         raise CommandError(SYNTAX)
     if request.is_expire:
         request.conditions = parse_expire_options(argv, index)

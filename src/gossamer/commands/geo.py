@@ -1,6 +1,6 @@
-"""Commands on places, which are members of sorted sets whose scores are cells of a grid (datatypes/geo.py).
+"""Geo commands. Positions are members of sorted sets, with a geohash as the score (datatypes/geo.py).
 
-GEOADD is a ZADD with computed scores, and AOF and replicas get it as ZADD. GEORADIUS and its kin are
+GEOADD is a ZADD with computed scores, and AOF and replicas get it as ZADD. GEORADIUS and its variants are
 GEOSEARCH under older names.
 """
 
@@ -51,7 +51,7 @@ _NOT_WITH_STORE: Final = b" is not compatible with WITHDIST, WITHHASH and WITHCO
 
 
 def parse_place(session: Session, longitude: bytes, latitude: bytes) -> tuple[float, float]:
-    """A place; raises CommandError."""
+    """A longitude and latitude; raises CommandError."""
     x = double_argument(session, longitude, NOT_FLOAT)
     y = double_argument(session, latitude, NOT_FLOAT)
     if not (-LONGITUDE_MAX <= x <= LONGITUDE_MAX and -LATITUDE_MAX <= y <= LATITUDE_MAX):
@@ -60,7 +60,7 @@ def parse_place(session: Session, longitude: bytes, latitude: bytes) -> tuple[fl
 
 
 def parse_vertices(session: Session, arguments: list[bytes]) -> list[tuple[float, float]]:
-    """A count and that many places; raises CommandError."""
+    """A count and that many positions; raises CommandError."""
     is_integer, count = parse_int64(arguments[0])
     if not is_integer or not -0x80000000 <= count <= 0x7FFFFFFF:
         raise CommandError(b"ERR invalid number of vertices")
@@ -357,7 +357,7 @@ class Search:
             i += 1
 
     def parse_search_option(self, argv: list[bytes], at: i64, word: bytes, following: i64) -> i64:
-        """An option that only GEOSEARCH and GEOSEARCHSTORE have; answer how many arguments it takes."""
+        """An option that only GEOSEARCH and GEOSEARCHSTORE have; returns how many arguments it takes."""
         shape_at_hand: bool = self.has_shape
         if word == b"STOREDIST" and self.store_key is not None:
             self.stores_distance = True

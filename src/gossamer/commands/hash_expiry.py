@@ -1,7 +1,7 @@
 """Commands on hash fields that expire: HEXPIRE, HTTL and their variants, HPERSIST, HGETEX, HSETEX, HGETDEL.
 
-Owns replies, events and propagation; field_requests.py parses the arguments. AOF and replicas get absolute times in
-Unix ms, and an HDEL for fields whose time was over from the start.
+Owns replies, events and propagation; field_requests.py parses the arguments. AOF and replicas get absolute
+times in Unix ms, and an HDEL for fields that were given a time in the past.
 """
 
 from typing import Final
@@ -231,7 +231,7 @@ def set_pairs(session: Session, key: bytes, value: Hash, request: FieldRequest) 
 
 
 def set_expired(session: Session, key: bytes, value: Hash, fields: list[bytes], expire_ms: i64) -> None:
-    """HSETEX with a time in the past only deletes, but subscribers see the fields come and go."""
+    """HSETEX with a time in the past only deletes, but subscribers get the events for setting and for deleting."""
     removed = [field for field in fields if value.remove(field)]
     session.notify(NOTIFY_HASH, b"hset", key)
     session.notify_fields(b"hset", key, fields)

@@ -1,4 +1,4 @@
-"""The hash commands: HSET, HGET, HINCRBY, HRANDFIELD, HSCAN and their kin.
+"""The hash commands: HSET, HGET, HINCRBY, HRANDFIELD, HSCAN and their variants.
 
 Owns options, replies, events and propagation; how a hash is stored belongs to `datatypes/hashes.py`.
 """
@@ -55,7 +55,7 @@ _WITHVALUES_LIMIT: Final = INT64_MAX // 2
 
 
 def set_fields(session: Session, argv: list[bytes], name: bytes) -> i64:
-    """Set the pairs from argv[2] on; answer how many fields are new."""
+    """Set the pairs from argv[2] on; returns how many fields are new."""
     size: i64 = len(argv)
     if size & 1:
         raise CommandError(wrong_arity(name))
@@ -309,7 +309,7 @@ def hgetall(session: Session, argv: list[bytes]) -> None:
 
 
 def reply_large(session: Session, value: Hash, with_fields: bool, with_values: bool) -> None:
-    """The fields, the values or both of a hash that is not packed, without a head."""
+    """The fields, the values or both of a hash that is not packed, without an array header."""
     assert value.table is not None
     write_entries(session.reply, value.table, with_fields, with_values)
 
@@ -407,7 +407,7 @@ def hrandfield(session: Session, argv: list[bytes]) -> None:
 
 
 def start_pairs(session: Session, pairs: i64, with_values: bool) -> None:
-    """The head of HRANDFIELD's reply: RESP3 nests each pair."""
+    """The header of HRANDFIELD's reply: RESP3 nests each pair."""
     if with_values and session.reply.protocol == 2:
         pairs *= 2
     session.reply.array(pairs)

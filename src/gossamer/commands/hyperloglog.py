@@ -53,7 +53,7 @@ _SELF_TEST_ELEMENTS: Final = 5000
 
 
 def check_found(db: Database, key: bytes) -> bytes:
-    """The header of the HyperLogLog found last; raises CommandError where the string is none."""
+    """The header of the HyperLogLog found last; raises CommandError if the string is not one."""
     size: i64 = db.found_string_length(key)
     head = db.found_string_cut(key, 0, HEADER_BYTES if size > HEADER_BYTES else size)
     if not is_hyperloglog(head, size):
@@ -120,7 +120,7 @@ def pfadd(session: Session, argv: list[bytes]) -> None:
 
 
 def add_to_found(db: Database, argv: list[bytes]) -> i64:
-    """Add the elements from argv[2] on to the dense string found last; answer how many raised a register."""
+    """Add the elements from argv[2] on to the dense string found last; returns how many raised a register."""
     key = argv[1]
     raised: i64 = 0
     for i in range(2, len(argv)):
@@ -139,7 +139,7 @@ def add_to_found(db: Database, argv: list[bytes]) -> i64:
 
 
 def add_to_dense(data: BytesWriter, argv: list[bytes], first: i64) -> i64:
-    """Add the elements from argv[first] on in place; answer how many raised a register."""
+    """Add the elements from argv[first] on in place; returns how many raised a register."""
     raised: i64 = 0
     size: i64 = len(argv)
     i: i64 = first

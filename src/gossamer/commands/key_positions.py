@@ -1,10 +1,10 @@
-"""Which arguments of a request are keys, by the command's key specifications; and what follows from these.
+"""Finds the keys of a request from the command's key specifications.
 
-Owns the reading of KeySpec against an argument list, and the first/last/step of COMMAND. Owns also the
-finders for a few commands: no specification can describe their keys (SORT, MIGRATE), or it misses keys that a
-request can hide (GEORADIUS, XREADGROUP), or their access depends on an option (SET, BITFIELD).
-Must not know: clients, databases, what a command does.
-The rules are those of Redis's documentation, "Command key specifications".
+Owns matching a KeySpec against an argument list, and the first/last/step of COMMAND. Also owns the finders
+for a few commands: no specification can describe their keys (SORT, MIGRATE), or it misses keys that a request
+can hide (GEORADIUS, XREADGROUP), or their access depends on an option (SET, BITFIELD). Must not know:
+clients, databases, what a command does. The rules are those of Redis's documentation, "Command key
+specifications".
 """
 
 from typing import Final, final
@@ -33,7 +33,7 @@ class KeyReference:
 
 
 def has_keys(command: Command) -> bool:
-    """Whether a request can have keys at all (channels of sharded pub/sub are no keys)."""
+    """Whether a request can have keys at all (channels of sharded pub/sub are not keys)."""
     if command.key_finder is not None:
         return True
     for spec in command.keys:
@@ -45,7 +45,7 @@ def has_keys(command: Command) -> bool:
 def find_keys(command: Command, argv: list[bytes], with_channels: bool = False) -> list[KeyReference]:
     """The keys of a request whose arity is right; none where the arguments contradict each other.
 
-    with_channels adds channels, which are no keys but belong to a slot (SPUBLISH).
+    with_channels adds channels, which are not keys but belong to a slot (SPUBLISH).
     """
     if command.key_finder is not None:
         return [KeyReference(position, flags) for position, flags in command.key_finder(argv)]
@@ -143,8 +143,7 @@ def legacy_range(command: Command) -> tuple[int, int, int]:
 
 
 def sort_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
-    """SORT: its source, and the last STORE's destination. What BY and GET look up is no key of the
-    request."""
+    """SORT: its source, and the last STORE's destination. The keys that BY and GET look up are not included."""
     store = 0
     position = 2
     while position < len(argv):
@@ -169,7 +168,7 @@ def sort_ro_keys(_argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
 
 
 def migrate_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
-    """MIGRATE: its third argument, or, where that is empty, everything behind KEYS."""
+    """MIGRATE: its third argument, or, where that is empty, everything after KEYS."""
     position = 6
     while position < len(argv):
         word = argv[position].lower()
@@ -196,7 +195,7 @@ def georadiusbymember_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]
 
 
 def destinations(argv: list[bytes], first: int) -> list[tuple[int, tuple[str, ...]]]:
-    """The keys behind STORE and STOREDIST. The last counts; a specification knows only the first of each."""
+    """The keys after STORE and STOREDIST. The last counts; a specification knows only the first of each."""
     found: list[tuple[int, tuple[str, ...]]] = []
     position = first
     while position + 1 < len(argv):

@@ -16,7 +16,7 @@ from gossamer.resp.errors import DB_OUT_OF_RANGE, NO_SUCH_KEY, SAME_OBJECT, SYNT
 
 _RANDOM_TRIES: Final = 100
 
-# -- looking ------------------------------------------------------------------------------------------------
+# -- reading ------------------------------------------------------------------------------------------------
 
 
 def exists(session: Session, argv: list[bytes]) -> None:
@@ -259,7 +259,7 @@ def database_index(argument: bytes, message: bytes) -> i64:
 
 
 def check_flush_options(argv: list[bytes]) -> None:
-    """FLUSHALL and FLUSHDB take one option, ASYNC or SYNC. Both do the same: no flush waits."""
+    """FLUSHALL and FLUSHDB take one option, ASYNC or SYNC. Both do the same: a flush never blocks."""
     if len(argv) > 2 or (len(argv) == 2 and argv[1].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError(SYNTAX)
 

@@ -1,9 +1,9 @@
 """LCS: the longest common subsequence of two strings.
 
-Row i of the dynamic programme is kept as a bit vector: bit j says whether the best length grows from column
-j to j + 1. A whole row follows from the one before by a few operations on long integers (Hyyrö, "Bit-parallel
-LCS-length computation revisited", 2004), so the matrix takes one bit per cell, 1/32 of what Redis
-allows. The way back needs no lengths: where the two bytes differ, it goes up if the bit is set, else left.
+Row i of the dynamic programme is kept as a bit vector: bit j says whether the best length grows from column j
+to j + 1. A whole row follows from the one before by a few operations on long integers (Hyyrö, "Bit-parallel
+LCS-length computation revisited", 2004), so the matrix takes one bit per cell, 1/32 of what Redis allows.
+Backtracking needs no lengths: where the two bytes differ, it goes up if the bit is set, else left.
 """
 
 from typing import Final, final
@@ -99,12 +99,12 @@ def lcs_length(rows: bytes, second: bytes) -> i64:
 
 
 def lcs_matches(rows: bytes, first: bytes, second: bytes) -> list[Match]:
-    """The common ranges from the last to the first, as Redis's way back through the matrix finds them."""
+    """The common ranges from the last to the first, as Redis's backtracking through the matrix finds them."""
     width: i64 = (i64(len(second)) + 7) // 8
     matches: list[Match] = []
     i: i64 = len(first)
     j: i64 = len(second)
-    length: i64 = 0  # of the range under way, which begins at (i, j)
+    length: i64 = 0  # of the current range, which begins at (i, j)
     while i > 0 and j > 0:
         if first[i - 1] == second[j - 1]:
             i -= 1

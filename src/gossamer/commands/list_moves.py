@@ -1,6 +1,6 @@
-"""Commands that move elements between lists, take from the first list of several, or wait for elements.
+"""Commands that move elements between lists, pop from the first list of several, or block.
 
-A blocking command is the plain command, but it waits when there is nothing to take. It is run again when one
+A blocking command is the plain command, but it blocks when there is nothing to pop. It is run again when one
 of its keys has changed.
 """
 

@@ -1,6 +1,6 @@
 """Commands on one list: push and pop, read by index and range, change in the middle, search.
 
-Commands that move elements between lists, take from the first of several, or wait are in list_moves.py.
+Commands that move elements between lists, pop from the first of several, or block are in list_moves.py.
 """
 
 from typing import Final
@@ -31,7 +31,10 @@ _NEGATIVE_MAXLEN: Final = b"ERR MAXLEN can't be negative"
 
 
 def parse_negatable(argument: bytes, strict: bool) -> i64:
-    """A 64-bit integer that will be negated. The lowest is refused if `strict`, else it counts as the next."""
+    """A 64-bit integer that will be negated.
+
+    INT64_MIN is rejected if `strict`, and otherwise treated as INT64_MIN + 1.
+    """
     value = integer_argument(argument)
     if value < -INT64_MAX:
         if strict:
@@ -135,7 +138,7 @@ def pop(session: Session, argv: list[bytes], at_front: bool) -> None:
 
 
 def reply_popped(session: Session, key: bytes, value: List, at_front: bool, count: i64) -> i64:
-    """Pop up to `count` elements from one end into an array, and store the list; answers how many."""
+    """Pop up to `count` elements from one end into an array, and store the list; returns how many."""
     count = min(count, value.length())
     session.reply.array(count)
     left: i64 = count
@@ -303,7 +306,7 @@ def ltrim(session: Session, argv: list[bytes]) -> None:
     if removed > 0:
         notify_removed(session, key, value, b"ltrim", removed)
         return
-    # Nothing to save or to propagate, but Redis breaks WATCH and sends the event all the same.
+    # Nothing to save or to propagate, but Redis breaks WATCH and sends the event anyway.
     value.shrink()
     session.db.store(key, value)
     session.listener.on_modified(key, session.db.index)

@@ -1,4 +1,4 @@
-"""OBJECT: how a value is held. It neither renews the access field nor sends an event for a missing key."""
+"""OBJECT: how a value is encoded. It neither updates the access time nor sends a key miss event."""
 
 from typing import Final
 
@@ -11,7 +11,7 @@ from gossamer.commands.table import Command, KeySpec
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.state import ACCESS_LRU
 
-_SHARED_REFERENCES: Final = 2147483647  # what Redis says of its shared small integers
+_SHARED_REFERENCES: Final = 2147483647  # the refcount that Redis reports for shared integers
 _SHARED_DIGITS: Final = 4
 _SWITCHING: Final = (
     b" Please note that when switching between policies at runtime LRU and LFU data will"
@@ -80,7 +80,7 @@ def refcount(session: Session, argv: list[bytes]) -> None:
 
 
 def references(session: Session, key: bytes) -> i64:
-    """What a real server would count. It shares small integers, unless eviction needs their last use."""
+    """The refcount that a real server would report. It shares small integers, unless eviction tracks their use."""
     db = session.db
     shared: bool = False
     limits = session.limits

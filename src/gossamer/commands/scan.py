@@ -4,8 +4,9 @@ A cursor is a position in the hash space read with its bits reversed (see dataty
 guarantee of SCAN holds whatever grows or shrinks between two calls. One call reads whole buckets until COUNT
 items were seen, or ten buckets for each item asked for.
 
-How HSCAN and its kin use it, in Redis's order of errors: parse_scan_cursor, look the key up, reply_empty_scan
-where there is none, parse_scan_options, then scan_table (large form) or everything at once with cursor 0.
+How HSCAN and its variants use it, in Redis's order of errors: parse_scan_cursor, look the key up,
+reply_empty_scan where there is none, parse_scan_options, then scan_table (large form) or everything at once
+with cursor 0.
 """
 
 from typing import Final, final
@@ -116,7 +117,7 @@ def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat)
 
 
 def scan_table(table: PackedTable, cursor: i64, options: ScanOptions, names: list[bytes]) -> i64:
-    """Append the keys of buckets from cursor on until COUNT were read; answers the next cursor (0: end)."""
+    """Append the keys of buckets from cursor on until COUNT were read; returns the next cursor (0: end)."""
     count: i64 = options.count
     buckets: i64 = count * 10
     while True:

@@ -1,7 +1,7 @@
 """What a data command sees of the client that sent it.
 
-The engine's Client extends this; a data command uses only what stands here: the selected database, the reply,
-the shared keyspace, and the four things it may say: changed, propagate, block, and (after a block) the reason.
+The engine's Client extends this. A data command uses only what is here: the selected database, the reply, the
+shared keyspace, and the methods with which it reports a change, propagates, or blocks.
 """
 
 from mypy_extensions import i64
@@ -37,12 +37,12 @@ class Session:
         self.reply: ReplyWriter = reply
         self.deny_blocking: bool = False  # inside MULTI or a script a blocking command answers at once
         # What the running command asked for; read and reset by the engine after the call.
-        self.propagated: list[list[bytes]] | None = None  # None: propagate the command as it came
+        self.propagated: list[list[bytes]] | None = None  # None: propagate the command unchanged
         self.block_keys: list[bytes] | None = None
-        self.block_timeout_ms: i64 = 0  # 0: for ever
-        self.block_polls: bool = False  # time alone may serve it, so the cron runs it again
-        self.block_argv: list[bytes] | None = None  # the request to run again; None: as it came
-        self.block_last_argv: list[bytes] | None = None  # answers at the timeout, or when the key is gone
+        self.block_timeout_ms: i64 = 0  # 0: forever
+        self.block_polls: bool = False  # it may become servable by time alone, so the cron retries it
+        self.block_argv: list[bytes] | None = None  # the request to run again; None: the original
+        self.block_last_argv: list[bytes] | None = None  # run at the timeout, or when the key is deleted
         # The only key that may serve a blocked command while it runs again in the way of Redis 7.0.
         self.ready_key: bytes | None = None
 
@@ -67,7 +67,7 @@ class Session:
             state.listener.on_event(event_class, event, key, db.index)
 
     def changed_aside(self, changes: i64 = 1) -> None:
-        """Count changes that break no WATCH and wake nobody: of a stream's groups, of functions, of whole databases."""
+        """Count changes that break no WATCH and wake no client: to consumer groups, functions, whole databases."""
         self.state.dirty += changes
 
     def put(self, key: bytes, value: Value, event_class: i64, event: bytes, changes: i64 = 1) -> None:
@@ -149,7 +149,7 @@ class Session:
         return True
 
     def sanitizes_payloads(self) -> bool:
-        """Whether packed values from this client are searched for faults that only a hostile sender makes."""
+        """Whether this client's RESTORE payloads get the deep integrity check (sanitize-dump-payload)."""
         return self.limits.sanitize_dump_payload != SANITIZE_NOBODY
 
     def longest_string_bytes(self) -> i64:
@@ -157,7 +157,7 @@ class Session:
         return self.limits.proto_max_bulk_len_bytes
 
     def may_serve(self, key: bytes) -> bool:
-        """Whether a command that takes from the first of several keys may look at this one."""
+        """Whether a command that pops from the first of several keys may use this one."""
         return self.ready_key is None or self.ready_key == key
 
     def block(self, keys: list[bytes], timeout_ms: i64) -> None:

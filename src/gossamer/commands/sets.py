@@ -1,4 +1,4 @@
-"""The set commands: SADD, SPOP, SINTER, SUNIONSTORE, SSCAN and their kin.
+"""The set commands: SADD, SPOP, SINTER, SUNIONSTORE, SSCAN and their variants.
 
 Owns options, replies, events and propagation; how a set is stored belongs to `datatypes/sets.py`.
 """
@@ -205,7 +205,7 @@ def spop(session: Session, argv: list[bytes]) -> None:
 
 
 def spop_count(session: Session, key: bytes, argument: bytes) -> None:
-    """SPOP with a count: replicas are told which members went."""
+    """SPOP with a count: the removed members are propagated."""
     count: i64 = integer_argument_or(argument, MUST_BE_POSITIVE)
     if count < 0:
         raise CommandError(MUST_BE_POSITIVE)
@@ -336,7 +336,7 @@ def unite(found: list[Set | None]) -> list[bytes]:
 
 
 def subtracts_whole_sets(found: list[Set | None], first: Set) -> bool:
-    """Whether SDIFF is less work when it takes the other sets out of a copy of the first one."""
+    """Whether SDIFF is less work by removing the other sets from a copy of the first one."""
     by_member: i64 = 0
     by_set: i64 = 0
     for value in found:

@@ -1,11 +1,12 @@
-"""SORT and SORT_RO: the elements of a list, set or sorted set by number or word, or by what other keys hold.
+"""SORT and SORT_RO: the elements of a list, set or sorted set numerically or alphabetically, or by what other
+keys hold.
 
 Rules that are easily missed:
 
 - A pattern without `*` after BY means no sorting at all. A list or sorted set then keeps its own order
   (backwards with DESC). A set whose elements are stored is sorted nevertheless, so that replicas agree.
 - Equal weights are ordered by the elements' bytes, except under ALPHA with BY.
-- A missing weight counts as 0; under ALPHA it counts as less than any word.
+- A missing weight counts as 0; under ALPHA it counts as less than any string.
 """
 
 from typing import Final, final
@@ -178,7 +179,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
         integers = sorted_integers(elements, request.descending)
         if integers is not None:
             return integers
-    syntax = REDIS_72 if db.state.is_replaying() else db.state.limits.compat  # 7.2 takes the most
+    syntax = REDIS_72 if db.state.is_replaying() else db.state.limits.compat  # 7.2 accepts the most forms
     weighted: list[tuple[float, bytes]] = []
     for element in elements:
         weight = element if by is None else lookup_by_pattern(db, request, by, element)
@@ -188,7 +189,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
 
 
 def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list[bytes] | None:
-    """The first `wanted` elements in the order of their numbers; None as from sorted_integers().
+    """The first `wanted` elements in the order of their numbers; None as in sorted_integers().
 
     Equal numbers are equal texts, so it is enough to keep the numbers. More than `wanted` are kept, so that
     they are seldom sorted.
@@ -226,7 +227,7 @@ def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | No
     if size < _FEW:
         elements.sort(key=float, reverse=descending)  # equal numbers are equal texts
         return elements
-    # New texts cost less than the old ones, which would be fetched from all over the memory.
+    # Formatting the numbers again is cheaper than fetching the old strings from all over memory.
     numbers = sorted_with_positions(numbers)[0]
     for i in range(size):
         elements[i] = format_int(sign * numbers[i])
@@ -234,7 +235,7 @@ def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | No
 
 
 def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, by: bytes) -> list[bytes]:
-    """The elements by the words that the pattern `by` names; equal ones keep their order."""
+    """The elements by the strings that the pattern `by` names; equal ones keep their order."""
     places: dict[bytes, list[bytes]] = {}
     without: list[bytes] = []
     for element in elements:
@@ -247,7 +248,7 @@ def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, b
             places[word] = [element]
     words = list(places)
     if len(words) + min(len(without), 1) < len(elements):
-        request.is_repeatable = False  # ties fall by the order of a hash table, or by an unstable sort
+        request.is_repeatable = False  # ties depend on hash table order, or on an unstable sort
     words.sort(reverse=request.descending)
     result: list[bytes] = []
     for word in words:

@@ -127,7 +127,7 @@ def record_change(session: Session, key: bytes, stream: Stream, changes: i64) ->
 
 
 def propagate_group_id(session: Session, key: bytes, group_name: bytes, group: ConsumerGroup) -> None:
-    """Tell AOF and replicas how far a group has read."""
+    """Propagate a group's last delivered id."""
     session.propagate(
         [
             b"XGROUP",
@@ -151,7 +151,7 @@ def propagate_claim(
     delivery_time_ms: i64,
     delivery_count: i64,
 ) -> None:
-    """Tell AOF and replicas the present state of one pending entry."""
+    """Propagate the current state of one pending entry."""
     session.propagate(
         [
             b"XCLAIM",

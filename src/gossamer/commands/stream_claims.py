@@ -54,7 +54,7 @@ _STEP: Final = 128
 
 @final
 class Claim:
-    """A request under way: which consumer claims in which group, and how."""
+    """A running claim command: the consumer, the group and the options."""
 
     def __init__(self, session: Session, argv: list[bytes]) -> None:
         self.session: Session = session
@@ -71,7 +71,7 @@ class Claim:
         self.changes: i64 = 0
 
     def find_consumer(self, group: ConsumerGroup) -> Consumer:
-        """The claiming consumer, created if it is new, with its seen time renewed."""
+        """The claiming consumer, created if it is new, with its seen time updated."""
         consumer = self.consumer
         if consumer is None:
             consumer = group.consumers.get(self.consumer_name)
@@ -261,7 +261,7 @@ def xautoclaim(session: Session, argv: list[bytes]) -> None:
 def claim_idle(
     claim: Claim, stream: Stream, group: ConsumerGroup, start: bytes, count: i64, gone: list[bytes]
 ) -> bytes:
-    """Claim up to `count` idle entries from `start` on; answers the id to go on from, ID_MIN at the end.
+    """Claim up to `count` idle entries from `start` on; returns the next cursor, ID_MIN at the end.
 
     `gone` collects the ids of pending entries that the stream no longer has; `count` includes them.
     """
@@ -288,7 +288,7 @@ def claim_idle(
 
 @final
 class NackOptions:
-    """The arguments of XNACK behind the group."""
+    """The arguments of XNACK after the group."""
 
     def __init__(self, argv: list[bytes]) -> None:
         mode = argv[3].lower()

@@ -1,4 +1,4 @@
-"""Consumer groups: making and removing them and their consumers, acknowledging, and what is pending.
+"""Consumer groups: creating and removing them and their consumers, acknowledging, and what is pending.
 
 As in Redis, none of these commands breaks a WATCH, because the stream's entries stay as they are.
 """

@@ -1,4 +1,4 @@
-"""XINFO: what a stream, its groups and their consumers are like.
+"""XINFO: the state of a stream, its groups and their consumers.
 
 Redis keeps the nodes of a stream in a radix tree, and replies how many keys and nodes that tree has. Here
 there is no such tree: the numbers that it would have are counted.
@@ -44,13 +44,13 @@ _HELP: Final = (
 def radix_nodes(ids: list[bytes]) -> i64:
     """How many nodes a compressed radix tree of these ascending ids has.
 
-    There is one for each id, one for each place where ids part, and one for each run of bytes between two
-    such nodes. The first byte after a parting belongs to the node of the parting.
+    There is one for each id, one for each branch point, and one for each run of bytes between two such nodes.
+    The first byte after a branch point belongs to that point's node.
     """
     if not ids:
         return 1
     total: i64 = len(ids)
-    partings: list[int] = []  # their depths, on the way to the last id
+    partings: list[int] = []  # the depths of the branch points on the path to the last id
     previous = ids[0]
     for stream_id in ids[1:]:
         shared: int = 0
@@ -62,7 +62,7 @@ def radix_nodes(ids: list[bytes]) -> i64:
 
 
 def close_partings(partings: list[int], shared: int) -> i64:
-    """Go back from an id to the depth that the next id shares (-1: to the root); answers the nodes found."""
+    """Go back from an id to the depth that the next id shares (-1: to the root); returns the nodes found."""
     found: i64 = 0
     depth: int = ID_BYTES
     while partings and partings[len(partings) - 1] > shared:
@@ -217,7 +217,7 @@ def reply_full_consumer(session: Session, group: ConsumerGroup, consumer: Consum
 
 
 def reply_progress(session: Session, stream: Stream, group: ConsumerGroup) -> None:
-    """How far a group has read, and how far it is behind; null where that cannot be known."""
+    """A group's entries-read and lag; null where they cannot be known."""
     reply = session.reply
     reply.bulk(b"last-delivered-id")
     reply.bulk(format_id(group.last_id))

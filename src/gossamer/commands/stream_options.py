@@ -152,7 +152,7 @@ def parse_producer(session: Session, options: AddOptions, argv: list[bytes], i: 
 
 
 def parse_threshold(options: AddOptions, argv: list[bytes], i: i64, by_length: bool) -> i64:
-    """MAXLEN or MINID at argv[i]; answers the position of its last argument."""
+    """MAXLEN or MINID at argv[i]; returns the position of its last argument."""
     if options.strategy != TRIM_NOT:
         raise CommandError(_TWO_STRATEGIES)
     options.strategy = TRIM_MAXLEN if by_length else TRIM_MINID
@@ -187,7 +187,7 @@ def check_limit(session: Session, options: AddOptions, adds: bool) -> None:
 
 
 def trim_stream(stream: Stream, options: AddOptions) -> i64:
-    """Trim the stream as the options say; answer how many entries were removed."""
+    """Trim the stream according to the options; returns how many entries were removed."""
     if options.mode != KEEPREF:
         return trim_by_entry(stream, options)
     if options.strategy == TRIM_MAXLEN:
@@ -198,7 +198,7 @@ def trim_stream(stream: Stream, options: AddOptions) -> i64:
 def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
     """Trim with DELREF or ACKED, for which `~` only allows a LIMIT.
 
-    As in Redis, it ends with the first node that the threshold does not cover whole.
+    As in Redis, it ends with the first node that the threshold does not cover completely.
     """
     deletion = Deletion(stream)
     options.deletion = deletion

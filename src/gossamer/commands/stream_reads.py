@@ -61,8 +61,8 @@ _NEW_OF_XREAD: Final = (
 )
 _GROUP_GONE: Final = b"NOGROUP the consumer group this client was blocked on no longer exists"
 
-_NEW: Final = ID_MAX  # what `>` stands for
-_BLOCKED_COUNT: Final = 1000  # entries that Redis 7.0 gives a client that waited, without COUNT
+_NEW: Final = ID_MAX  # the meaning of `>`
+_BLOCKED_COUNT: Final = 1000  # Redis 7.0's limit for an unblocked client without COUNT
 _HISTORY_STEP: Final = 128
 _NO_IDS: Final[list[bytes]] = []
 
@@ -70,7 +70,7 @@ _NO_IDS: Final[list[bytes]] = []
 @final
 @mypyc_attr(acyclic=True)
 class ReadOptions:
-    """The options before STREAMS, and the positions of the keys and ids behind it."""
+    """The options before STREAMS, and the positions of the keys and ids after it."""
 
     def __init__(self) -> None:
         self.blocks: bool = False
@@ -417,7 +417,7 @@ def counted(count: i64, entries: BytesWriter) -> bytes:
 
 
 def find_consumer(session: Session, key: bytes, group: ConsumerGroup, options: ReadOptions) -> Consumer:
-    """The consumer that reads, created if it is new, with its seen time renewed."""
+    """The consumer that reads, created if it is new, with its seen time updated."""
     name = options.consumer_name
     consumer = group.named_consumer(name)
     if consumer is None:
@@ -469,7 +469,7 @@ def read_new_entries(
 
 
 def advance(session: Session, stream: Stream, group: ConsumerGroup, stream_id: bytes) -> None:
-    """Note that the group has read up to that entry."""
+    """Record that the group has read up to that entry."""
     has_gap: bool = stream.may_have_gap_from(stream_id)
     if session.limits.compat.lag_counts_skipped:
         has_gap = group.last_id < stream.first_id or stream.may_have_gap_from(group.last_id)

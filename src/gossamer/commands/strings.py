@@ -1,7 +1,7 @@
 """Commands on strings, except LCS (lcs.py).
 
-GET, SET, INCR, MSET and MGET are the most used of all commands: their path takes no detour and makes no
-object that is not part of the reply or the keyspace.
+GET, SET, INCR, MSET and MGET are the most used of all commands: their path is direct and allocates no object
+that is not part of the reply or the keyspace.
 """
 
 from typing import Final, final
@@ -184,7 +184,7 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
 
 
 def set_until(session: Session, key: bytes, value: bytes, expire_ms: i64, relative: bool) -> None:
-    """Set a string with an expire time. Where that time is over already, some releases delete the key.
+    """Set a string with an expire time. If that time has passed, some releases delete the key.
 
     `relative`: AOF and replicas need another command, which states the time in Unix ms.
     """

@@ -1,7 +1,7 @@
-"""The declarative record of a command: what COMMAND tells of it, and what dispatch needs to route it.
+"""The declarative record of a command: what COMMAND reports, and what dispatch needs to route it.
 
-Owns the vocabulary of flags, key specifications and ACL categories (Redis 7.2's). Every command stands in the
-COMMANDS tuple at the foot of its own file; nothing registers itself on import.
+Owns the names of flags, key specifications and ACL categories (Redis 7.2's). Every command is listed in the
+COMMANDS tuple at the end of its own file; nothing registers itself on import.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,8 @@ from gossamer.base.compat import Compat
 from gossamer.commands.revisions import REVISIONS
 
 Handler = Callable[[Any, list[bytes]], None]
-# Finds the positions of keys, and what is done to each, where no KeySpec can say it (key_positions.py).
+# Finds the positions of keys, and what is done to each, where no KeySpec can describe them
+# (key_positions.py).
 KeyFinder = Callable[[list[bytes]], list[tuple[int, tuple[str, ...]]]]
 
 # Flags in the order in which COMMAND prints them.
@@ -48,7 +49,7 @@ PROTECTED: Final = 1 << 22
 
 
 class KeySpec:
-    """Where keys stand in the arguments and what is done with them (Redis: "Command key specifications").
+    """Where keys are in the arguments and what is done with them (Redis: "Command key specifications").
 
     begin: `index` > 0, or `keyword` searched from `start_from`. find: a range (last relative to the first
     key, or negative from the end; step; limit), or a count of keys (`count_at` relative to begin, -1: none).
@@ -87,9 +88,9 @@ class Command:
     """One command or subcommand. `arity` counts the name (and the container's); negative means at least.
 
     `flags` and `categories` are blank-separated names; categories that follow from flags (@write, @read,
-    @fast, @slow, @admin, @dangerous, @pubsub, @blocking) are added by implicit_categories().
-    `only` names the versions that have the command in this form, by a word of base/compat.py ("" is all). A
-    `newer` command exists under every `compat`, also under releases that predate it.
+    @fast, @slow, @admin, @dangerous, @pubsub, @blocking) are added by implicit_categories(). `only` names the
+    versions that have the command in this form, by a mark from base/compat.py ("" is all). A `newer` command
+    exists under every `compat`, also under releases that predate it.
     """
 
     def __init__(
@@ -131,7 +132,7 @@ class Command:
             sub.full_name = name + b"|" + sub.name
             sub.in_container = True
             self.subcommands[sub.name] = sub
-        self.single_key: i64 = single_key_of(keys)  # where the only key stands; 0: look at the specifications
+        self.single_key: i64 = single_key_of(keys)  # the position of the only key; 0: use the specifications
         # Statistics of the running server (INFO commandstats, latencystats).
         self.calls: i64 = 0
         self.rejected_calls: i64 = 0

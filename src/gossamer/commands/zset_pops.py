@@ -1,4 +1,4 @@
-"""Commands that take the lowest or highest members out of a sorted set, at once or as soon as it has some."""
+"""ZPOPMIN, ZPOPMAX, ZMPOP and their blocking forms."""
 
 from typing import Final
 
@@ -26,7 +26,7 @@ def pop_members(
     members: list[bytes],
     scores: list[float],
 ) -> None:
-    """Take out the `count` lowest or highest members, the outermost first; store the rest and report it."""
+    """Pop the `count` lowest or highest members, the outermost first; store the rest and report the change."""
     length: i64 = zset.length()
     if count > length:
         count = length

@@ -131,7 +131,7 @@ class Bounds:
         return self.rank_span(zset.length(), reverse, False)
 
     def end_rank(self, zset: ZSet, reverse: bool) -> i64:
-        """The rank behind the last member in the range; not above start_rank() where the range is empty."""
+        """The rank after the last member in the range; not above start_rank() where the range is empty."""
         if self.kind == BY_SCORE:
             return zset.cut(BEFORE_SCORE if self.excludes_highest else AFTER_SCORE, self.highest, b"")
         if self.kind == BY_LEX:

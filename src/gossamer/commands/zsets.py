@@ -1,6 +1,6 @@
-"""Commands on single members of sorted sets: ZADD and its kin, scores, ranks, random members, ZSCAN.
+"""Commands on single members of sorted sets: ZADD and its variants, scores, ranks, random members, ZSCAN.
 
-Ranges are in zset_ranges.py, pops in zset_pops.py, unions and their kin in zset_combine.py.
+Ranges are in zset_ranges.py, pops in zset_pops.py, set operations in zset_combine.py.
 """
 
 from typing import Final
@@ -83,7 +83,7 @@ def add_members(session: Session, argv: list[bytes], options: i64, event: bytes)
     while first < size:
         argument = argv[first]
         if len(argument) == 0 or argument[0] <= 57:
-            break  # a digit, a sign or a point begins no option
+            break  # an option never starts with a digit, sign or point
         word = upper(argument)
         if word == b"NX":
             options |= ADD_IF_ABSENT

@@ -1,15 +1,16 @@
-"""Values of medium size in pages without holes, each known by a handle.
+"""Values of medium size in pages without holes, each identified by a handle.
 
-A value here has no object header and no reference count, and can be overwritten where it is. Values of nearly the same
-size share a class, whose pages are rows of equal cells. When a cell is freed, the last cell of its class moves into
-it. So the arena never fragments, and it gives whole pages back as it shrinks, whichever values are removed.
+A value here has no object header and no reference count, and can be overwritten in place. Values of nearly
+the same size share a class, whose pages are rows of equal cells. When a cell is freed, the last cell of its
+class moves into it. So the arena never fragments, and it gives whole pages back as it shrinks, whichever
+values are removed.
 
     cell     handle u32 | value | padding (under 8 bytes, or 1/64 of the cell)
     places   8 bytes for each handle: page << 32 | offset of the value << 15 | length
              of a free handle: the next free handle + 1
 
-Invariants: apart from one hole, which waits for the next value, the free cells of a class are at the end of its last
-page; nothing outside keeps a place across a change of the arena.
+Invariants: apart from one hole, which waits for the next value, the free cells of a class are at the end of
+its last page; nothing outside keeps a place across a change of the arena.
 """
 
 from typing import Any, Final, final
@@ -35,8 +36,8 @@ OFFSET_SHIFT: Final = 15
 OFFSET_MASK: Final = 0x1FFFF
 PAGE_MAX_BYTES: Final = 120 * 1024  # below the size from which malloc makes a mapping for each block
 PAGE_SHARE: Final = 32  # a new page adds this fraction to its class, so a small class wastes little
-PAGES_PER_LIST: Final = 512  # when they are handed over
-PREFETCH_MAX_BYTES: Final = 512  # the processor sees by itself that a longer copy goes on
+PAGES_PER_LIST: Final = 512  # the batch size for lazy freeing
+PREFETCH_MAX_BYTES: Final = 512  # the hardware prefetcher handles longer copies
 FEW_HANDLES: Final = 256  # an arena that never had more keeps its lists when it becomes empty
 SPARE_CELL_MAX_BYTES: Final = 1040  # a page of one larger cell is not kept as a spare
 _NO_PAGE: Final = bytearray()

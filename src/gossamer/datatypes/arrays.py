@@ -16,7 +16,7 @@ from gossamer.base.intrinsics import detached
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 
-INDEX_LIMIT: Final = (1 << 64) - 1  # the first number that is no index
+INDEX_LIMIT: Final = (1 << 64) - 1  # the first invalid index
 
 _ARRAY_BYTES: Final = 2 * OBJECT_BYTES + 300
 _SLICE_BYTES: Final = OBJECT_BYTES + 260

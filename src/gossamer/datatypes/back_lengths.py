@@ -1,10 +1,12 @@
-"""The two forms of a listpack entry's back-length, which differ for entries of 2^14 - 1, 2^21 - 1 and 2^28 - 1 bytes.
+"""The two forms of a listpack entry's back-length, which differ for entries of 2^14 - 1, 2^21 - 1 and 2^28 -
+1 bytes.
 
     a string of 16,378 bytes ends in    00 ff ff    LONG: most releases, and every listpack in memory
                                            7f ff    SHORT: Redis 8.8 and 8.10, Valkey since 9.1
 
-A real server loads the other form without an error, and crashes when a command reads it. Such an entry is called
-ambiguous here. The functions accept unchecked bytes: at damage they stop, and leave it to `listpack.validate`.
+A real server loads the other form without an error, and crashes when a command reads it. Such an entry is
+called ambiguous here. The functions accept unchecked bytes: at damage they stop, and leave it to
+`listpack.validate`.
 """
 
 from typing import Final

@@ -63,7 +63,7 @@ def find_bit(data: bytes, start: i64, stop: i64, bit: i64) -> i64:
 
 
 def combine(operation: i64, left: bytes, right: bytes) -> bytes:
-    """Two strings bit by bit; the shorter one counts as continued by zero bytes."""
+    """Two strings bit by bit; the shorter one is padded with zero bytes."""
     size: i64 = len(left)
     other: i64 = len(right)
     common: i64 = size if size < other else other
@@ -159,7 +159,7 @@ def field_in(piece: bytes, offset: i64, bits: i64, signed: bool) -> int:
 
 
 def piece_with_field(piece: bytes, offset: i64, bits: i64, value: int) -> bytes:
-    """`piece`, as field_in takes it, with the low `bits` of `value` in the field."""
+    """`piece`, as field_in expects it, with the low `bits` of `value` in the field."""
     after = int(8 * len(piece) - offset - bits)
     mask = (1 << int(bits)) - 1
     whole = big_endian(piece)

@@ -1,4 +1,4 @@
-"""The layout of a bucket of a packed table: about eight entries in one `bytes`, behind their directory.
+"""The layout of a bucket of a packed table: about eight entries in one `bytes`, after their directory.
 
     slot 1 | slot 2 ... slot n | entry n ... entry 2 | entry 1
 
@@ -10,8 +10,9 @@
 
     key b"ab", payload b"1", tag 0x7f, no extra bytes:    7f 05 00 | 02 00 61 62 31
 
-Numbers are little-endian. Slots are counted from the start and entries from the end, so the directory ends where they
-meet, and that is where a new slot and its entry go, in one piece. A search reads the directory and one entry.
+Numbers are little-endian. Slots are counted from the start and entries from the end, so the directory ends
+where they meet, and that is where a new slot and its entry go, in one piece. A search reads the directory and
+one entry.
 """
 
 from typing import Final

@@ -1,12 +1,11 @@
-"""Fields of a hash that expire: what can be asked of the table that holds them.
+"""Hash field expiry: queries on the table that holds the fields.
 
-A hash with such fields has a table; a small one is stored as a single bucket between commands.
-Each expire time stands in the entry of its field, where
-PackedTable has an optional place for it, so a hash without expire times needs no memory for them. Knows
-tables, no Hash.
+A hash with such fields has a table; a small one is stored as a single bucket between commands. Each expire
+time is stored in its field's entry, where PackedTable has an optional slot for it, so a hash without expire
+times needs no memory for them. Knows tables, not Hash.
 
-A field is due when its time lies before now. What becomes of a due field (removed, or only hidden on a replica)
-is decided by the database.
+A field is due once its expire time has passed. The database decides whether a due field is removed or, on a
+replica, only hidden.
 """
 
 from typing import Final
@@ -33,7 +32,7 @@ def earliest_expire_ms(table: PackedTable) -> i64:
     """The exact time at which the first field is due; NEVER where none expires."""
     earliest: i64 = NEVER
     for index in range(len(table.earliest)):
-        # The time noted for a bucket may be too early, never too late: skip those that cannot be first.
+        # The time recorded for a bucket may be too early, never too late: skip those that cannot be first.
         if table.earliest[index] < earliest:
             there: bool = table.cursor_to_first(index)
             while there:

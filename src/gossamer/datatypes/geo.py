@@ -1,9 +1,10 @@
-"""Places on the earth as 52-bit numbers, and the search for those in a circle or a box.
+"""Positions on the earth as 52-bit geohashes, and the search for those in a circle or a box.
 
-Owns the geometry: cells, distances, which cells cover a shape. It knows numbers only; no sorted sets, no replies.
+Owns the geometry: cells, distances, which cells cover a shape. It knows numbers only; no sorted sets, no
+replies.
 
-A place is a cell of a grid of 2**26 by 2**26 over longitude -180 to 180 and latitude -85.05112878 to 85.05112878; the
-score of a sorted set interleaves the bits of both indices, latitude in the even ones:
+A position is a cell of a grid of 2**26 by 2**26 over longitude -180 to 180 and latitude -85.05112878 to
+85.05112878; the score of a sorted set interleaves the bits of both indices, latitude in the even ones:
 
     score bits   51 50 49 48 ... 1 0
                  x  y  x  y      x y        x: cell by longitude, y: cell by latitude
@@ -28,7 +29,7 @@ _DIAMETER_M: Final = 2.0 * EARTH_RADIUS_M
 _MERCATOR_MAX_M: Final = 20037726.37
 _DEGREE: Final = math.pi / 180.0
 _arcsine: Final = math.asin  # unlike a sine, compiled code would look it up by its name each time
-_ODD_BITS: Final = 0x2AAAAAAAAAAAAAAA  # the even ones would be 63 bits long, and an object to compiled code
+_ODD_BITS: Final = 0x2AAAAAAAAAAAAAAA  # a mask of the even bits would need 63, and be boxed when compiled
 _FINEST: Final = (
     1.0 / 67108864.0
 )  # the width of the finest cells as a part of the whole; a power of two, so exact
@@ -36,7 +37,7 @@ _TWO63: Final = 9223372036854775808.0
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 _GEOHASH_LATITUDE_MAX: Final = 90.0
 _NO_CELL: Final = 1 << 40  # beyond every cell that a score can name
-# A shape's reach is estimated. A place that lies beyond it by this margin needs no exact distance.
+# A shape's extent is estimated. A position beyond it by this margin needs no exact distance.
 _FACTOR_TOLERANCE: Final = 1.000001
 _ANGLE_TOLERANCE: Final = 0.000001
 _DEGREES_TOLERANCE: Final = 0.0000001
@@ -46,7 +47,7 @@ _DEGREES_TOLERANCE: Final = 0.0000001
 
 
 def spread(index: i64) -> i64:
-    """The low 32 bits, each moved to twice its place."""
+    """The low 32 bits, each moved to twice its bit index."""
     index = (index | (index << 16)) & 0x0000FFFF0000FFFF
     index = (index | (index << 8)) & 0x00FF00FF00FF00FF
     index = (index | (index << 4)) & 0x0F0F0F0F0F0F0F0F
@@ -81,7 +82,7 @@ def index_of(degrees: float, limit: float, cells: i64) -> i64:
 
 
 def encode(longitude: float, latitude: float) -> i64:
-    """The score of a place."""
+    """The score of a position."""
     cells = cells_along(STEP_MAX)
     x = index_of(longitude, LONGITUDE_MAX, cells)
     return spread(index_of(latitude, LATITUDE_MAX, cells)) | (spread(x) << 1)
@@ -114,7 +115,7 @@ def highest_cell(degrees: float, limit: float) -> i64:
 
 
 def bits_of(score: float) -> i64:
-    """The bits that a score stands for, as a signed number; any score of a sorted set gives some."""
+    """The geohash of a score, as a signed number; any score gives one."""
     if 0.0 <= score < _TWO63:
         return truncated(score)
     return odd_bits_of(score)
@@ -161,20 +162,20 @@ def latitude_distance(latitude: float, other: float) -> float:
 
 
 def distance(longitude: float, latitude: float, other_longitude: float, other_latitude: float) -> float:
-    """Metres between two places on a sphere."""
+    """Metres between two positions on a sphere."""
     root = haversine_root(longitude, latitude, other_longitude, other_latitude)
     return arc(root) if root >= 0.0 else latitude_distance(latitude, other_latitude)
 
 
 def haversine_root(longitude: float, latitude: float, other_longitude: float, other_latitude: float) -> float:
-    """The sine of half the angle between two places; -1 where they have the same meridian."""
+    """The sine of half the angle between two positions; -1 where they have the same meridian."""
     return root_from(longitude, latitude, math.cos(latitude * _DEGREE), other_longitude, other_latitude)
 
 
 def root_from(
     longitude: float, latitude: float, latitude_cosine: float, other_longitude: float, other_latitude: float
 ) -> float:
-    """haversine_root() from a place whose latitude's cosine is at hand."""
+    """haversine_root() from a position whose latitude's cosine is at hand."""
     v = math.sin((other_longitude * _DEGREE - longitude * _DEGREE) / 2.0)
     if v == 0.0:
         return -1.0
@@ -193,9 +194,9 @@ def arc(root: float) -> float:
 
 @final
 class Shape:
-    """A circle, a box or a polygon around a place; lengths are in the unit that `unit_m` tells in metres.
+    """A circle, box or polygon around a position; lengths are in units of `unit_m` metres.
 
-    Call prepare() when the shape is described. contains() takes a place, holds() the score of a place.
+    Call prepare() once the shape is described. contains() takes coordinates, holds() a score.
     """
 
     def __init__(self) -> None:
@@ -207,9 +208,10 @@ class Shape:
         self.width: float = 0.0
         self.height: float = 0.0
         self.unit_m: float = 1.0
-        self.distance_m: float = 0.0  # of the place that contains() dealt with last
-        self.latitude_cosine: float = 1.0  # of the middle
-        # A place outside these finest cells, in either direction, is outside the shape; others may be, too.
+        self.distance_m: float = 0.0  # of the position that contains() checked last
+        self.latitude_cosine: float = 1.0  # of the centre
+        # A position outside these finest cells, in either direction, is outside the shape; others may be,
+        # too.
         self.west: i64 = 0
         self.east: i64 = _NO_CELL
         self.south: i64 = 0
@@ -231,7 +233,7 @@ class Shape:
         self.radius = max([distance(self.longitude, self.latitude, at[0], at[1]) for at in corners])
 
     def prepare(self) -> None:
-        """Find roughly how far the shape reaches; for places near its edge the exact distance decides."""
+        """Find roughly how far the shape reaches; for positions near its edge the exact distance decides."""
         self.latitude_cosine = math.cos(self.latitude * _DEGREE)
         half_m = self.unit_m * (self.height / 2.0 if self.is_box else self.radius)
         angle = half_m * _FACTOR_TOLERANCE / EARTH_RADIUS_M
@@ -245,14 +247,12 @@ class Shape:
             if not self.is_box:
                 along = math.asin(math.sin(angle) / self.latitude_cosine)
                 reach = along * _FACTOR_TOLERANCE / _DEGREE + _DEGREES_TOLERANCE
-                if (
-                    abs(self.longitude) + reach < LONGITUDE_MAX
-                ):  # else the shape goes on at the other end of the grid
+                if abs(self.longitude) + reach < LONGITUDE_MAX:  # otherwise the shape wraps around the grid
                     self.west = lowest_cell(self.longitude - reach, LONGITUDE_MAX)
                     self.east = highest_cell(self.longitude + reach, LONGITUDE_MAX)
 
     def is_near(self, score: float) -> bool:
-        """Whether the place of a score may be inside, by its cell alone: that rules out far places."""
+        """Whether the position of a score may be inside, by its cell alone: that rules out far positions."""
         bits: i64 = bits_of(score)
         y: i64 = gathered(bits)
         if y < self.south or y > self.north:
@@ -261,12 +261,12 @@ class Shape:
         return self.west <= x <= self.east
 
     def holds(self, score: float) -> bool:
-        """contains() for the place that a score stands for."""
+        """contains() for the position that a score encodes."""
         bits: i64 = bits_of(score)
         return self.contains(longitude_of(bits), latitude_of(bits))
 
     def contains(self, longitude: float, latitude: float) -> bool:
-        """Whether a place is inside; leaves its distance from the middle in `distance_m`."""
+        """Whether a position is inside; leaves its distance from the centre in `distance_m`."""
         if self.vertices:
             self.distance_m = distance(self.longitude, self.latitude, longitude, latitude)
             return encloses(self.vertices, longitude, latitude)
@@ -286,7 +286,7 @@ class Shape:
         return not self.distance_m > radius_m
 
     def reach_m(self) -> float:
-        """Metres from the middle to the farthest point."""
+        """Metres from the centre to the farthest point."""
         if not self.is_box:
             return self.radius * self.unit_m
         half_width = self.width / 2.0
@@ -362,15 +362,15 @@ def step_for(reach_m: float, latitude: float) -> i64:
     return step if step < STEP_MAX else STEP_MAX
 
 
-# The cells to search, as steps to the east and to the north plus one, in Redis's order. Bytes: compiled code makes
-# objects of all the numbers of a tuple whenever it looks one up.
+# The cells to search, as steps to the east and to the north plus one, in Redis's order. They are bytes
+# because compiled code boxes every number of a tuple on each lookup.
 _EASTWARD: Final = b"\1\1\1\2\0\2\0\2\0"
 _NORTHWARD: Final = b"\1\2\0\1\1\2\2\0\0"
 
 
 @final
 class Cover:
-    """The cells that may hold places of a shape: ranges of scores from lows[i] to before highs[i]."""
+    """The cells that may hold positions of a shape: ranges of scores from lows[i] to before highs[i]."""
 
     def __init__(self, shape: Shape) -> None:
         self.lows: list[float] = []
@@ -378,7 +378,7 @@ class Cover:
         bounds = Bounds(shape)
         self.step: i64 = step_for(shape.reach_m(), shape.latitude)
         self.cells: i64 = 0  # of the grid in each direction
-        self.x: i64 = 0  # the cell of the middle
+        self.x: i64 = 0  # the cell of the centre
         self.y: i64 = 0
         self.place(shape)
         if self.step > 1 and self.falls_short(bounds):
@@ -387,17 +387,17 @@ class Cover:
         self.collect(bounds)
 
     def place(self, shape: Shape) -> None:
-        """Find the cell of the middle."""
+        """Find the cell of the centre."""
         self.cells = cells_along(self.step)
         self.x = index_of(shape.longitude, LONGITUDE_MAX, self.cells)
         self.y = index_of(shape.latitude, LATITUDE_MAX, self.cells)
 
     def moved(self, index: i64, by: i64) -> i64:
-        """The index of a neighbour; the grid is closed in both directions. A `by` of 0 changes nothing."""
+        """The index of a neighbour; the grid wraps around in both directions. A `by` of 0 changes nothing."""
         return index if by == 0 else (index + by) & (self.cells - 1)
 
     def falls_short(self, bounds: Bounds) -> bool:
-        """Whether the shape reaches beyond the neighbours of the middle cell."""
+        """Whether the shape reaches beyond the neighbours of the centre cell."""
         cells = self.cells
         north = lower_edge(self.moved(self.y, 1) + 1, LATITUDE_MAX, cells)
         south = lower_edge(self.moved(self.y, -1), LATITUDE_MAX, cells)

@@ -6,10 +6,10 @@ Owns the forms and the switches between them; knows no keys and no clients.
     compact  the same listpack, of a few fields of which some are long; it is reported as the large form
     large    a PackedTable from field to value, and to the expire time of a field that has one
 
-A hash leaves the packed form for good with the first field or value above `hash-max-listpack-value` bytes, with more
-than `hash-max-listpack-entries` fields, or with the first field that expires.
+A hash leaves the packed form permanently with the first field or value above `hash-max-listpack-value` bytes,
+with more than `hash-max-listpack-entries` fields, or with the first field that expires.
 
-Invariants: exactly one form holds the fields; every field stands there once. A field that is due counts
+Invariants: exactly one form holds the fields; every field occurs once. A field that has expired still counts
 (`length`, `items` ...) until it is removed; a hidden field is absent for `get`, `contains`, `set`, `remove`,
 `expire_time`, `live_length` and `visible`.
 """
@@ -98,7 +98,7 @@ class Hash(Value):
             index += 2
         return value
 
-    # -- what every value answers -------------------------------------------------------------------------
+    # -- the Value interface ------------------------------------------------------------------------------
 
     def type_name(self) -> bytes:
         return b"hash"
@@ -228,7 +228,7 @@ class Hash(Value):
         return not self.compact and (len(field) > longest or len(value) > longest)
 
     def is_over_limit(self, count: i64) -> bool:
-        """A listpack has too many fields if it came from elsewhere, or the limit was lowered."""
+        """A listpack has too many fields if it was loaded, or the limit was lowered."""
         return count > self.limits.hash_max_listpack_entries
 
     def has_room(self, count: i64, size: i64) -> bool:
@@ -238,9 +238,10 @@ class Hash(Value):
         return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
 
     def update_in_order(self, flat: list[bytes], index: i64) -> i64:
-        """set() the pairs from flat[index] on, with one copy, while their fields exist and stand in that order.
+        """set() the pairs from flat[index] on, with one copy, while their fields exist and are in that order.
 
-        Returns the index of the first pair that is left. Only a hash that stays in its packed form is changed.
+        Returns the index of the first pair that is left. Only a hash that stays in its packed form is
+        changed.
         """
         pairs = self.pairs
         position = listpack.first(pairs)
@@ -273,7 +274,7 @@ class Hash(Value):
         return index
 
     def remove(self, field: bytes) -> bool:
-        """Take out a field; False when it is not there."""
+        """Remove a field; False when it is not there."""
         table = self.table
         if table is not None:
             if self.hidden_before_ms != 0 and self.hides(field):
@@ -303,7 +304,7 @@ class Hash(Value):
         return table.at_expire if table.at_expire != 0 else i64(NEVER_EXPIRES)
 
     def set_expire(self, field: bytes, expire_ms: i64) -> None:
-        """Give a field that is there an expire time in Unix ms above 0; 0 takes it away."""
+        """Give a field that exists an expire time in Unix ms above 0; 0 removes it."""
         table = self.table
         if table is None:
             if expire_ms == 0:
@@ -351,7 +352,7 @@ class Hash(Value):
         fill(value.become_large(), live_items(table, self.hidden_before_ms))
         return value
 
-    # -- all of it ----------------------------------------------------------------------------------------
+    # -- the whole hash -----------------------------------------------------------------------------------
 
     def items(self) -> list[bytes]:
         """field, value, field, value ..."""
@@ -442,7 +443,7 @@ class Hash(Value):
                 flat.append(table.found_payload())
         return flat
 
-    # -- the switch ---------------------------------------------------------------------------------------
+    # -- converting between forms -------------------------------------------------------------------------
 
     def fits_packed(self, flat: list[bytes]) -> bool:
         """Whether fields and values, all together, are within the thresholds of the packed form."""
@@ -467,7 +468,7 @@ class Hash(Value):
             self.become_large()
 
     def apply_limits(self) -> None:
-        """Become large if a listpack from elsewhere has more fields than the thresholds allow here."""
+        """Become large if a loaded listpack has more fields than the thresholds allow here."""
         if self.table is None and self.is_over_limit(self.length()):
             self.become_large()
 

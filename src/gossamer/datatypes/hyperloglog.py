@@ -1,7 +1,8 @@
 """HyperLogLog in Redis's own bytes: 16384 registers of six bits, dense or as runs.
 
-Owns the format, the hash, the estimate (Ertl, "New cardinality estimation algorithms for HyperLogLog sketches",
-2017) and the change from the sparse to the dense form. It knows strings of bytes; no keys, no replies.
+Owns the format, the hash, the estimate (Ertl, "New cardinality estimation algorithms for HyperLogLog
+sketches", 2017) and the change from the sparse to the dense form. It knows strings of bytes; no keys, no
+replies.
 
     header, 16 bytes    "HYLL"  encoding  0 0 0  cached cardinality (8 bytes, little-endian; its top bit: stale)
     dense (encoding 0)  12288 bytes, register r in the bits 6r to 6r + 5, low bits first
@@ -10,11 +11,11 @@ Owns the format, the hash, the estimate (Ertl, "New cardinality estimation algor
         01nnnnnn nnnnnnnn    n + 1 registers are zero
         1vvvvvnn             n + 1 registers (up to 4) are v + 1 (up to 32)
 
-An empty one is 7f ff behind the header: a run of 16384 zeros.
+An empty one is 7f ff after the header: a run of 16384 zeros.
 
-Invariants: the sparse form never shrinks into fewer runs than Redis would leave, so that equal PFADDs give equal
-bytes; a string whose runs do not add up to 16384 registers is refused where that is noticed, and never read beyond
-its end.
+Invariants: the sparse form never shrinks into fewer runs than Redis would leave, so that equal PFADDs give
+equal bytes; a string whose runs do not add up to 16384 registers is refused where that is noticed, and never
+read beyond its end.
 """
 
 import math
@@ -57,7 +58,7 @@ _ALPHA_INFINITY: Final = 0.721347520444481703680
 
 
 class CorruptedHyperLogLog(GossamerError):
-    """The runs of a sparse HyperLogLog do not make 16384 registers."""
+    """The runs of a sparse HyperLogLog do not add up to 16384 registers."""
 
 
 # -- hashing ------------------------------------------------------------------------------------------------
@@ -170,7 +171,7 @@ def with_header(header: bytes, dense: bytes) -> bytes:
 
 
 def group_at(dense: bytes, position: i64) -> i64:
-    """The eight registers from an offset on. The two bytes before them always exist, those behind them may not."""
+    """The eight registers from an offset on. The two bytes before them always exist, those after them may not."""
     return read_i64_le(dense, position - 2) >> 16 & 0xFFFFFFFFFFFF
 
 
@@ -226,7 +227,7 @@ class Union:
 
     def __init__(self) -> None:
         self.dense: bytes = EMPTY_DENSE
-        self.raised: bytearray | None = None  # takes the place of `dense` while sparse strings are added
+        self.raised: bytearray | None = None  # replaces `dense` while sparse strings are added
 
     def add(self, data: bytes) -> None:
         """Raises CorruptedHyperLogLog."""
@@ -430,7 +431,7 @@ def promoted(data: bytes, register: i64, rank: i64) -> bytes:
 
 
 def describe_runs(data: bytes) -> bytes:
-    """The runs of a sparse string in words: z:n and Z:n zeros (told by one byte, by two), v:value,n."""
+    """The runs of a sparse string as text: z:n and Z:n for zeros (one-byte and two-byte runs), v:value,n."""
     words: list[bytes] = []
     size: i64 = len(data)
     position: i64 = HEADER_BYTES

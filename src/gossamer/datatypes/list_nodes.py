@@ -11,7 +11,7 @@ from gossamer.datatypes.value import SMALL_MAX_BYTES
 
 OPEN_MAX: Final = 64
 OPEN_MIN: Final = 4
-OPEN_SHARE: Final = 16  # open elements take at most this fraction of a list
+OPEN_SHARE: Final = 16  # open (unpacked) elements take at most this fraction of a list
 SAFETY_LIMIT_BYTES: Final = 8192  # of a node that is limited by count
 COUNT_LIMIT_MAX: Final = 32767
 ENTRY_OVERHEAD_BYTES: Final = 8  # what a new entry is expected to take beside its content
@@ -52,7 +52,7 @@ def exceeds(limits: Limits, size: i64, count: i64) -> bool:
 @final
 @mypyc_attr(acyclic=True)
 class QuicklistNode:
-    """Neighbouring elements; `count` and `size` (as a whole listpack) include those that stand open."""
+    """Neighbouring elements. `count` and `size` (as a listpack) include the open ones; see quicklist.py."""
 
     def __init__(self, data: bytes, count: i64, size: i64, raw: bool) -> None:
         self.data: bytes = data
@@ -62,7 +62,7 @@ class QuicklistNode:
 
 
 def most_open(length: i64, size: i64) -> i64:
-    """How many elements may stand open at an end of a list of that length and size.
+    """How many elements may be open (unpacked) at an end of a list of that length and size.
 
     Short elements are objects of CPython's allocator, which cannot be defragmented, so a short list gets few.
     """

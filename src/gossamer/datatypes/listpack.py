@@ -16,7 +16,7 @@ returns a new one.
 
 Invariants: an element that is a canonical decimal 64-bit integer is stored as the shortest integer, so an
 integer entry and a string entry are never equal. All functions but `validate` trust their input; positions
-are offsets of entries, -1 stands for the end.
+are offsets of entries, -1 means the end.
 """
 
 from typing import Final
@@ -60,7 +60,7 @@ def integer_bytes(value: i64) -> i64:
 
 
 def _backlen_bytes(size: i64) -> i64:
-    """How many bytes the length `size` of an entry takes behind it (the long form of back_lengths.py)."""
+    """How many bytes the length `size` of an entry takes after it (the long form of back_lengths.py)."""
     if size <= 127:
         return 1
     if size < 16383:
@@ -493,7 +493,7 @@ def equals_at(lp: bytes, pos: i64, element: bytes) -> bool:
 
 
 def validate(lp: bytes, offset: i64 = 0) -> None:
-    """Raise CorruptError (its offset counted from `offset`) unless `lp` is sound to the last byte."""
+    """Raise CorruptError (its offset counted from `offset`) unless `lp` is valid to the last byte."""
     size: i64 = len(lp)
     if size < HEADER_BYTES + 1:
         raise CorruptError("listpack is shorter than its header", offset)
@@ -525,7 +525,7 @@ def validate(lp: bytes, offset: i64 = 0) -> None:
 
 
 def _validate_entry(lp: bytes, pos: i64, end: i64, offset: i64) -> i64:
-    """Check one entry that must end at or before `end`; return the position behind it."""
+    """Check one entry that must end at or before `end`; return the position after it."""
     byte: i64 = lp[pos]
     if byte > 0xF4:
         raise CorruptError("listpack entry has an unknown encoding", offset + pos)
@@ -541,7 +541,7 @@ def _validate_entry(lp: bytes, pos: i64, end: i64, offset: i64) -> i64:
     stop: i64 = pos + body + backlen
     if stop > end:
         raise CorruptError("listpack entry runs past the end", offset + pos)
-    # The length behind the entry is read backwards, so its last byte holds the lowest bits.
+    # The length after the entry is read backwards, so its last byte holds the lowest bits.
     index: i64 = stop - 1
     remaining: i64 = body
     while index >= pos + body:

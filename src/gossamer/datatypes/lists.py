@@ -3,10 +3,11 @@
 Owns the choice between the two forms, the encoding that is reported, and the operations of the list commands;
 knows neither keys nor clients.
 
-Two thresholds are not the same. What a server *reports* (`listpack` or `quicklist`) follows its own rules,
+There are two different thresholds. What a server *reports* (`listpack` or `quicklist`) follows its own rules,
 kept in `grown`: Redis 7.0 knows only quicklists; later ones convert a listpack that would exceed
 `list-max-listpack-size`, and a quicklist back when one node is left that fills at most half of it. How a list
-is *held* is our own affair: above PACKED_MAX_BYTES, copying all for every push costs more than a quicklist.
+is *held* is independent of that: above PACKED_MAX_BYTES, copying all for every push costs more than a
+quicklist.
 
 Invariants: a list in the packed form is not `grown`; since 7.2 a list that is not `grown` has at most one
 node, and the rules of a quicklist do not limit how full that node is.
@@ -62,7 +63,7 @@ class List(Value):
 
     @staticmethod
     def from_nodes(containers: list[int], nodes: list[bytes], limits: Limits) -> "List":
-        """From RDB: of each node the container and the bytes (a sound listpack, not empty, or an element)."""
+        """From RDB: of each node the container and the bytes (a valid listpack, not empty, or an element)."""
         quick = Quicklist(limits)
         index: i64 = 0
         while index < len(nodes):
@@ -130,7 +131,7 @@ class List(Value):
     # -- forms --------------------------------------------------------------------------------------------
 
     def ruled(self) -> bool:
-        """Whether nodes are filled by the rules of a quicklist."""
+        """Whether the quicklist's size limits apply to the nodes."""
         return self.grown or not self.limits.compat.since_72
 
     def open(self) -> Quicklist:
@@ -145,7 +146,7 @@ class List(Value):
         return quick
 
     def prepare_growth(self, added_bytes: i64, added: i64) -> Quicklist | None:
-        """Choose the form before elements of `added_bytes` come; None: they may go into the listpack."""
+        """Choose the form before elements of `added_bytes` are added; None: they may go into the listpack."""
         quick = self.quick
         if self.grown:
             return quick

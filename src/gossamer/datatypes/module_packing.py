@@ -67,7 +67,9 @@ class Packer:
     """Converts the content of one DataType. Nothing that a command can observe may be lost."""
 
     def is_small(self, content: Any) -> bool:
-        """Whether to pack it: every command copies a packed value, and a forked child the objects of a held one."""
+        """Whether to pack it. Every command copies a packed value, while a forked child copies the objects of
+        an unpacked one.
+        """
         raise NotImplementedError
 
     def pack(self, content: Any, out: BytesWriter) -> None:
@@ -77,4 +79,4 @@ class Packer:
         raise NotImplementedError
 
     def settle(self, content: Any) -> None:
-        """The content is held from now on: drop any reference to the bytes that it was unpacked from."""
+        """The content stays unpacked from now on: drop any reference to the bytes that it came from."""

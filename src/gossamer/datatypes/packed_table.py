@@ -1,18 +1,18 @@
 """A hash table of byte keys in packed buckets that grows one bucket at a time.
 
-It owns the entries of a database, of a large hash, set and the dictionary of a sorted set. It knows nothing of what a
-payload means. A short payload is in its bucket (buckets.py), a long one is an object (overflow.py); a database keeps
-those in between in an arena (arena.py).
+It owns the entries of a database, of a large hash, set and the dictionary of a sorted set. It knows nothing
+of what a payload means. A short payload is in its bucket (buckets.py), a long one is an object (overflow.py);
+a database keeps those in between in an arena (arena.py).
 
-The number of buckets follows linear hashing: bucket `split` is the next to be divided, a key belongs to
-`hash & mask`, or to `hash & (2 * mask + 1)` where that bucket was divided already. So no operation ever
-touches more than a few buckets: there is no rehash pause, and a cursor that walks the hash space in
-bit-reversed order visits every key that stays in the table throughout, whatever grows or shrinks meanwhile
-(the guarantee of SCAN).
+The number of buckets follows linear hashing: bucket `split` is the next to be split, a key belongs to `hash &
+mask`, or to `hash & (2 * mask + 1)` where that bucket was split already. So no operation ever touches more
+than a few buckets: there is no rehash pause, and a cursor that walks the hash space in bit-reversed order
+visits every key that stays in the table throughout, whatever grows or shrinks meanwhile (the guarantee of
+SCAN).
 
-Invariants: `count` entries in all; every entry is in the bucket its hash names; reading takes no reference to a
-bucket or payload, so their pages stay shared with a forked child;
-`earliest[i]` (once any entry has an expire time) is at most the smallest expire time in bucket i.
+Invariants: `count` entries in all; every entry is in the bucket its hash names; reading takes no reference to
+a bucket or payload, so their pages stay shared with a forked child; `earliest[i]` (once any entry has an
+expire time) is at most the smallest expire time in bucket i.
 """
 
 from collections.abc import Iterator
@@ -71,7 +71,8 @@ BUCKET_TYPICAL_BYTES: Final = 256
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
 ARENA_FROM_BYTES: Final = 97
-# A command copies what is in the arena and shares an object, which only compiled code can keep shared with a child.
+# A command copies a value in the arena but shares an object. Only compiled code can do that without dirtying
+# pages that a forked child shares.
 ARENA_COLLECTION_MAX_BYTES: Final[i64] = 1023 if compiled() else VALUE_MAX_BYTES
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
@@ -94,8 +95,8 @@ class PackedTable:
         self.overflow: OverflowStore = _NO_OVERFLOW
         self.arena: Arena | None = None  # made when it is needed
         self.earliest: vec[i64] = vec[i64]()
-        self.earliest_of_all: i64 = NEVER  # at most the smallest of earliest, unless a sweep is under way
-        self.sweep_at: i64 = 0  # the bucket at which a sweep goes on; 0: none is under way
+        self.earliest_of_all: i64 = NEVER  # at most the smallest of earliest, unless a sweep is running
+        self.sweep_at: i64 = 0  # the bucket at which a sweep resumes; 0: none is running
         self.sweep_earliest: i64 = NEVER  # of the buckets that the sweep has passed
         self.tracks_expires: bool = False
         self.expires_count: i64 = 0
@@ -191,7 +192,9 @@ class PackedTable:
         return False
 
     def cursor_is_at_gap_for(self, key: bytes) -> bool:
-        """Whether the cursor is where a failed find() of `key` leaves it: behind the directory of the key's bucket."""
+        """Whether the cursor is where a failed find() of `key` leaves it: after the directory of the key's
+        bucket.
+        """
         hashed: i64 = hash_of(key)
         if self.at_bucket != self.bucket_of(hashed) or self.at_tag != hashed >> TAG_SHIFT & 0xFF:
             return False
@@ -378,7 +381,7 @@ class PackedTable:
             self.at_payload += change * EXPIRE_BYTES
             self.expires_count += change
             self.set_found_meta(self.at_meta ^ META_EXPIRE)
-        # A key whose time is put off is still covered by `earliest`, which would be one more cache miss.
+        # A key whose time is postponed is still covered by `earliest`, which would be one more cache miss.
         covered: bool = self.extra == ACCESS_BYTES and 0 < self.at_expire < expire_ms
         self.at_expire = expire_ms
         if expire_ms != 0:
@@ -511,7 +514,7 @@ class PackedTable:
         return cut(bucket, start, start + bucket[entry])
 
     def grow(self) -> None:
-        """Divide bucket `split` into itself and a new last bucket."""
+        """Split bucket `split` into itself and a new last bucket."""
         bit: i64 = self.mask + 1
         bucket: bytes = self.buckets[self.split]
         stay = BytesWriter()
@@ -544,7 +547,7 @@ class PackedTable:
             self.split = 0
 
     def shrink(self) -> None:
-        """Take the last bucket back into the one that it was divided from."""
+        """Merge the last bucket into the one that it was split from."""
         if self.split == 0:
             self.mask >>= 1
             self.split = self.mask + 1
@@ -614,7 +617,7 @@ class PackedTable:
         return self.cursor_to_slot(self.at_bucket, self.at_slot + DIRECTORY_SLOT_BYTES, self.at_entry)
 
     def cursor_to_slot(self, index: i64, slot: i64, end: i64) -> bool:
-        """Leave the entry with that slot and end in the at_ fields; False behind the directory."""
+        """Leave the entry with that slot and end in the at_ fields; False after the directory."""
         if slot >= end:
             return False
         self.at_key = None
@@ -646,7 +649,7 @@ class TableStatistics:
 
 
 # ------------------------------------------------------------------------------------------------------------
-# The whole content of a packed table as lists: its keys, or keys and payloads in turn.
+# The whole content of a packed table as lists: its keys, or keys and payloads alternating.
 #
 # Shares the layout of buckets.py. The order is that of the buckets; callers must not rely on it.
 
@@ -730,8 +733,8 @@ def by_bucket(table: PackedTable, with_payloads: bool) -> Iterator[list[bytes]]:
 # ------------------------------------------------------------------------------------------------------------
 # The keys that two packed tables share, found bucket by bucket without hashing any.
 #
-# Shares the layout of packed_table.py. Both tables place a key by the low bits of one hash, so the bucket in which a
-# key stands in one table leaves few buckets in which it can stand in the other.
+# Shares the layout of packed_table.py. Both tables place a key by the low bits of one hash, so a key's bucket
+# in one table leaves only a few candidate buckets in the other.
 
 SIZES_APART_MAX: Final = (
     4  # beyond this, hashing a key is less work than reading all buckets that may have it
@@ -804,19 +807,19 @@ def bucket_has(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) ->
 
 
 # ------------------------------------------------------------------------------------------------------------
-# Expire times across a whole packed table: the sweep for what is due, the live keys, the mean.
+# Expire times across a whole packed table: the sweep for expired entries, the live keys, the mean.
 #
-# Shares the layout of packed_table.py. A table knows the earliest expire time of each bucket and (except during
-# a sweep) of all. So a sweep reads only buckets with a due entry, and a table without due entries costs
-# nothing.
+# Shares the layout of packed_table.py. A table knows the earliest expire time of each bucket and (except
+# during a sweep) of all. So a sweep reads only buckets with an expired entry, and a table without expired
+# entries costs nothing.
 
 
 def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> bool:
     """Look for entries whose expire time is before now, in at most `buckets` more buckets.
 
     Appends the keys of the first bucket that has any; the caller must remove them. False when nothing more
-    can be due; else the next call goes on from here. (Removing keys shrinks the table, which can move due
-    entries to buckets that were passed already: then the next call begins at the first bucket again.)
+    can have expired; else the next call continues from here. (Removing keys shrinks the table, which can move
+    expired entries to buckets that were passed already: then the next call begins at the first bucket again.)
     """
     at: i64 = table.sweep_at
     n: i64 = len(table.earliest)
@@ -847,7 +850,7 @@ def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> b
 
 
 def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> i64:
-    """Append the keys of bucket `index` that are due; answer the earliest expire time of the others."""
+    """Append the keys of bucket `index` that have expired; returns the earliest expire time of the others."""
     earliest: i64 = NEVER
     there: bool = table.cursor_to_first(index)
     while there:
@@ -927,7 +930,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
         out.truncate(0)
         i = first[index]
         last: i64 = -1
-        while i >= 0:  # the directory; the chain is turned round for the entries
+        while i >= 0:  # the directory; the chain is reversed for the entries
             after: i64 = following[i]
             length: i64 = len(keys[i])
             if length > KEY_EMBED_MAX_BYTES:
@@ -950,7 +953,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
 
 
 # ------------------------------------------------------------------------------------------------------------
-# The way from a value to the bucket of one of its elements, for Value.prefetch().
+# Prefetching the path from a value to the bucket of one of its elements, for Value.prefetch().
 
 TABLE_BYTES: Final = 240
 
@@ -968,7 +971,7 @@ def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
 
 
 # ------------------------------------------------------------------------------------------------------------
-# Choosing an entry of a packed table by chance, every one as likely as any other.
+# Choosing a uniformly random entry of a packed table.
 #
 # Shares the layout of packed_table.py: linear hashing leaves some buckets that cover twice the hash space.
 
@@ -976,9 +979,9 @@ def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
 def find_random(table: PackedTable, rng: Random64) -> None:
     """Leave a uniformly chosen entry in the at_ fields, as find() does. The table must not be empty.
 
-    A point of the hash space and a place in its bucket are drawn until the place is taken. A bucket that
-    was not divided yet covers two points and has twice the places, so every entry is equally likely. The only
-    exceptions are entries beyond the places of their bucket, about one in 100,000.
+    A point of the hash space and a slot in its bucket are drawn until the slot is occupied. A bucket that was
+    not split yet covers two points and has twice the slots, so every entry is equally likely. The only
+    exceptions are entries beyond the slots of their bucket, about one in 100,000.
     """
     if len(table.buckets) == 1:
         cursor_to_nth(table, 0, lent(table.buckets[0]), rng.below(table.count))
@@ -986,7 +989,7 @@ def find_random(table: PackedTable, rng: Random64) -> None:
     mask: i64 = table.mask
     split: i64 = table.split
     points: i64 = 2 * mask + 2
-    # Chance spreads the entries over the points: allow four standard deviations above the mean.
+    # Hashing spreads the entries randomly over the points: allow four standard deviations above the mean.
     density = float(table.count) / float(points)
     places: i64 = i64(int(density + 4.0 * sqrt(density))) + 4
     while True:

@@ -199,7 +199,7 @@ class PendingRows:
             write_span(out, self.chunks[i], 0, len(lent(self.chunks[i])))
 
     def fill(self, data: bytes, start: i64, end: i64) -> None:
-        """Take the rows that write() has put into a range; there are none yet."""
+        """Load the rows that write() has put into a range; the object must be empty."""
         width: i64 = self.width
         self.count = (end - start) // width
         while start < end:

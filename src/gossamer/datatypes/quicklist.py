@@ -8,9 +8,10 @@ DUMP and encodings agree); knows nothing of keys and clients.
     list order:  front[-1] ... front[0], nodes[first] ... nodes[-1], back[0] ... back[-1]
 
 A node is a sealed listpack, or one element that is too large to share a node, held as it is ("raw"). The few
-elements at either end stand open in a Python list, so that pushing and popping cost no copy; they belong to
-the first and to the last node, whose `count` and `size` include them. When an end has most_open() elements, the
-inner half is sealed into its node in one go; when it is empty, half as many are taken out of its node.
+elements at either end are "open": held unpacked in a Python list, so that pushing and popping cost no copy;
+they belong to the first and to the last node, whose `count` and `size` include them. When an end has
+most_open() elements, the inner half is sealed into its node in one go; when it is empty, half as many are
+taken out of its node.
 
 Invariants: no node is empty, except for a moment inside a method; `length` is the sum of the nodes' counts;
 nothing is open at an end whose node is raw; `nodes[:first]` is room for new first nodes.
@@ -463,7 +464,8 @@ class Quicklist:
         at, offset = self.locate(index)
         node = self.nodes[at]
         size: i64 = len(element)
-        before: i64 = offset + 1 if after else offset  # in the node, what the new element stands before
+        # The index in the node before which the new element goes.
+        before: i64 = offset + 1 if after else offset
         if not ruled or (self.allows(node, size) and not self.stands_alone(size)):
             self.insert_into(at, before, element)
             return
@@ -505,7 +507,7 @@ class Quicklist:
         self.add_node(at + 1, QuicklistNode(second, total - offset, len(second), False))
 
     def merge_around(self, at: i64) -> None:
-        """Merge small neighbours: the two before `at`, the two behind it, then `at` with either side."""
+        """Merge small neighbours: the two before `at`, the two after it, then `at` with either side."""
         if self.merge(at - 2):
             at -= 1
         self.merge(at + 1)
@@ -519,7 +521,7 @@ class Quicklist:
             return False
         node = self.nodes[at]
         other = self.nodes[at + 1]
-        # Redis 7.0 still takes off the overhead of a ziplist.
+        # Redis 7.0 still subtracts the overhead of a ziplist.
         overhead: i64 = LISTPACK_OVERHEAD_BYTES if self.limits.compat.since_72 else ZIPLIST_OVERHEAD_BYTES
         size: i64 = node.size + other.size - overhead
         count: i64 = node.count + other.count

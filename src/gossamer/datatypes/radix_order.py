@@ -1,8 +1,8 @@
-"""Sorts many numbers digit by digit, without comparisons whose outcome the processor would have to guess.
+"""Radix sort for many numbers: no comparisons, so no branch mispredictions.
 
-Knows numbers only. The bits of doubles, read as whole numbers, have the order of the doubles, once the sign
-is dealt with. They are sorted by one byte after the other, the lowest first. Bytes that are the same in all
-numbers (most of them, where scores are whole numbers) cost nothing.
+Knows numbers only. The bits of doubles, read as integers, have the order of the doubles, once the sign is
+handled. They are sorted one byte at a time, the lowest first. Bytes that are the same in all numbers (most of
+them, if scores are integers) cost nothing.
 """
 
 from typing import Final
@@ -12,7 +12,7 @@ from librt.vecs import vec
 from mypy_extensions import i64
 
 _DIGITS: Final = 256
-_BELOW_SIGN: Final = 1 << 61  # two bits below the sign's: that one would be an object to compiled code
+_BELOW_SIGN: Final = 1 << 61  # two bits below the sign bit, which itself would be boxed when compiled
 
 
 def positions_in_order(numbers: list[float]) -> vec[i64]:
@@ -34,7 +34,7 @@ def positions_in_order(numbers: list[float]) -> vec[i64]:
 
 
 def sorted_with_positions(keys: vec[i64]) -> tuple[vec[i64], vec[i64]]:
-    """The keys from the lowest up, and where each of them stood. `keys` is overwritten."""
+    """The keys from the lowest up, and their original positions. `keys` is overwritten."""
     size: i64 = len(keys)
     order = vec[i64]([0] * size)
     next_keys = vec[i64]([0] * size)

@@ -1,4 +1,4 @@
-"""A walk through a score index to the places near a shape, which makes no objects of the entries that it passes.
+"""Iterates over the entries of a score index that are near a shape, without allocating for those that it skips.
 
 Shares the layout of score_index.py.
 """
@@ -37,7 +37,7 @@ class ScoreCursor:
             self.seek(low)
 
     def seek(self, low: float) -> None:
-        """Stand before the first entry whose score is not below `low`."""
+        """Position the cursor before the first entry whose score is not below `low`."""
         first: i64 = 0
         last: i64 = len(self.pages)
         while last - first > 1:
@@ -55,7 +55,9 @@ class ScoreCursor:
             self.next_entry = entry_end(self.chunk, self.next_entry)
 
     def next_near(self, shape: Shape, high: float) -> bool:
-        """Go to the next entry with a score below `high` whose place may be in the shape; False where there is none."""
+        """Go to the next entry with a score below `high` whose position may be in the shape; False where
+        there is none.
+        """
         while True:
             chunk = self.chunk
             size: i64 = len(chunk)
@@ -78,7 +80,7 @@ class ScoreCursor:
                 return False
 
     def enter_next_chunk(self) -> bool:
-        """Stand before the first entry of the chunk that follows; False where none does."""
+        """Move before the first entry of the next chunk; False if there is none."""
         self.next_entry = 0
         self.at += 1
         while self.number < len(self.pages):

@@ -11,11 +11,11 @@ A chunk is an immutable `bytes` of entries back to back, in order; a change repl
     (1.0, "ab")  ->  00 00 00 00 00 00 f0 3f  02  61 62
 
 A page holds up to a few hundred chunks and, side by side in typed vectors, the first score and the number of
-entries of each: a search bisects 8-byte floats, a rank sums one-byte counts. Pages stand in one list.
+entries of each: a search bisects 8-byte floats, a rank sums one-byte counts. Pages are kept in one list.
 
 Invariants: no chunk and no page is empty; a chunk holds at most MAX_CHUNK_ENTRIES entries; one that grows
 past MAX_CHUNK_BYTES is split as long as it has two entries; `page.total` is the sum of `page.counts`; no
-score is NaN. -0.0 and 0.0 are one place in the order.
+score is NaN. -0.0 and 0.0 are equal in the order.
 """
 
 from typing import Any, Final, final
@@ -73,7 +73,7 @@ def member_at(chunk: bytes, position: i64) -> bytes:
 
 
 def compare_member(chunk: bytes, position: i64, member: bytes) -> i64:
-    """Below, at or above 0 as the member of the entry stands before, at or after `member`."""
+    """Negative, zero or positive as the entry's member sorts before, equal to or after `member`."""
     length: i64 = chunk[position + 8]
     start: i64 = position + SHORT_HEAD
     if length == LONG_LENGTH:
@@ -155,7 +155,7 @@ class Page:
         self.total: i64 = 0
 
     def add_chunk(self, at: i64, chunk: bytes, count: i64) -> None:
-        """Put a chunk before the chunk that stands at `at` now."""
+        """Insert a chunk at index `at`."""
         self.chunks.insert(at, in_heap(chunk))
         scores = append(self.scores, 0.0)
         counts = append(self.counts, u8(0))
@@ -235,7 +235,7 @@ class Page:
         return before
 
     def move_tail(self, start: i64, target: "Page") -> None:
-        """Append the chunks from `start` on to `target`, which stands after or is to swallow this page."""
+        """Append the chunks from `start` on to `target`, which follows this page or is about to absorb it."""
         i: i64 = start
         size: i64 = len(self.chunks)
         while i < size:
@@ -317,7 +317,7 @@ class ScoreIndex:
             self._split_page(number)
 
     def remove(self, score: float, member: bytes) -> bool:
-        """Take out an entry; False when it is not there."""
+        """Remove an entry; False when it is not there."""
         if len(self.pages) == 0:
             return False
         number = self._page_for(score, member)
@@ -333,7 +333,7 @@ class ScoreIndex:
         return True
 
     def pop_range(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
-        """Take out up to `count` entries from rank `start` on and append them to the two lists."""
+        """Remove up to `count` entries from rank `start` on and append them to the two lists."""
         while count > 0 and start < self.length:
             number: i64 = 0
             left: i64 = start
@@ -382,7 +382,7 @@ class ScoreIndex:
         return -1
 
     def cut(self, kind: i64, score: float, member: bytes) -> i64:
-        """How many entries stand before a cut: see BEFORE_SCORE and its siblings.
+        """How many entries come before a cut: see BEFORE_SCORE and the related constants.
 
         The cuts by member hold when all scores are equal, the only case in which Redis defines them.
         """

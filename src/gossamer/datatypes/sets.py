@@ -7,10 +7,10 @@ Owns the forms and the switches between them; knows no keys and no clients.
     compact    a listpack of a few members that Redis would keep in a hash table; it is reported as the large form
     large      a PackedTable whose payloads are empty
 
-A set that loses members goes from the large form to the compact one, and to no other.
-A new set starts as an intset if its first member is an integer.
+A set that loses members goes from the large form to the compact one, and to no other. A new set starts as an
+intset if its first member is an integer.
 
-Invariants: exactly one form holds the members; every member stands there once.
+Invariants: exactly one form holds the members; every member occurs once.
 """
 
 from typing import Any, Final, final
@@ -107,7 +107,7 @@ class Set(Value):
             value.become_large()
         return value
 
-    # -- what every value answers -------------------------------------------------------------------------
+    # -- the Value interface ------------------------------------------------------------------------------
 
     def type_name(self) -> bytes:
         return b"set"
@@ -211,7 +211,7 @@ class Set(Value):
         return True
 
     def remove(self, member: bytes) -> bool:
-        """Take out a member; False when it is not there."""
+        """Remove a member; False when it is not there."""
         table = self.table
         if table is not None:
             return table.remove(member)
@@ -257,7 +257,7 @@ class Set(Value):
         return listpack.element_at(data, listpack.seek(data, rng.below(listpack.count(data))))
 
     def pop(self, rng: Random64) -> bytes:
-        """Take out a uniformly chosen member; there must be one."""
+        """Remove a uniformly chosen member; there must be one."""
         table = self.table
         if table is not None:
             find_random(table, rng)
@@ -311,7 +311,7 @@ class Set(Value):
         return drawn
 
     def pop_random(self, rng: Random64, count: i64) -> list[bytes]:
-        """Take out `count` uniformly chosen members; the set must have more.
+        """Remove `count` uniformly chosen members; the set must have more.
 
         Where few remain, those are drawn instead. They begin a new set, whose form may be a smaller one.
         """
@@ -355,7 +355,7 @@ class Set(Value):
             if not is_int64(first):
                 self.become_compact()
 
-    # -- the switches -------------------------------------------------------------------------------------
+    # -- converting between forms -------------------------------------------------------------------------
 
     def intset_bound(self) -> i64:
         bound: i64 = self.limits.set_max_intset_entries
@@ -368,7 +368,7 @@ class Set(Value):
         return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
 
     def become_compact(self) -> None:
-        """Of an empty set."""
+        """Convert an empty set to the compact form."""
         self.data = listpack.EMPTY
         self.is_intset = False
         self.compact = True
@@ -383,7 +383,7 @@ class Set(Value):
         return True
 
     def fits_listpack(self, members: list[bytes]) -> bool:
-        """Whether these members, some of them no integers, are within the thresholds of a listpack."""
+        """Whether these members, some of them not integers, are within the thresholds of a listpack."""
         limits = self.limits
         if not limits.compat.since_72 or len(members) > limits.set_max_listpack_entries:
             return False
@@ -399,7 +399,7 @@ class Set(Value):
         return total <= MAX_LISTPACK_BYTES and not only_integers
 
     def leave_intset(self, member: bytes) -> bool:
-        """Leave the intset for a member that is no integer; True when there is room for it in a listpack."""
+        """Leave the intset for a member that is not an integer; True when there is room for it in a listpack."""
         data = self.data
         limits = self.limits
         count: i64 = intset.count(data)
@@ -427,7 +427,7 @@ class Set(Value):
             self.become_large()
 
     def apply_limits(self) -> None:
-        """Become large if packed bytes from elsewhere are beyond this server's thresholds."""
+        """Become large if loaded bytes are beyond this server's thresholds."""
         if self.table is not None:
             return
         bound: i64 = self.intset_bound()

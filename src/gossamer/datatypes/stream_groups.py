@@ -5,13 +5,15 @@ Owns groups, consumers and their pending entries; knows neither the stream nor k
     row of a group's pending entries:     id | delivery time in ms | delivery count | number of the consumer
     row of a consumer's pending entries:  id
 
-A group of a PackedStream (stream_packing.py) is bytes, and a command unpacks only the consumers that it needs.
+A group of a PackedStream (stream_packing.py) is bytes, and a command unpacks only the consumers that it
+needs.
 
     group:     size u32 | name size u32 | name | last id | entries read | next number | pending | row ... | consumer ...
     consumer:  size u32 | name size u32 | name | number | seen time | active time | row ...       numbers are i64
 
-Invariants: every pending entry of a group is pending for exactly one consumer, the one whose number stands in its
-row, or for NOBODY, and then it is in `released`; a consumer's number belongs to it alone as long as the group lives.
+Invariants: every pending entry of a group is pending for exactly one consumer, the one whose number is in its
+row, or for NOBODY, and then it is in `released`; a consumer's number belongs to it alone as long as the group
+lives.
 """
 
 from heapq import heapify, heappop, heappush
@@ -40,7 +42,7 @@ _NONE_RELEASED: Final[dict[bytes, None]] = {}  # of every group that never had a
 
 
 def name_end(packed: bytes, at: i64) -> i64:
-    """Of the packed group or consumer at an offset, as are the two below."""
+    """Where the name of the packed group or consumer at an offset ends."""
     return at + 2 * SIZE_BYTES + load(packed, at + SIZE_BYTES, SIZE_BYTES)
 
 
@@ -112,8 +114,8 @@ class ConsumerGroup:
         self.pending: PendingRows = PendingRows(GROUP_ROW_BYTES, tally)
         self.consumers: dict[bytes, Consumer] = {}
         self.numbered: dict[i64, Consumer] = {}
-        self.packed_consumers: bytes = b""  # unless empty, it stands for the two above
-        self.asked_for: list[Consumer] = []  # of the packed consumers, whose packed form they supersede
+        self.packed_consumers: bytes = b""  # unless empty, it replaces the two fields above
+        self.asked_for: list[Consumer] = []  # unpacked consumers, which supersede their packed form
         self.next_number: i64 = 0
         self.released: dict[bytes, None] = _NONE_RELEASED  # by XNACK, in that order
         # A heap of (delivery time, id), kept once XREADGROUP CLAIM is used. It may hold outdated items.
@@ -221,7 +223,7 @@ class ConsumerGroup:
             self.tally.bytes -= RELEASED_BYTES
 
     def release(self, stream_id: bytes, entry: PendingEntry) -> None:
-        """Keep an entry pending for nobody, so that any consumer can claim it at once."""
+        """Keep an entry pending without an owner, so that any consumer can claim it at once."""
         self._disown(stream_id, entry)
         self.pending.put(PendingEntry(0, entry.delivery_count, NOBODY).row(stream_id))
         if self.released is _NONE_RELEASED:

@@ -1,7 +1,7 @@
-"""Ids of stream entries: what they are, how they are spelled, which comes next.
+"""Stream entry ids: parsing, formatting, and the next and previous id.
 
-An id is 16 bytes, milliseconds then sequence, each big-endian and unsigned, so that ids order as bytes do. On the
-data path the two numbers are plain `int`s: unboxed by the compiler as long as they are below 2^62.
+An id is 16 bytes, milliseconds then sequence, each big-endian and unsigned, so that ids order as bytes do. On
+the data path the two numbers are plain `int`s: unboxed by the compiler as long as they are below 2^62.
 """
 
 from typing import Final
@@ -26,7 +26,7 @@ _BLANKS: Final = b" \t\n\v\f\r"
 
 
 class NotAnId(GossamerError):
-    """The text spells no id."""
+    """The text is not a valid id."""
 
 
 def signed64(value: int) -> i64:
@@ -139,7 +139,7 @@ def _parse_unusual(text: bytes) -> int:
 
 
 def parse_id(text: bytes, missing_sequence: int, strict: bool) -> bytes:
-    """The id that a text spells: `ms-seq`, `ms` with `missing_sequence`, or `-` or `+` unless strict.
+    """Parse an id: `ms-seq`, `ms` with `missing_sequence`, or `-` or `+` unless strict.
 
     Raises NotAnId.
     """
@@ -156,7 +156,7 @@ def parse_id(text: bytes, missing_sequence: int, strict: bool) -> bytes:
 
 
 def split_id(text: bytes) -> tuple[bytes, bool, bytes]:
-    """The text before the first dash, whether there is a dash, and the text behind it; a NUL ends a text."""
+    """The text before the first dash, whether there is a dash, and the text after it; a NUL ends a text."""
     end = find_byte(text, 0)
     if end < 0:
         end = len(text)

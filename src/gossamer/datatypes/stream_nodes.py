@@ -1,7 +1,7 @@
 """The nodes of a stream: neighbouring entries in one listpack, with the id of the first of them.
 
-Owns the layout of a node: reading it entry by entry, checking a foreign one, marking entries as deleted, and the
-node at the end that is still being filled. Knows no streams.
+Owns the layout of a node: reading it entry by entry, checking a loaded one, marking entries as deleted, and
+the node at the end that is still being filled. Knows no streams.
 
     node:    listpack | id
     listpack: master entry, then entries
@@ -52,11 +52,11 @@ def difference(value: int, base: int) -> i64:
 @final
 @mypyc_attr(acyclic=True)
 class NodeCursor:
-    """Stands on one entry of a sound node after the other.
+    """Iterates over the entries of a valid node.
 
     After `read(pos)`: `at` is the entry's position, `flags` its flags, (`milliseconds`, `sequence`) its id,
-    `pairs` how many fields it has, `values_at` the position of the first element behind the head (a field, or a
-    value if the fields are the master's).
+    `pairs` how many fields it has, `values_at` the position of the first element after the head (a field, or
+    a value if the fields are the master's).
     """
 
     def __init__(self) -> None:
@@ -76,7 +76,7 @@ class NodeCursor:
         self.next_at: i64 = -1  # where the next entry is, once that was found
 
     def open(self, node: bytes) -> None:
-        """Stand before the first entry of a node."""
+        """Position the cursor before the first entry of a node."""
         self.node = node
         self.end = len(node) - ID_BYTES - 1
         self.base_milliseconds = unsigned64(read_i64_be(node, self.end + 1))
@@ -99,7 +99,7 @@ class NodeCursor:
         return pos
 
     def read(self, pos: i64) -> None:
-        """Stand on the entry at `pos`, which is before `end`."""
+        """Move to the entry at `pos`, which is before `end`."""
         node = self.node
         self.at = pos
         flags: i64 = listpack.integer_at(node, pos)
@@ -127,7 +127,7 @@ class NodeCursor:
         return make_id(self.milliseconds, self.sequence)
 
     def after(self) -> i64:
-        """Where the next entry is; `end` behind the last one."""
+        """Where the next entry is; `end` after the last one."""
         if self.next_at < 0:
             elements: i64 = self.pairs if self.flags & ENTRY_SAME_FIELDS else 2 * self.pairs
             self.next_at = self.skip(self.values_at, elements + 1)
@@ -202,7 +202,7 @@ def begins_above(node: bytes, stream_id: bytes) -> bool:
 
 
 def empty_listpack(argv: list[bytes], start: i64) -> bytes:
-    """The master entry alone, with the fields that stand from argv[start] on, each before a value."""
+    """The master entry alone, with the fields from argv[start] on, each before a value."""
     count: i64 = (len(argv) - start) >> 1
     writer = BytesWriter()
     writer.write(b"\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01")
@@ -237,7 +237,7 @@ def _recount(nodes: list[bytes], index: i64, added: i64, deleted: i64, elements:
 def mark_deleted(nodes: list[bytes], index: i64, positions: list[i64]) -> None:
     """Mark the live entries at these ascending positions as deleted: in place, unless the node is shared."""
     i: i64 = len(positions)
-    while i > 0:  # from the end, because a foreign node may have flags in a longer encoding
+    while i > 0:  # from the end, because a loaded node may have flags in a longer encoding
         i -= 1
         pos = positions[i]
         same: bool = listpack.integer_at(lent(nodes[index]), pos) & ENTRY_SAME_FIELDS != 0
@@ -259,7 +259,7 @@ class OpenNode:
         pos += listpack.entry_bytes(node, pos)
         self.deleted: i64 = listpack.integer_at(node, pos)
         pos += listpack.entry_bytes(node, pos)
-        self.kept_bytes: i64 = len(node) - ID_BYTES - pos  # of the listpack behind its counts
+        self.kept_bytes: i64 = len(node) - ID_BYTES - pos  # of the listpack after its counts
         self.added: i64 = 0
         self.elements: i64 = 0  # of `body`
         self.body: BytesWriter = BytesWriter()
@@ -290,7 +290,7 @@ class OpenNode:
         return True
 
     def append(self, milliseconds: int, sequence: int, argv: list[bytes], start: i64) -> None:
-        """Add an entry whose fields and values stand from argv[start] on."""
+        """Add an entry whose fields and values start at argv[start]."""
         body = self.body
         size: i64 = len(argv)
         same: bool = self.has_fields(argv, start)
@@ -396,7 +396,7 @@ class NodeStats:
 
 
 def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
-    """Raise CorruptError unless a node's listpack is sound; both ids are empty in a node without live entries.
+    """Raise CorruptError unless a node's listpack is valid; both ids are empty in a node without live entries.
 
     The listpack's own structure must have been checked.
     """

@@ -1,14 +1,15 @@
 """A stream between commands, where streams are many: byte strings in place of its objects.
 
-The objects of a stream with a group take about 2 KB, which a forked child has to copy. A PackedStream is two lists of
-blocks, and a short one is stored as those blocks joined. A command gets a Stream that shares the list of nodes, and
-unpacks only the groups that it names. So it must store the stream after any change, or the head would be outdated.
+The objects of a stream with a group take about 2 KB, which a forked child has to copy. A PackedStream is two
+lists of blocks, and a short one is stored as those blocks joined. A command gets a Stream that shares the
+list of nodes, and unpacks only the groups that it names. So it must store the stream after any change, or the
+head would be outdated.
 
     joined:  head | group ... | node ... | padding       a block begins with its size as u32, a node's without its id
     head:    size | number of groups u32 | last id | first id | largest deleted id | entries added i64 |
              entries i64 | bytes of the nodes i64 | 1 if the last entry has the last id, else 0
 
-Groups are stream_groups.py's. These forms are never saved.
+stream_groups.py has the layout of groups. These forms are never saved.
 """
 
 from typing import Any, Final, final
@@ -190,7 +191,7 @@ def _origin_of(stream: Stream) -> PackedStream:
 
 
 def named_group(stream: Stream, name: bytes) -> ConsumerGroup | None:
-    """A group of a stream that may lack groups. It may lack consumers in turn."""
+    """A group of a partly unpacked stream. The group's consumers may still be packed."""
     group = stream.groups.get(name)
     if group is None and stream.lacks_groups:
         origin = _origin_of(stream)
@@ -220,7 +221,7 @@ def unpack_groups(stream: Stream) -> None:
 
 
 def to_hold(stream: Stream) -> Stream:
-    """The stream, complete in itself."""
+    """The stream, fully unpacked and independent of its packed form."""
     unpack_groups(stream)
     stream.origin = None
     stream.copies_nodes = True
@@ -266,7 +267,7 @@ def _may_pack(stream: Stream) -> bool:
 
 
 def has_shrunk(stream: Stream) -> bool:
-    """Whether a held stream is small enough that its objects weigh, and could be packed."""
+    """Whether an unpacked stream is small enough that its object overhead matters, and it could be packed."""
     return stream.accounted < SHRUNK_MAX_BYTES and stream.tally.bytes < GROUP_MAX_BYTES and _may_pack(stream)
 
 

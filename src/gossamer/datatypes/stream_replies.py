@@ -34,7 +34,7 @@ def write_id(out: BytesWriter, milliseconds: int, sequence: int) -> None:
 
 
 def write_entry(out: BytesWriter, cursor: NodeCursor) -> None:
-    """The entry on which the cursor stands, as one reply."""
+    """The entry at the cursor, as one reply."""
     node = cursor.node
     pairs: i64 = cursor.pairs
     out.write(b"*2\r\n")

@@ -1,16 +1,16 @@
 """Streams: entries in listpack nodes, and the consumer groups that read them.
 
-Owns the order of nodes and which one an entry goes to (by Redis's rules, so that RDB and DUMP agree to the byte),
-ranges, deleting and trimming, and the counters of a stream. The layout of a node is stream_nodes.py's, groups are
-stream_groups.py's. Knows no keys and no clients.
+Owns the order of nodes and which one an entry goes to (by Redis's rules, so that RDB and DUMP agree to the
+byte), ranges, deleting and trimming, and the counters of a stream. See stream_nodes.py for the layout of a
+node, and stream_groups.py for groups. Knows no keys and no clients.
 
     the id of nodes[i] < every live entry of it after the first < the id of nodes[i + 1]
 
-The last node may stand open (`open_node`): entries are added beside it without copying it. Code that reads
+The last node may be open (`open_node`): entries are added beside it without copying it. Code that reads
 `nodes` must call `settle()` first, which brings them up to date, or use `node()`.
 
-Invariants: nodes ascend by id; `entry_count` is the sum of the nodes' live counts; no live entry is above `last_id`;
-every byte of a group in `groups` is counted in `tally`.
+Invariants: nodes ascend by id; `entry_count` is the sum of the nodes' live counts; no live entry is above
+`last_id`; every byte of a group in `groups` is counted in `tally`.
 """
 
 from typing import Any, Final, final
@@ -97,8 +97,8 @@ class Stream(Value):
         self.groups: dict[bytes, ConsumerGroup] = {}
         self.nodes_bytes: i64 = 0
         self.tally: Tally = Tally()
-        self.producers: Producers | None = None  # None stands for an unused one
-        self.origin: Value | None = None  # the PackedStream that it stands for (stream_packing.py)
+        self.producers: Producers | None = None  # None until it is used
+        self.origin: Value | None = None  # the PackedStream that it was unpacked from (stream_packing.py)
         self.lacks_groups: bool = False  # `groups` has only those that were asked for
 
     def type_name(self) -> bytes:
@@ -203,7 +203,7 @@ class Stream(Value):
         self.nodes_bytes += len(lent(self.nodes[index]))
 
     def append_node(self, node_id: bytes, content: bytes) -> None:
-        """Add a listpack behind all others; its entries are counted by the caller."""
+        """Add a listpack after all others; its entries are counted by the caller."""
         self.settle()
         self.nodes.append(content + node_id)
         self.nodes_bytes += len(content) + ID_BYTES
@@ -217,7 +217,7 @@ class Stream(Value):
         del self.nodes[start:stop]
 
     def node_of(self, stream_id: bytes) -> i64:
-        """Index of the node in which an entry of that id would stand, -1 if it is below all."""
+        """Index of the node in which an entry of that id would be, -1 if it is below all."""
         low: i64 = 0
         high: i64 = len(self.nodes)
         middle: i64 = high - 1  # most readers follow the end
@@ -234,7 +234,7 @@ class Stream(Value):
     def append(
         self, stream_id: bytes, argv: list[bytes], start: i64, content_bytes: i64, limits: Limits
     ) -> None:
-        """Add an entry above all others; its fields and values, content_bytes in sum, stand from argv[start] on."""
+        """Add an entry above all others; its fields and values, content_bytes in sum, start at argv[start]."""
         node = self.node_to_fill(content_bytes, limits)
         if node is None:
             self.append_node(stream_id, empty_listpack(argv, start))
@@ -344,7 +344,7 @@ class Stream(Value):
         return True
 
     def renew_first_id(self) -> None:
-        """Find the first entry anew after the old one was deleted."""
+        """Find the first entry again after the old one was deleted."""
         self.first_id = ID_MIN if self.entry_count == 0 else self.first_entry_id()
 
     def trim_to_length(self, most: i64, approximately: bool, limit: i64) -> i64:
@@ -505,9 +505,10 @@ def difference(count: i64, other: i64) -> i64:
 @final
 @mypyc_attr(acyclic=True)
 class StreamWalk:
-    """Goes over the entries from start to stop, both included, that are not deleted, in either direction.
+    """Iterates over the entries from start to stop, both included, that are not deleted, in either direction.
 
-    After next() `cursor` stands on one of them, in the node of number `index`. The stream must not change meanwhile.
+    After next() `cursor` is on one of them, in the node of number `index`. The stream must not change
+    meanwhile.
     """
 
     def __init__(self, stream: Stream, start: bytes, stop: bytes, backward: bool) -> None:
@@ -522,7 +523,7 @@ class StreamWalk:
         self.stop_sequence: int = NUMBER_MAX if is_open else id_sequence(stop)
         self.bounded: bool = (start != ID_MIN) if backward else not is_open
         self.outside: bool = True  # the near end of the range is not reached yet
-        self.begun: bool = False  # the cursor stands on an entry that next() gave
+        self.begun: bool = False  # the cursor is on an entry that next() returned
         self.index: i64
         if start > stop:
             self.index = -1 if backward else i64(len(self.nodes))

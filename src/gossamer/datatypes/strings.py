@@ -2,7 +2,7 @@
 
 Every other string is plain `bytes`. If a long one were copied whenever a few bytes are added, the time would
 grow with the square of its length. So from BUFFER_MIN_BYTES on such a string is held as a StringBuffer until
-it is set anew. The keyspace hides this: commands see `bytes`.
+it is overwritten. The keyspace hides this: commands see `bytes`.
 """
 
 from typing import Final, final
@@ -52,7 +52,7 @@ class StringBuffer(Value):
         self.data += tail
 
     def overwrite(self, offset: i64, piece: bytes) -> None:
-        """Write piece at offset; a gap behind the old end is filled with zero bytes."""
+        """Write piece at offset; a gap after the old end is filled with zero bytes."""
         size: i64 = len(self.data)
         if offset + i64(len(piece)) <= size:
             copy_span(self.data, offset, piece, 0, len(piece))

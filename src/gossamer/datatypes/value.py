@@ -9,7 +9,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import heap_copy
 
-# How a value stands in a database entry (the low four bits of its meta byte).
+# How a value is stored in a database entry (the low four bits of its meta byte).
 KIND_STRING: Final = 0  # plain bytes; the encoding follows from the content
 KIND_STRING_EMBSTR: Final = 1  # plain bytes that INCRBYFLOAT wrote: never reported as int
 KIND_STRING_RAW: Final = 2  # plain bytes, by APPEND, SETRANGE ...: neither int nor embstr
@@ -103,7 +103,9 @@ class Value:
         return KIND_OBJECT
 
     def return_to_compact(self) -> bool:
-        """Take the compact form if few elements are left in the large one; asked up to SHRUNK_BYTES of memory."""
+        """Return to the compact form if few elements are left in the large one; called up to SHRUNK_BYTES of
+        memory.
+        """
         return False
 
     def memory_bytes(self) -> i64:
@@ -117,9 +119,10 @@ class Value:
         return 0 if self.packed() is not None else self.length()
 
     def prefetch(self, step: i64, argv: list[bytes]) -> None:
-        """Ask for the memory that a request is likely to need, in PREFETCH_STEPS calls from step 0 on.
+        """Prefetch the memory that a request is likely to need, in PREFETCH_STEPS calls from step 0 on.
 
-        A step reads only what the steps before it have asked for. The request may be any; it has at least a key.
+        A step reads only what the steps before it have prefetched. The request may be any; it has at least a
+        key.
         """
 
     def add_blocks(self, lists: list[list[Any]]) -> None:

@@ -2,7 +2,7 @@
 
 Owns the forms and the switches between them; knows no keys and no clients.
 
-    packed   one listpack: member, score, member, score ... in order; a score that is a whole number stands
+    packed   one listpack: member, score, member, score ... in order; a score that is a whole number is stored
              there as an integer, any other as the text that the server of `limits.compat` prints
     compact  the same listpack, of a few members of which some are long; it is reported as the large form
     large    a PackedTable (member -> score, f64 little-endian) and a ScoreIndex (the order)
@@ -90,11 +90,11 @@ MANY_MEMBERS: Final = 128  # from this number on they are sorted digit by digit
 
 _STRIDE: Final = 8  # a search in a listpack reads the score of every eighth pair first
 
-EMPTY_INDEX: Final = ScoreIndex()  # stands in every packed sorted set; never filled
+EMPTY_INDEX: Final = ScoreIndex()  # shared by every packed sorted set; never filled
 
 
 def packed_score_text(score: float, compat: Compat) -> bytes:
-    """A score as the server of that `compat` spells it for a listpack; zero has no sign there."""
+    """A score as the server of that `compat` formats it for a listpack; zero has no sign there."""
     if is_integral_double(score):
         return format_int(truncated(score))
     if not compat.since_72:
@@ -114,10 +114,10 @@ def score_of_pair(pairs: bytes, position: i64) -> float:
 
 
 def cut_packed(pairs: bytes, score: float, takes_equal: bool) -> tuple[i64, i64]:
-    """How many pairs have a lower score, or with `takes_equal` no higher one; and the position behind them.
+    """How many pairs have a lower score, or with `takes_equal` no higher one; and the position after them.
 
-    Reading a score costs more than passing it, so few are read. The ends come first: times are added behind the
-    last pair and removed from the first on.
+    Reading a score costs more than passing it, so few are read. The ends come first: times are added after
+    the last pair and removed from the first on.
     """
     position = listpack.first(pairs)
     if position < 0 or not is_before(score_of_pair(pairs, position), score, takes_equal):
@@ -156,7 +156,7 @@ class ZSet(Value):
         self.table: PackedTable | None = None  # None while packed
         self.index: ScoreIndex = EMPTY_INDEX
         self.compact: bool = False
-        self.last_score: float = 0.0  # the score of the member that add() dealt with last
+        self.last_score: float = 0.0  # the score of the member that add() handled last
 
     @staticmethod
     def from_packed(packed: bytes, limits: Limits) -> "ZSet":
@@ -183,7 +183,7 @@ class ZSet(Value):
             value.fill_large(members, scores)
         return value
 
-    # -- what every value answers -------------------------------------------------------------------------
+    # -- the Value interface ------------------------------------------------------------------------------
 
     def type_name(self) -> bytes:
         return b"zset"
@@ -270,7 +270,7 @@ class ZSet(Value):
         return -1
 
     def add(self, member: bytes, score: float, options: i64) -> i64:
-        """ZADD of one member: answers what it did; `last_score` is the score that the member then has."""
+        """ZADD of one member: returns what it did; `last_score` is the score that the member then has."""
         table = self.table
         position: i64 = -1
         if table is not None:
@@ -330,7 +330,7 @@ class ZSet(Value):
         self.index.insert(score, member)
 
     def remove(self, member: bytes) -> bool:
-        """Take out a member; False when it is not there."""
+        """Remove a member; False when it is not there."""
         table = self.table
         if table is None:
             position = listpack.find(self.pairs, listpack.first(self.pairs), member, 1)
@@ -347,7 +347,7 @@ class ZSet(Value):
     # -- ranges of ranks ----------------------------------------------------------------------------------
 
     def cut(self, kind: i64, score: float, member: bytes) -> i64:
-        """How many members stand before a cut by score or by member (see score_index.py)."""
+        """How many members come before a cut by score or by member (see score_index.py)."""
         if self.table is not None:
             return self.index.cut(kind, score, member)
         pairs = self.pairs
@@ -395,7 +395,7 @@ class ZSet(Value):
             count -= 1
 
     def pop_range(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
-        """Take out up to `count` ranks from `start` on; append what was there, from the lowest."""
+        """Remove up to `count` ranks from `start` on; append what was there, from the lowest."""
         table = self.table
         if table is None:
             self.collect(start, count, members, scores)
@@ -408,7 +408,7 @@ class ZSet(Value):
             taken += 1
 
     def drop(self, start: i64, count: i64) -> None:
-        """pop_range() for a caller that does not ask what was there."""
+        """pop_range() for a caller that does not need the members."""
         if self.table is None:
             self.pairs = listpack.delete_at(self.pairs, listpack.seek(self.pairs, 2 * start), 2 * count)
         else:
@@ -469,7 +469,7 @@ class ZSet(Value):
         return True
 
     def become_large(self) -> PackedTable:
-        """Leave the packed form for good, if that is not done yet; answers the dictionary."""
+        """Leave the packed form permanently, if that is not done yet; returns the dictionary."""
         if self.table is not None:
             return self.table
         members: list[bytes] = []

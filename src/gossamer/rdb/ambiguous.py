@@ -110,7 +110,7 @@ def form_of_value(value_type: i64, value: bytes) -> i64:
     try:
         packed = _first_listpack(value_type, value)
     except CorruptError:
-        return UNKNOWN  # whoever decodes it reports that
+        return UNKNOWN  # the decoder reports that
     if not packed:
         return UNKNOWN
     return LONG if len(in_form(packed, LONG)) == len(packed) else SHORT
@@ -123,7 +123,7 @@ def form_of_payload(payload: bytes) -> i64:
 
 
 def stored_string(source: Input) -> bytes:
-    """The next string as it stands in the input. `source.passed_bytes` is its length when it is built."""
+    """The next string as it is encoded in the input. `source.passed_bytes` is its length when it is built."""
     pieces: list[bytes] = []
     source.begin_copy(pieces.append)
     source.passed_bytes = source.pass_string()

@@ -4,8 +4,8 @@
 
     tag 0: a string    1: a 62-bit integer, as i64    2: a double    3: a string of up to 7 bytes
 
-`ARSET k 0 a b` is `02 00 | 00 03 01 61 | 01 03 01 62`. A double stands for its shortest text, with ".0" added to a
-whole number. We write such elements as strings, which reads back as the same text everywhere.
+`ARSET k 0 a b` is `02 00 | 00 03 01 61 | 01 03 01 62`. A double represents its shortest text, with ".0" added
+to a whole number. We write such elements as strings, which reads back as the same text everywhere.
 """
 
 from collections.abc import Iterable, Iterator

@@ -1,4 +1,4 @@
-"""The elements of each value, one after the other as they stand in the file.
+"""The elements of each value, one after the other in file order.
 
 Owns the order and the forms. Must not know what is done with them. Of a value that is not packed, only one
 element is in memory at a time; a stream is built whole.
@@ -59,7 +59,7 @@ from gossamer.rdb.value_type import ValueType
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ElementVisitor:
-    """Is told of each value: `begin`, then its elements by the method of its type, then `end`."""
+    """Receives each value: `begin`, then its elements through the method for its type, then `end`."""
 
     def begin(self, key: bytes, kind: i64, attributes: KeyAttributes) -> None:
         """A key; `kind` is one of measure.py's KIND_."""
@@ -85,7 +85,7 @@ class ElementVisitor:
         """All of a stream."""
 
     def other(self, value_type: ValueType, value: Value) -> None:
-        """All of a value of any other registered type; by default it is told as pairs."""
+        """All of a value of any other registered type; by default it is delivered as pairs."""
         flat = value_type.pairs(value)
         for i in range(0, len(flat), 2):
             self.pair(flat[i], flat[i + 1], 0)
@@ -99,7 +99,7 @@ class ElementVisitor:
 
 @final
 class ElementReader(RawValueHandler):
-    """Takes values apart; those that `keys` does not take are passed over."""
+    """Splits values into elements; keys that `keys` rejects are skipped."""
 
     def __init__(self, visitor: ElementVisitor, keys: KeyFilter | None = None) -> None:
         self.visitor: ElementVisitor = visitor

@@ -22,7 +22,7 @@ from gossamer.rdb.registry import FORMS, type_at
 
 @final
 class Entry:
-    """A key as it stands in a file. `value` is what follows the name, in the form of `value_type`."""
+    """A key as it is encoded in a file. `value` is what follows the name, in the form of `value_type`."""
 
     def __init__(self, key: bytes, value: bytes, attributes: KeyAttributes) -> None:
         self.db_index: i64 = attributes.db_index
@@ -35,7 +35,7 @@ class Entry:
         self.is_protected: bool = attributes.is_protected  # from eviction
 
     def payload(self) -> bytes:
-        """The payload for RESTORE. Its version is the oldest that has the type, so more servers take it."""
+        """The payload for RESTORE. Its version is the oldest that has the type, so more servers accept it."""
         return with_footer(bytes([self.value_type & 0xFF]) + self.value, oldest_version(self.value_type))
 
 
@@ -45,7 +45,7 @@ def oldest_version(value_type: i64) -> i64:
 
 
 def skip_value(source: Input, value_type: i64, is_valkey: bool) -> None:
-    """Pass over a value of any type without building it."""
+    """Skip a value of any type without building it."""
     type_at(source, value_type, is_valkey).skip(source, value_type, is_valkey)
 
 
@@ -132,7 +132,7 @@ class EntryReader:
         return self.reader.is_valkey
 
     def functions(self) -> list[bytes]:
-        """The code of the function libraries that were read so far; they stand before all keys."""
+        """The code of the function libraries that were read so far; they precede all keys."""
         return self.head.functions
 
     def aux(self) -> list[tuple[bytes, bytes]]:

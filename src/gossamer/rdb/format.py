@@ -60,20 +60,20 @@ VERSION_WITH_SET_LISTPACK: Final = 11  # also streams with a consumer's active t
 VERSION_WITH_FIELD_EXPIRY: Final = 12
 VERSION_WITH_IDEMPOTENCE: Final = 13
 VERSION_WITH_ARRAYS: Final = 14  # also pending stream entries that have no consumer
-VERSION_LAST: Final = 14  # the last one behind REDIS that the server writes
+VERSION_LAST: Final = 14  # the last one in files of REDIS that the server writes
 VERSION_WITH_TEMPLATES: Final = 15
 VERSION_WITH_BITMAPS: Final = 16
 VERSION_WITH_MEMBER_EXPIRY: Final = 17  # also keys that are protected from eviction
 VERSION_LAST_READ: Final = 17
-VERSION_VALKEY: Final = 80  # the first one behind VALKEY
+VERSION_VALKEY: Final = 80  # the first one in files of VALKEY
 VERSION_WITH_PATH_HASHES: Final = 81
 VERSION_VALKEY_LAST_READ: Final = 81
 
-# Opcodes: bytes that stand where a type could stand.
+# Opcodes: bytes that can appear in place of a type byte.
 OPCODE_NO_EVICTION: Final = 241  # REDIS only: the next key is never evicted
-OPCODE_HASH_TEMPLATE: Final = 242  # REDIS; behind VALKEY a command inside a snapshot for a replica
+OPCODE_HASH_TEMPLATE: Final = 242  # REDIS; in files of VALKEY a command inside a snapshot for a replica
 OPCODE_SLOT_IMPORT: Final = (
-    243  # VALKEY: a slot range that is being imported; behind REDIS a module's key metadata
+    243  # VALKEY: a slot range that is being imported; in files of REDIS a module's key metadata
 )
 OPCODE_SLOT_INFO: Final = 244
 OPCODE_FUNCTION: Final = 245
@@ -110,8 +110,8 @@ TYPE_LIST_QUICKLIST_2: Final = 18
 TYPE_STREAM_LISTPACKS_2: Final = 19
 TYPE_SET_LISTPACK: Final = 20
 TYPE_STREAM_LISTPACKS_3: Final = 21
-TYPE_HASH_METADATA_PRE_GA: Final = 22  # behind REDIS: a release candidate of 7.4
-TYPE_HASH_2: Final = 22  # behind VALKEY: hash whose fields carry an expiry
+TYPE_HASH_METADATA_PRE_GA: Final = 22  # in files of REDIS: a release candidate of 7.4
+TYPE_HASH_2: Final = 22  # in files of VALKEY: hash whose fields carry an expiry
 TYPE_HASH_LISTPACK_EX_PRE_GA: Final = 23
 TYPE_HASH_METADATA: Final = 24
 TYPE_HASH_LISTPACK_EX: Final = 25
@@ -126,16 +126,16 @@ TYPE_BITMAP: Final = 33
 TYPE_SET_LISTPACK_EX: Final = 34
 TYPE_SET_METADATA: Final = 35
 TYPE_RATE_LIMITER: Final = 36  # not read
-TYPE_PATH_HASH: Final = 256 + 23  # the byte is 23, behind VALKEY; see `type_of_byte`
+TYPE_PATH_HASH: Final = 256 + 23  # the byte is 23, in files of VALKEY; see `type_of_byte`
 TYPE_LIMIT: Final = 512
 
-# Special forms of a string, the lower six bits behind 11.
+# Special forms of a string, the lower six bits after 11.
 ENCODING_INT8: Final = 0
 ENCODING_INT16: Final = 1
 ENCODING_INT32: Final = 2
 ENCODING_LZF: Final = 3
 
-# What stands before each datum of a module's value.
+# The opcode before each field of a module's value.
 MODULE_EOF: Final = 0
 MODULE_SINT: Final = 1
 MODULE_UINT: Final = 2
@@ -143,14 +143,14 @@ MODULE_FLOAT: Final = 3
 MODULE_DOUBLE: Final = 4
 MODULE_STRING: Final = 5
 
-# How a node of a quicklist of the second form stands: one large element, or a listpack.
+# The container of a QUICKLIST_2 node: one large element, or a listpack.
 QUICKLIST_NODE_PLAIN: Final = 1
 QUICKLIST_NODE_PACKED: Final = 2
 
 # Below this length a string is never compressed.
 COMPRESS_MIN_BYTES: Final = 21
 
-# First byte of a score in text form that stands for no digits.
+# Special first bytes of a score in text form, which no digits follow.
 SCORE_NAN: Final = 253
 SCORE_POSITIVE_INFINITY: Final = 254
 SCORE_NEGATIVE_INFINITY: Final = 255

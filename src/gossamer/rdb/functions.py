@@ -1,6 +1,7 @@
-"""Function libraries in RDB: one string of code each, behind its opcode.
+"""Function libraries in RDB: one string of code each, after its opcode.
 
-Before the release of 7.0 the name and the engine stood beside the code; today they stand in its first line:
+Before the release of 7.0 the name and the engine were stored beside the code; today they are in its first
+line:
 
     F5 | "#!lua name=mylib\\n..."
     F6 | name | engine | has description (length) | [description] | code

@@ -13,7 +13,7 @@ Hashes whose fields expire (times are Unix milliseconds):
     LISTPACK_EX_PRE_GA  one string, as above                               the same
     HASH_2            count | ( field | value | time i64, -1: never ) ...  VALKEY
 
-Hashes with a template are in templates.py; `Reader` gives them to a passer as HASH.
+Hashes with a template are in templates.py; `Reader` gives them to a RawValueHandler as HASH.
 
 Written are HASH and HASH_LISTPACK; a hash with expiring fields as METADATA, in a file of VALKEY as HASH_2.
 """

@@ -1,10 +1,10 @@
 """Reads the primitive forms of RDB (bytes, lengths, strings, times) from a payload or from a stream.
 
 Owns the position in the input, the running checksum of what was consumed, and the rule that every declared
-length is held against the bytes that remain before anything is allocated. Knows no value type.
+length is checked against the bytes that remain before anything is allocated. Knows no value type.
 
-Invariant: whatever the bytes are, the only exception raised is CorruptError, with the offset in the input.
-An error of `read` itself (OSError) passes through.
+Invariant: whatever the bytes are, the only exception raised is CorruptError, with the offset in the input. An
+error of `read` itself (OSError) passes through.
 """
 
 from collections.abc import Callable
@@ -66,7 +66,7 @@ class Input:
         self.templates: dict[int, list[bytes]] = {}  # the field names of each hash template so far
 
     def offset(self) -> i64:
-        """Where the next byte stands in the whole input."""
+        """The offset of the next byte in the whole input."""
         return self.origin + self.position
 
     def remaining(self) -> i64:
@@ -80,7 +80,7 @@ class Input:
         return CorruptError(reason, int(offset))
 
     def tolerate(self, reason: str) -> None:
-        """Note an irregularity that loses no data, and that the real servers accept in files."""
+        """Record an irregularity that loses no data, and that the real servers accept in files."""
         self.warnings.setdefault(reason, int(self.offset()))
 
     def has_duplicates(self, lp: bytes, stride: i64, is_converted: bool) -> bool:
@@ -111,7 +111,7 @@ class Input:
         return rest
 
     def continue_with(self, other: "Input") -> None:
-        """Read on where another input stands."""
+        """Continue reading from another input's position."""
         self.data = other.data
         self.position = other.position
         self.end = other.end
@@ -154,7 +154,7 @@ class Input:
         return False
 
     def _refill(self, size: i64) -> None:
-        """Make at least `size` bytes stand at `position`."""
+        """Make at least `size` bytes available at `position`."""
         if size > self.remaining():
             raise self.fail("Input ends inside a value")
         read = self.read
@@ -199,7 +199,7 @@ class Input:
         return self.data[position : position + size]
 
     def skip(self, size: i64) -> None:
-        """Pass over `size` bytes without holding them together."""
+        """Skip `size` bytes without holding them together."""
         while size > self.end - self.position:
             size -= self.end - self.position
             self.position = self.end
@@ -277,7 +277,7 @@ class Input:
         return value
 
     def count(self, item_bytes: i64) -> i64:
-        """A number of items that take `item_bytes` each at the least, held against what remains."""
+        """A number of items that take `item_bytes` each at the least, checked against what remains."""
         value = self.length()
         if value > self.remaining() // item_bytes:
             raise self.fail("More items declared than bytes remain")
@@ -335,7 +335,7 @@ class Input:
         return str(int(number)).encode("ascii")
 
     def skip_string(self) -> None:
-        """Pass over a string without building it."""
+        """Skip a string without building it."""
         size = self._length_or_form()
         if size < 0:
             form = -1 - size
@@ -354,14 +354,14 @@ class Input:
     # -- passing over strings, and learning something of them -----------------------------------------------
 
     def next_is_number(self) -> bool:
-        """Whether the string that comes next stands as an integer."""
+        """Whether the string that comes next is encoded as an integer."""
         if self.position >= self.end:
             self._refill(1)
         first: i64 = self.data[self.position]
         return first >= 0xC0 and first != 0xC0 + ENCODING_LZF
 
     def pass_string(self) -> i64:
-        """Pass over a string; how long it is when it is built. `number_bytes` tells its width if it is an integer."""
+        """Skip a string; how long it is when it is built. `number_bytes` tells its width if it is an integer."""
         self.number_bytes = 0
         size = self._length_or_form()
         if size >= 0:
@@ -399,7 +399,7 @@ class Input:
         return self.data[self.position - size : self.position] if self.position >= size else b""
 
     def pass_packed_head(self) -> bytes:
-        """Pass over a string; its first six bytes. `passed_bytes` is its length when it is built."""
+        """Skip a string; its first six bytes. `passed_bytes` is its length when it is built."""
         size = self._length_or_form()
         if size >= 0:
             self.passed_bytes = size

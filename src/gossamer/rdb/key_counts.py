@@ -1,6 +1,6 @@
 """Counts the keys of a file as they are read, and knows where the last one ended.
 
-Owns the counts. Everything else that the reader tells goes on to `head`.
+Owns the counts. Everything else that the reader reports is forwarded to `head`.
 """
 
 from typing import final
@@ -28,7 +28,7 @@ class DatabaseCount:
 
 @final
 class KeyCounts(Visitor):
-    """One pass over one file."""
+    """One skip one file."""
 
     def __init__(self, head: Visitor, now_ms: int, end_offset: int) -> None:
         self.head: Visitor = head
@@ -46,7 +46,7 @@ class KeyCounts(Visitor):
         self.protected: i64 = 0  # keys that are never evicted
         self.last_key: bytes = b""
         self.last_offset: i64 = -1  # of the last complete key's type byte
-        self.end_offset: i64 = end_offset  # behind the last complete key, or the header
+        self.end_offset: i64 = end_offset  # after the last complete key, or the header
 
     def on_key(self, key: bytes, value: bytes | Value, attributes: KeyAttributes) -> None:
         if isinstance(value, Hash) and value.expiring() > 0:
@@ -65,7 +65,7 @@ class KeyCounts(Visitor):
         self._count(key, attributes)
 
     def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
-        """Only a warning: the module that wrote the value has the last word on it."""
+        """Only a warning: only the module that wrote the value can validate it."""
         try:
             read_module_value(source)
         except CorruptError as error:

@@ -32,7 +32,7 @@ _FACTOR: Final = 1000003
 
 @final
 class Fingerprint(ElementVisitor):
-    """Adds up the hashes of the elements that it is told of."""
+    """Adds up the hashes of the elements that it receives."""
 
     def __init__(self) -> None:
         self.sum: i64 = 0

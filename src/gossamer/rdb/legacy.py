@@ -47,7 +47,7 @@ _LONGEST_INTEGER: Final = 20
 
 
 def write_ziplist(elements: list[bytes]) -> bytes:
-    """A ziplist of these elements, each as the integer that it spells where it spells one."""
+    """A ziplist of these elements; those that look like integers are stored as integers."""
     body = BytesWriter()
     previous: i64 = 0
     tail: i64 = _ZIPLIST_HEADER_BYTES
@@ -145,7 +145,7 @@ def ziplist_entries(data: bytes, offset: i64) -> list[bytes]:
 
 
 def _ziplist_element(data: bytes, position: i64, end: i64, offset: i64, elements: list[bytes]) -> i64:
-    """Append the element whose encoding byte stands at `position`; answer where the next entry begins."""
+    """Append the element whose encoding byte is at `position`; returns where the next entry begins."""
     code: i64 = data[position]
     kind = code >> 6
     start: i64 = position + 1
@@ -177,7 +177,7 @@ def _ziplist_element(data: bytes, position: i64, end: i64, offset: i64, elements
 
 
 def _ziplist_integer_bytes(code: i64) -> i64:
-    """Bytes behind the encoding byte of an integer, -1 if that byte is none."""
+    """Bytes after the encoding byte of an integer, -1 if that byte is none."""
     if code == 0xC0:
         return 2
     if code == 0xD0:

@@ -1,7 +1,7 @@
 """From a file to a keyspace: what is kept, what is dropped, what is refused.
 
-Owns the rules for keys that expired, stand twice, are empty or belong to a module, and for databases out of
-range. Knows a keyspace only as a LoadTarget.
+Owns the rules for keys that expired, are duplicates, are empty or belong to a module, and for databases out
+of range. Knows a keyspace only as a LoadTarget.
 """
 
 from typing import Final, final
@@ -101,7 +101,8 @@ class Loader(Visitor):
     def on_aux(self, name: bytes, value: bytes) -> None:
         self.report.aux[name] = value
         if name == b"repl-id":
-            # Replicas may go on from this file: due keys are removed later, when replicas are told of it.
+            # Replicas may resync partially from this file: expired keys are removed later, when that can be
+            # propagated.
             self.keeps_due = True
 
     def on_database(self, index: i64) -> None:

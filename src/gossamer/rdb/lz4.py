@@ -114,14 +114,16 @@ class Frame:
         return self.flags & (_BLOCK_CHECKSUMS | _CONTENT_CHECKSUM) != 0
 
     def close(self, source: Input) -> None:
-        """The content has been read: check the frame's end, and let `source` go on behind it."""
+        """The content has been read: check the frame's end, and let `source` continue after it."""
         if source.position < source.end or self.read(1):
             raise source.fail("Bytes remain in the LZ4 frame behind the end of the snapshot")
         source.continue_with(self.stored)
 
 
 def _length(block: bytes, position: i64, length: i64) -> tuple[i64, i64]:
-    """A length whose first four bits are known, and the position behind it; that is past the end if it is cut off."""
+    """A length whose first four bits are known, and the position after it; that is past the end if it is cut
+    off.
+    """
     if length < 15:
         return length, position
     while position < len(block):

@@ -29,7 +29,7 @@ _STAMP_LIMIT: Final = 0x7FFFFFFF
 
 
 def decompress(data: bytes, size: i64, offset: i64 = -1) -> bytes:
-    """The `size` bytes that `data` stands for, or CorruptError; `offset` tells where `data` begins."""
+    """Decompress `data` to `size` bytes, or raise CorruptError; `offset` is where `data` begins, for errors."""
     count: i64 = len(data)
     if size < 0 or size > count * _MAX_RATIO:
         raise CorruptError("LZF length out of proportion", int(offset))

@@ -1,8 +1,8 @@
 """The type, encoding and memory of each key, found without building its value.
 
-Owns the pass over each type. Must not know who asks: a `KeyStatsVisitor` is told of each key. The sizes are those of a
-server that has loaded the file with the default limits of packed values (`memory.py`), so a hash that stands as a
-table in the file counts as packed where the server would pack it.
+Owns the skip each type. Must not know the caller: each key goes to a `KeyStatsVisitor`. The sizes are those
+of a server that has loaded the file with the default limits of packed values (`memory.py`), so a hash that is
+stored as a table in the file counts as packed where the server would pack it.
 """
 
 from collections.abc import Callable
@@ -101,13 +101,13 @@ SET_MAX_INTSET: Final = 512
 ELEMENT_MAX_PACKED: Final = 64
 LIST_NODE_MAX_BYTES: Final = 8192
 LONGEST_INTEGER: Final = 20
-SHARE_BITS: Final = 8  # keys are dealt out by 256
+SHARE_BITS: Final = 8  # keys are divided into 256 shares
 EXPIRES_ENTRY_BYTES: Final = 32
 
 
 @final
 class KeyStats:
-    """What is known of a key; one object, filled anew for each."""
+    """What is known of a key; one object, refilled for each."""
 
     def __init__(self) -> None:
         self.kind: i64 = KIND_STRING
@@ -120,7 +120,7 @@ class KeyStats:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class KeyStatsVisitor:
-    """Is told of each key that was measured."""
+    """Receives each key that was measured."""
 
     def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
         """`stats` and `attributes` are used again for the next key."""

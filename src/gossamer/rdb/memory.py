@@ -1,11 +1,11 @@
 """How much memory the real servers take for what they load: a model of their allocations.
 
-Owns the sizes of their structures and of the allocator's classes. Must not know files. The answer is that of
-`MEMORY USAGE key SAMPLES 0`, which leaves out two things that `Sizes.unseen` adds where the whole memory is asked for:
-what the allocator rounds up for entries of dictionaries, and the tables of the databases.
+Owns the sizes of their structures and of the allocator's classes. Must not know files. The result is that of
+`MEMORY USAGE key SAMPLES 0`, which leaves out two things that `Sizes.unseen` adds where the whole memory is
+asked for: what the allocator rounds up for entries of dictionaries, and the tables of the databases.
 
-Redis stands for its versions 6.2 to 7.2, Valkey for 8.0. In Valkey a database's entry holds its key within
-itself, and a member of a set needs no entry of its own where it is alone in its slot.
+Redis means versions 6.2 to 7.2, Valkey means 8.0. In Valkey a database's entry holds its key within itself,
+and a member of a set needs no entry of its own where it is alone in its slot.
 """
 
 from typing import Final, final
@@ -20,7 +20,7 @@ DICT_ENTRY_BYTES: Final = 24
 DICT_ENTRY_UNSEEN_BYTES: Final = 8  # it is allocated as 32
 DICT_MIN_SLOTS: Final = 4
 POINTER_BYTES: Final = 8
-EMBEDDED_MAX: Final = 44  # a string of that length stands in one piece with its object
+EMBEDDED_MAX: Final = 44  # a string up to this length is allocated with its object
 EMBEDDED_HEADER_BYTES: Final = 20
 ENTRY_WITH_KEY_BYTES: Final = 17
 QUICKLIST_BYTES: Final = 40
@@ -127,8 +127,8 @@ def set_bytes(count: i64, texts_bytes: i64, is_valkey: bool) -> i64:
 class RadixTree:
     """Counts the nodes of a radix tree whose keys, all of 16 bytes, are added in ascending order.
 
-    A node stands for each place where keys part, for each key's end, and for each run of bytes between two such
-    places. The stack holds where the keys before the last one parted from it.
+    There is a node for each branch point, for each key's end, and for each run of bytes between two of those.
+    The stack holds the depths at which earlier keys branched off the last one.
     """
 
     def __init__(self) -> None:
@@ -148,7 +148,7 @@ class RadixTree:
         self.keys += 1
 
     def _close(self, depth: i64) -> None:
-        """Count the nodes of the last key that are deeper than `depth`, where the next key parts from it."""
+        """Count the nodes of the last key that are deeper than `depth`, where the next key branches off."""
         depths = self.depths
         below: i64 = STREAM_ID_BYTES
         while depths and depths[len(depths) - 1] > depth:

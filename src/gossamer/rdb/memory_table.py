@@ -1,6 +1,6 @@
 """One line of CSV for each key: the table that rdbtools made common.
 
-Owns the columns and the order of lines. The caller decides how a key is spelled that is not plain text.
+Owns the columns and the order of lines. The caller decides how binary keys are escaped.
 
     database,type,key,size_in_bytes,encoding,num_elements,len_largest_element,expiry
     0,hash,user:17,1240,listpack,12,64,2026-01-31T08:00:00
@@ -71,7 +71,7 @@ def _two_digits(writer: BytesWriter, value: i64) -> None:
 
 
 def is_plain(key: bytes) -> bool:
-    """Whether a key can stand in a table as it is: printable, no comma or quote, no spreadsheet formula."""
+    """Whether a key can appear in a table as it is: printable, no comma or quote, no spreadsheet formula."""
     size: i64 = len(key)
     if size == 0:
         return False

@@ -36,7 +36,7 @@ _ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz01234567
 
 
 def skip_module(source: Input) -> bytes:
-    """Pass over a module's datum, whatever it holds; the name of its type."""
+    """Skip a module's datum, whatever it holds; the name of its type."""
     module_id = source.unsigned()
     while True:
         opcode: i64 = source.length()
@@ -151,7 +151,7 @@ def is_empty_aux(record: bytes) -> bool:
 
 @final
 class ModuleType(ValueType):
-    """Stands for all module types, which share type byte 7."""
+    """Represents all module types, which share type byte 7."""
 
     def __init__(self) -> None:
         super().__init__(b"module", 5, "", "", [Form(TYPE_MODULE_2, "module")])

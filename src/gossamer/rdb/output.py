@@ -31,7 +31,7 @@ _TWO_TO_64: Final = 1 << 64
 class Output:
     """Collects RDB bytes; `version` decides in which forms values may be written.
 
-    With a `sink` a long output leaves in pieces whenever a value or a part of one is complete; without it
+    With a `sink` a long output is flushed in pieces whenever a value or a part of one is complete; without it
     everything stays until `drain`. No `compressor`: strings are written as they are.
     """
 

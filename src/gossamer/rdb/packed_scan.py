@@ -1,4 +1,4 @@
-"""What a packed value holds, told from its bytes: how many elements, how long the longest, how large as a listpack.
+"""Measures a packed value from its bytes: how many elements, how long the longest, how large as a listpack.
 
 Nothing is built, and a compressed value is unpacked only as far as the question needs it. Damage that would
 mislead the walk raises CorruptError; the deep checks are those of the reader that loads values.
@@ -16,7 +16,9 @@ LONGEST_INTEGER: Final = 20
 
 
 def element_bytes(size: i64, number_bytes: i64) -> i64:
-    """What a string takes in a listpack; `number_bytes` is its width in the file where it stands as an integer."""
+    """What a string takes in a listpack; `number_bytes` is its width in the file where it is encoded as an
+    integer.
+    """
     if number_bytes > 0:
         return number_bytes + 2 if size > 2 else i64(2)
     return size + (2 if size < 64 else (4 if size < 4096 else i64(8)))

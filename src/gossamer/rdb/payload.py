@@ -3,7 +3,7 @@
     | type | value ... | version u16 LE | CRC64 u64 LE |
 
 A payload is refused when its version is above the reader's own (`max_version`), when the sum is wrong, when
-bytes remain behind the value, or when the value is damaged or empty.
+bytes remain after the value, or when the value is damaged or empty.
 """
 
 from typing import Final
@@ -91,7 +91,7 @@ def is_accepted(payload: bytes, limits: Limits, is_replayed: bool) -> bool:
 
 
 def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
-    """The value of a payload for which `is_sound` holds; CorruptError if it is damaged all the same."""
+    """The value of a payload for which `is_sound` holds; CorruptError if it is damaged anyway."""
     size: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
     source = Input(payload[:size], None, -1, deep)
     decoder = Decoder(limits, i64(read_i16_le(payload, size)) >= VERSION_VALKEY)

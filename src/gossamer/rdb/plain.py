@@ -11,7 +11,7 @@ from gossamer.rdb.output import Output
 
 
 def write_plain(output: Output, packed: bytes, stride: i64) -> None:
-    """The elements of a listpack as strings, behind the number of items, with `stride` elements for each."""
+    """The elements of a listpack as strings, after the number of items, with `stride` elements for each."""
     elements = listpack.entries(packed)
     output.length(len(elements) // stride)
     for element in elements:

@@ -1,7 +1,7 @@
-"""Reads an RDB file from a stream and tells a visitor what stands in it, in order.
+"""Reads an RDB file from a stream and passes its contents to a visitor, in order.
 
-Owns the frame of the file: header, opcodes, attributes of keys, end, checksum. The values are `values.py`'s.
-It judges the bytes and nothing else: whether a key has expired, or stands twice, is the visitor's to say.
+Owns the framing: header, opcodes, attributes of keys, end, checksum. `values.py` decodes the values. It
+validates only the bytes: the visitor decides whether a key has expired or is a duplicate.
 
 Invariant: damage ends the reading with CorruptError(reason, offset). A wrong checksum is found only at the
 end of the file; a visitor that must not keep half a file discards it on the error.
@@ -63,7 +63,7 @@ _ALL: Final = 1 << 40  # as `limit_bytes`: no limit
 
 @final
 class KeyAttributes:
-    """What stands beside a key and its value; one object, filled anew for each key."""
+    """The attributes stored with a key; one object, refilled for each key."""
 
     def __init__(self) -> None:
         self.db_index: i64 = 0
@@ -78,7 +78,7 @@ class KeyAttributes:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Visitor:
-    """Is told what a file holds. Every method does nothing here."""
+    """Receives the contents of a file. The default methods do nothing."""
 
     def on_header(self, version: int, is_valkey: bool) -> None:
         """The version that the file states, and whether its magic is VALKEY's."""
@@ -102,7 +102,7 @@ class Visitor:
         """The same with its bytes, for `read_module_value`."""
 
     def on_module_aux(self, module_type: bytes) -> None:
-        """Auxiliary data of a module, passed over."""
+        """Auxiliary data of a module, skipped."""
 
     def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
         """The same with its bytes, for `Writer.module_aux`."""
@@ -114,7 +114,7 @@ class Visitor:
         """A key with its value: bytes for a string. `attributes` is used again for the next key."""
 
     def on_module_key(self, key: bytes, module_type: bytes, attributes: KeyAttributes) -> None:
-        """A key whose value is a module's, passed over."""
+        """A key whose value is a module's, skipped."""
 
     def on_end(self) -> None:
         """The file is complete and its checksum, if it has one, is right."""
@@ -122,10 +122,10 @@ class Visitor:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class RawValueHandler:
-    """Takes the values in place of the decoder, for code that needs less, or only their bytes."""
+    """Handles values in place of the decoder, for code that needs less, or only their bytes."""
 
     def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
-        """The value begins at the source's position: leave the source behind it.
+        """The value begins at the source's position: leave the source after it.
 
         `attributes` is used again for the next key; its `size_bytes` is not known yet.
         """
@@ -134,7 +134,7 @@ class RawValueHandler:
 
 @final
 class Reader:
-    """One pass over one file: `read_all` once, or `begin` and then `advance` until it is True."""
+    """One skip one file: `read_all` once, or `begin` and then `advance` until it is True."""
 
     def __init__(
         self,
@@ -175,7 +175,7 @@ class Reader:
         return self.source.offset() if frame is None else frame.stored.offset()
 
     def advance(self, limit_bytes: i64) -> bool:
-        """Go on until at least so many bytes more were read; True when the file is complete."""
+        """Read at least that many more bytes; True when the file is complete."""
         source = self.source
         attributes = self.attributes
         raw_handler = self.raw_handler
@@ -268,7 +268,7 @@ class Reader:
     def _read_opcode(self, code: i64) -> None:
         source = self.source
         if code < OPCODE_EXPIRE_TIME_MS and self.version < VERSION_WITH_AUX:
-            # One wrong bit turns version 0011 into 0001, which has no checksum: this finds it all the same.
+            # One wrong bit turns version 0011 into 0001, which has no checksum: this finds it anyway.
             if self.version < VERSION_WITH_CHECKSUM:
                 raise source.fail_at(_EARLY_OPCODE, source.offset() - 1)
             source.tolerate(_EARLY_OPCODE)
@@ -322,7 +322,7 @@ class Reader:
             raise self.source.fail_at("Unknown opcode", self.source.offset() - 1)
 
     def _skip_slot_import(self) -> None:
-        """A slot migration of VALKEY that was under way: its name, and ranges of slots."""
+        """A slot migration of VALKEY that was in progress: its name, and ranges of slots."""
         source = self.source
         source.skip_string()
         ranges = source.count(2)

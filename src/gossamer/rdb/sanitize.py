@@ -1,7 +1,7 @@
 """Searches packed values from outside for duplicate members and wrong order.
 
 The structure of a listpack is checked by `listpack.validate`; here is what that cannot see. All functions but
-`checked_count` take a listpack whose structure is sound.
+`checked_count` take a listpack whose structure is valid.
 """
 
 from typing import Final, final
@@ -15,7 +15,7 @@ from gossamer.datatypes import listpack
 
 _SLOTS: Final = 4096
 
-# How the pairs of a sorted set stand.
+# How the pairs of a sorted set are ordered.
 ORDERED: Final = 0
 UNORDERED: Final = 1
 NOT_A_SCORE: Final = 2
@@ -26,7 +26,7 @@ _NOT_SHORT: Final = -1.0e300
 
 
 def checked_count(lp: bytes, offset: i64) -> i64:
-    """How many elements a listpack from outside has; CorruptError unless its structure is sound."""
+    """How many elements a listpack from outside has; CorruptError unless its structure is valid."""
     listpack.validate(lp, offset)
     return listpack.count(lp)
 
@@ -127,7 +127,7 @@ def _compare_all(lp: bytes, stride: i64) -> bool:
 
 
 def _short_decimal(lp: bytes, start: i64, stop: i64) -> float:
-    """The number that up to 15 digits with a point spell; _NOT_SHORT for any other text.
+    """The value of up to 15 digits with a decimal point; _NOT_SHORT for any other text.
 
     Both the digits and the power of ten are exact doubles then, so their quotient is the nearest one.
     """
@@ -196,7 +196,7 @@ def zset_order(lp: bytes) -> i64:
 
 
 def _score_at(lp: bytes, position: i64) -> float:
-    """The number that an entry holds or spells; raises NotANumber."""
+    """The number in an entry, stored as an integer or as text; raises NotANumber."""
     if listpack.is_integer_at(lp, position):
         return float(listpack.integer_at(lp, position))
     score = _short_decimal(lp, listpack.string_start(lp, position), listpack.string_end(lp, position))

@@ -1,6 +1,7 @@
-"""The commands that build a stream anew: the form in which an append only file without RDB base holds it.
+"""The commands that rebuild a stream: the form in which an append only file without RDB base holds it.
 
-XCLAIM needs its entry, so a deleted entry that is still pending is added as a placeholder and removed at the end.
+XCLAIM needs its entry, so a deleted entry that is still pending is added as a placeholder and removed at the
+end.
 """
 
 from collections.abc import Iterator

@@ -112,7 +112,7 @@ def read_producers(source: Input, value_type: i64) -> Producers | None:
 
 
 def _read_nodes(source: Input, stream: Stream) -> None:
-    """Read the nodes, check them to the bottom, and note what entries they hold."""
+    """Read the nodes, validate them fully, and record what entries they hold."""
     nodes = source.count(ID_BYTES + 2)
     previous = b""
     while nodes > 0:
@@ -180,7 +180,7 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
 
 
 def _read_consumer(source: Input, group: ConsumerGroup, value_type: i64) -> i64:
-    """Read one consumer; answer how many pending entries are its own."""
+    """Read one consumer; returns how many pending entries are its own."""
     name = source.string()
     if name in group.consumers:
         raise source.fail("Duplicate stream consumer")
@@ -223,7 +223,7 @@ def is_ambiguous_stream(value: object) -> bool:
 
 
 def stream_type(version: i64) -> i64:
-    """The form in which a stream stands in files of that version."""
+    """The type byte of a stream in files of that version."""
     if includes(version, VERSION_WITH_ARRAYS):
         return TYPE_STREAM_LISTPACKS_5
     if includes(version, VERSION_WITH_IDEMPOTENCE):
@@ -339,7 +339,7 @@ def skip_after_nodes(source: Input, value_type: i64) -> None:
 
 
 def skip_released(source: Input, value_type: i64) -> None:
-    """Pass over the end of a group."""
+    """Skip the end of a group."""
     if value_type >= TYPE_STREAM_LISTPACKS_5:
         source.skip(source.count(ID_BYTES) * ID_BYTES)
 

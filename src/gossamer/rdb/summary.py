@@ -2,9 +2,9 @@
 
 Owns the sums, in memory that does not grow with the file. Must not know how they are shown, nor the clock.
 
-A prefix is what stands before the last separator of a key, with `*` for each part that looks like a number or an
-identifier: `user:*:` for `user:1042:name`. Where a file has more prefixes than `PREFIXES_MAX`, those that hold least
-are added to the prefix above them.
+A prefix is what comes before the last separator of a key, with `*` for each part that looks like a number or
+an identifier: `user:*:` for `user:1042:name`. Where a file has more prefixes than `PREFIXES_MAX`, the
+smallest are added to the prefix above them.
 """
 
 import heapq
@@ -20,7 +20,7 @@ from gossamer.rdb.reader import KeyAttributes
 PREFIXES_MAX: Final = 20000
 PREFIX_MAX_BYTES: Final = 200
 KEY_MAX_BYTES: Final = 1000  # of the largest keys no more of the name is kept
-IDENTIFIER_BYTES: Final = 8  # so long a part of hexadecimal digits is taken for an identifier
+IDENTIFIER_BYTES: Final = 8  # a hexadecimal part of this length counts as an identifier
 SIZES: Final = 48  # powers of two
 
 OTHER: Final = 0
@@ -28,7 +28,7 @@ DIGIT: Final = 1
 HEXADECIMAL: Final = 2  # a letter of a hexadecimal number, or the hyphen of a UUID
 SEPARATOR: Final = 3
 
-# Times to live that are told apart.
+# The number of TTL ranges.
 TTL_GROUPS: Final = 8
 HOUR_MS: Final = 3600000
 DAY_MS: Final = 86400000
@@ -81,7 +81,7 @@ def prefix_of(key: bytes, classes: bytes) -> bytes:
     size: i64 = len(key)
     position: i64 = 0
     start: i64 = 0  # of the part
-    kept: i64 = 0  # what stands before it is in `pieces`
+    kept: i64 = 0  # the text before it is in `pieces`
     digits: i64 = 0
     letters: i64 = 0
     others: i64 = 0
@@ -120,7 +120,7 @@ def prefix_above(prefix: bytes, classes: bytes) -> bytes:
 
 @final
 class Summary(KeyStatsVisitor):
-    """Sums up the keys that it is told of."""
+    """Sums up the keys that it receives."""
 
     def __init__(self, now_ms: int, separators: bytes, largest: int) -> None:
         self.now_ms: i64 = now_ms
@@ -201,7 +201,7 @@ class Summary(KeyStatsVisitor):
         return tally
 
     def _fold(self) -> None:
-        """Add the half of the prefixes that holds least to the prefixes above them."""
+        """Merge the smaller half of the prefixes into their parents."""
         order = sorted([(int(tally.memory_bytes), prefix) for prefix, tally in self.prefixes.items()])
         for _, prefix in order[: len(order) // 2]:
             if not prefix:

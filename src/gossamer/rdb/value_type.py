@@ -44,7 +44,7 @@ class ValueType:
         raise NotImplementedError
 
     def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
-        """Pass over a value. Override it to do so in constant memory."""
+        """Skip a value. Override it to do so in constant memory."""
         self.read(source, type_byte, is_valkey, Limits())
 
     def type_byte(self, value: Value, version: i64) -> i64:

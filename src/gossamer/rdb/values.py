@@ -1,4 +1,4 @@
-"""From a type byte and the bytes behind it to a value, and back, through the types of `registry.py`.
+"""From a type byte and the bytes after it to a value, and back, through the types of `registry.py`.
 
 A string is plain bytes. Anything else is a Value.
 """

@@ -1,6 +1,6 @@
 """Writes an RDB file into a sink: header, auxiliary fields, functions, databases, keys, end, checksum.
 
-The caller says what stands in it, in that order; nothing here walks a keyspace or opens a file.
+The caller supplies the contents, in that order; nothing here walks a keyspace or opens a file.
 """
 
 from collections.abc import Callable
@@ -44,7 +44,7 @@ VERSIONS_WRITTEN: Final = [*range(VERSION_OLDEST_WRITTEN, VERSION_LAST + 1), VER
 
 @final
 class Writer:
-    """One file. `write` takes the bytes as they become due, in pieces of some hundred KiB."""
+    """One file. `write` receives the bytes in pieces of a few hundred KiB."""
 
     def __init__(
         self,

@@ -50,7 +50,7 @@ def read_zset(source: Input, value_type: i64, limits: Limits) -> ZSet:
     offset = source.offset()
     packed = source.listpack() if value_type == TYPE_ZSET_LISTPACK else source.string()
     if value_type != TYPE_ZSET_LISTPACK:
-        # Scores keep their text: it may tell a zero's sign.
+        # Scores keep their text, which preserves the sign of zero.
         packed = listpack.encode(ziplist_entries(packed, offset))
     count = checked_count(packed, offset)
     if count & 1:
