@@ -122,7 +122,7 @@ distclean: clean ## remove .venv too
 ##@ Simulators
 .PHONY: crash replication sentinels clusters scale
 
-crash: setup $(STAMPS)/test-tools ## load what a loss of power can leave, fail every file operation; STATES=... ARGS="--seed 1"
+crash: setup $(STAMPS)/test-tools ## load every state that a power failure can leave, fail every file operation; STATES=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
 
 replication: setup $(STAMPS)/test-tools ## simulate replication under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
@@ -156,7 +156,7 @@ fuzz-json: setup $(STAMPS)/test-tools ## a million damaged JSON documents and pa
 packets: setup $(STAMPS)/test-tools ## send a million damaged packets to a node of a cluster; INPUTS=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m fuzz.bus_fuzz --inputs $(INPUTS) $(ARGS)
 
-payloads: setup $(STAMPS)/test-tools ## restore a million damaged payloads and libraries, use what is taken; INPUTS=... ARGS="--seed 1"
+payloads: setup $(STAMPS)/test-tools ## restore a million damaged payloads and libraries, use those accepted; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.payload_fuzz --inputs $(INPUTS) $(ARGS)
 
 hostile: setup $(STAMPS)/test-tools ## be a hostile primary to real replicas, in every repl-diskless-load mode; INPUTS=... ARGS="--seed 1"
@@ -165,7 +165,7 @@ hostile: setup $(STAMPS)/test-tools ## be a hostile primary to real replicas, in
 ##@ Comparisons with Redis and Valkey
 .PHONY: conformance campaign states conversions shells
 
-conformance: setup $(STAMPS)/test-tools ## compare every command group with the real servers, renew docs/compatibility.md; SEQUENCES=...
+conformance: setup $(STAMPS)/test-tools ## compare every command group with the real servers, regenerate docs/compatibility.md; SEQUENCES=...
 	@PYTHONPATH=tests $(BIN)/python -m conformance.report --sequences $(SEQUENCES) \
 		--write docs/compatibility.md $(ARGS)
 	@PYTHONPATH=tests $(BIN)/python -m conformance.command_page
@@ -174,10 +174,10 @@ campaign: setup $(STAMPS)/test-tools ## long random comparison with the real ser
 	@GOSSAMER_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest -q -s tests/conformance \
 		tests/persistence/test_aof_damage.py tests/cluster/test_commands.py tests/cluster/test_captured_packets.py $(ARGS)
 
-states: setup $(STAMPS)/test-tools ## clients in every state with everything that ends one, beside a real server; ARGS="--peer valkey-server"
+states: setup $(STAMPS)/test-tools ## every client state with every event that ends it, beside a real server; ARGS="--peer valkey-server"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.states $(ARGS)
 
-conversions: setup $(STAMPS)/test-tools ## take 1,000 random data sets from each real server to all others by `gossamer rdb convert`; ARGS="--sets 50"
+conversions: setup $(STAMPS)/test-tools ## convert 1,000 random data sets from each real server to all others by `gossamer rdb convert`; ARGS="--sets 50"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.conversions $(ARGS)
 
 shells: setup $(STAMPS)/test-tools ## 600 requests in every output format through gossamer cli, redis-cli and valkey-cli; ARGS="--program redis-cli"
@@ -225,7 +225,7 @@ kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and red
 failovers: setup $(STAMPS)/test-tools ## time failovers of our Sentinels and of redis-sentinel side by side; RUNS=... ARGS="--server valkey-server"
 	@PYTHONPATH=tests $(BIN)/python -m bench.failover_times --runs $(or $(RUNS),20) $(ARGS)
 
-reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and what clients feel of it; ARGS="--server valkey-server-9"
+reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and its effect on client latency; ARGS="--server valkey-server-9"
 	@PYTHONPATH=tests $(BIN)/python -m bench.reshard_times $(ARGS)
 
 moves: setup $(STAMPS)/test-tools ## move a cluster to Valkey and back while clients write; ARGS="--megabytes 1000"
@@ -240,7 +240,7 @@ cluster-figures: setup $(STAMPS)/test-tools ## measure failovers, migrations and
 scaling: setup $(STAMPS)/test-tools ## measure every command at N and 4N, print what grows faster than on redis-server; ARGS="--only zadd"
 	@PYTHONPATH=tests $(BIN)/python -m scaling $(ARGS)
 
-slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of whatever makes and drops objects; ARGS="--only watches"
+slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of each operation that creates and frees objects; ARGS="--only watches"
 	@PYTHONPATH=tests $(BIN)/python -m scaling.slopes $(ARGS)
 
 ##@ Before a release

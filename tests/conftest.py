@@ -59,7 +59,7 @@ def pytest_report_header() -> list[str]:
 
 
 def pytest_make_parametrize_id(val: object) -> str | None:
-    """A version that is answered as stands in a test's name as it stands in the directive `compat`."""
+    """An emulated version appears in a test's name as it is written in the directive `compat`."""
     return val.name if isinstance(val, Compat) else None
 
 

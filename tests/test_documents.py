@@ -37,7 +37,9 @@ def missing(text: str) -> list[str]:
 
 
 def missing_paths(text: str) -> list[str]:
-    """Files of ours that a text names and that are not there: by their place in the repository or in the package."""
+    """The project files that a text names and that do not exist: by their path in the repository or in the
+    package.
+    """
     places = (ROOT, ROOT / "src" / "gossamer", ROOT / "tests")
     return [path for path in PATHS.findall(text) if not any((place / path).exists() for place in places)]
 

@@ -53,7 +53,7 @@ IO_BUILTINS = frozenset({"open", "print", "input", "breakpoint"})
 
 @dataclass(frozen=True)
 class Use:
-    """One import, or one call of a builtin that does I/O, as it stands in a source file."""
+    """One import, or one call of a builtin that does I/O, in a source file."""
 
     module: str
     target: str

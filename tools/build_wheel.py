@@ -1,7 +1,7 @@
 """Builds the wheel into the directory named on the command line, with this environment's own build tools.
 
-The same hook that `pip install` calls, without its isolation (nothing is downloaded twice) and without its
-habit of hiding what the build says.
+The same hook that `pip install` calls, without its isolation (nothing is downloaded twice) and without hiding
+the build's output.
 """
 
 import sys

@@ -90,7 +90,7 @@ def topology_replies() -> Iterator[Line]:
 
 
 def told(cluster: ClusterOfProcesses) -> set[str]:
-    """What the nodes say of slots and shards; one element where they agree.
+    """The nodes' views of slots and shards; one element where they agree.
 
     Shards and their nodes have no order, and offsets are as old as the last heartbeat.
     """
@@ -233,7 +233,7 @@ def memory(keys: int = 1_000_000) -> Iterator[Line]:
 
 
 def links(count: int = 2000) -> Iterator[Line]:
-    """What INFO says that links take, against what the process grew by when they were made."""
+    """The link memory that INFO reports, against how much the process grew when they were made."""
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     with (

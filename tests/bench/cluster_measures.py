@@ -23,7 +23,7 @@ FULL_RUNS: Final = 100
 
 
 class Size(NamedTuple):
-    """How much of everything: `runs` stands for the hundred failovers of a full campaign."""
+    """The campaign's size: `runs` is 100 failovers in a full one."""
 
     runs: int
 
@@ -38,7 +38,7 @@ class Measure(NamedTuple):
     make: str
     what: str
     found: float
-    at_most: float | None = None  # without any bound it only stands beside the others
+    at_most: float | None = None  # without a bound it is only shown beside the others
     at_least: float | None = None
     unit: str = ""
 

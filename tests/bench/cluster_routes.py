@@ -19,7 +19,7 @@ from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
 from support.wire import Argument, Reply, WireClient, encode
 
-HEARS_WITHIN_S: Final = 5.0  # who has heard nothing by then is left hanging
+HEARS_WITHIN_S: Final = 5.0  # a client without a reply by then counts as hanging
 CACHED_SLOTS: Final = (21, 22)
 CACHED: Final = [f"{{{tag_of(slot)}}}{number}" for slot in CACHED_SLOTS for number in range(6)]
 
@@ -62,7 +62,7 @@ class Mover:
             self.order(source, "NODE", self.ids[target])
             if (
                 self.is_patient
-            ):  # the real servers tell a claim late; one that the next move overtakes loses the slot
+            ):  # the real servers announce a claim late; one that the next move overtakes loses the slot
                 wait_until(self.epochs_agree, HEARS_WITHIN_S, "nodes that know of the move", 0.001)
             self.source, self.target = target, source
         self.step = (self.step + 1) % 3
@@ -79,7 +79,7 @@ class Mover:
 
 
 def of_makes(size: Size, full: int, share_of_real: float) -> list[tuple[str, int]]:
-    """Each make and its number of rounds."""
+    """Each implementation and its number of rounds."""
     return [(make, size.of(int(full * (1 if make == OURS else share_of_real)))) for make in MAKES]
 
 
@@ -162,7 +162,7 @@ def waits_in(slot: int) -> list[tuple[Argument, ...]]:
 
 
 class Blocking:
-    """Connections that wait, and how long each took to hear of what happened."""
+    """Blocked connections, and how long each waited for its reply."""
 
     def __init__(
         self, cluster: ClusterOfProcesses, index: int, commands: Sequence[Sequence[Argument]]
@@ -208,7 +208,10 @@ class Blocking:
 
 
 def waits(make: str, moves: int) -> tuple[float, int, set[bytes]]:
-    """Move a slot for which clients wait, or let the cluster go down: the longest silence, who hangs, what is heard."""
+    """Move a slot on which clients block, or take the cluster down.
+
+    Returns the longest wait, the hanging clients and the replies.
+    """
     slot, missed = CACHED_SLOTS
     with ClusterOfProcesses([make], shards=2) as cluster:
         mover = Mover(cluster, slot)
@@ -282,7 +285,7 @@ def waiting_clients(size: Size) -> list[Measure]:
 
 
 class CachingClient:
-    """Tracks at every node, follows redirections, keeps what it read until it is told to forget it."""
+    """Tracks at every node, follows redirections, caches what it read until it is invalidated."""
 
     def __init__(self, cluster: ClusterOfProcesses) -> None:
         self.nodes = {node.port: node.client(protocol=3) for node in cluster.nodes}
@@ -335,7 +338,9 @@ class CachingClient:
 
 
 def read_cached(make: str, reads: int) -> tuple[int, int]:
-    """Read through a cache while somebody writes and slots move: how often it was old, and how many moves."""
+    """Read through a cache while another client writes and slots move: how often it was stale, and how many
+    moves.
+    """
     rng = random.Random(3)
     stale = moves = 0
     with ClusterOfProcesses([make], shards=2) as cluster:
@@ -418,7 +423,7 @@ def channels_of(make: str, shards: int, messages: int) -> tuple[int, int, int]:
         try:
             wait_until(lambda: all(packets(cluster, i) == messages for i in members), 5.0, "the shard")
         except AssertionError:
-            pass  # the figures say it
+            pass  # the figures show it
         missing = sum(messages - packets(cluster, index) for index in members)
         strayed = sum(packets(cluster, index) for index in cluster.indices() if index not in members)
     return lost, missing, strayed

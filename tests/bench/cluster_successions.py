@@ -65,7 +65,7 @@ class Load(NamedTuple):
 
 class Succession(NamedTuple):
     took_s: float  # from the fault to the first write that the successor took
-    whole_s: float  # until all who live call the cluster ok
+    whole_s: float  # until all live nodes report the cluster as ok
     pause_s: float  # the longest time without an answer
     lost: int  # of what was answered
     confirmed_lost: int  # of what a replica had, too
@@ -122,7 +122,7 @@ def many(make: str, end: End, load: Load, runs: int, clusters: int) -> list[Call
 def of_makes(
     end: End, load: Load, runs: dict[str, int], clusters: dict[str, int]
 ) -> dict[str, list[Succession]]:
-    """The successions of each make; all clusters stand side by side."""
+    """The failovers of each implementation; all clusters run side by side."""
     tasks = [(make, task) for make in runs for task in many(make, end, load, runs[make], clusters[make])]
     found: dict[str, list[Succession]] = {make: [] for make in runs}
     for (make, _), successions in zip(tasks, side_by_side([task for _, task in tasks]), strict=True):
@@ -228,11 +228,12 @@ def reshard(cluster: ClusterOfProcesses, slots: int) -> int:
         return len(writer.confirmed - writer.kept(client))
 
 
-# -- who votes for whom -----------------------------------------------------------------------------------------
+# -- votes across implementations
+# --------------------------------------------------------------------------------
 
 
 def elections(size: Size) -> list[Measure]:
-    """Primaries of one make have all votes that count, and replicas of the other ask for them."""
+    """All voters are primaries of one implementation, and replicas of the other request their votes."""
     sides = [(OURS, real) for real in REAL] + [(real, OURS) for real in REAL]
     count = size.of(50)
     tasks = [
@@ -272,5 +273,5 @@ def elections_of(voter: str, candidate: str, count: int) -> int:
 
 
 def votes_of(log: str, candidates: set[str]) -> set[int]:
-    """The epochs in which somebody voted for one of these."""
+    """The epochs in which any node voted for one of these."""
     return {int(epoch) for candidate, epoch in GRANTED.findall(log) if candidate in candidates}

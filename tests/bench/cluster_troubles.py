@@ -33,7 +33,7 @@ FLOODS_S: Final = 3.0
 
 
 def minority(make: str, runs: int) -> tuple[float, float]:
-    """How long a primary goes on that hears nothing of most others, and how long it waits when it hears them again."""
+    """How long a primary keeps serving without a majority, and how long it waits once the majority is back."""
     rng = random.Random(make)
     stops: list[float] = []
     waits: list[float] = []
@@ -88,7 +88,7 @@ def move_nodes(cluster: ClusterOfProcesses, number: int) -> None:
 
 
 def renumbered(make: str, runs: int) -> float:
-    """Seconds from one MEET for each node, all said at the first, until the cluster is whole; the longest.
+    """Seconds from one MEET for each node, all sent to the first, until the cluster is healthy; the longest.
 
     Infinite where it never is: a replica of Redis 7.0 may look for its primary at the old address for good.
     """

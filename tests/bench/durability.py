@@ -31,7 +31,7 @@ def measure(
     requests: int | None,
     report: Callable[[str, Row], None],
 ) -> tuple[dict[str, list[Row]], list[str]]:
-    """policy -> rows, each reported as soon as it is whole; also who took part."""
+    """policy -> rows, each reported as soon as it is complete; also the servers measured."""
     found: dict[str, list[Row]] = {}
     descriptions: list[str] = []
     for policy in POLICIES:

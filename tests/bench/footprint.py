@@ -223,7 +223,7 @@ def returned_share(server: BenchmarkServer, shape: Shape, empty: int, growth: in
 
 
 def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], list[str], list[str]]:
-    """The cells of a row, the bounds that it misses, and who took part."""
+    """The cells of a row, the bounds that it misses, and the servers measured."""
     per_key, servers = {}, []
     for name, command in commands.items():
         if name != SUBJECT and not any(peer in name for peer in shape.peers):

@@ -56,7 +56,7 @@ def measure_one(name: str, command: list[str], kind: str, keys: int) -> tuple[Me
 
 
 def measure(commands: dict[str, list[str]], keys: int) -> tuple[dict[str, dict[str, Measure]], list[str]]:
-    """kind -> server -> figures, each from a server of its own; also who took part."""
+    """kind -> server -> figures, each from a server of its own; also the servers measured."""
     found: dict[str, dict[str, Measure]] = {}
     descriptions: dict[str, str] = {}
     for kind in SMALL_VALUES:

@@ -80,7 +80,7 @@ def prepared(name: str, command: list[str], load: Load) -> Iterator[tuple[Benchm
 def measure(
     commands: dict[str, list[str]], load: Load, depths: Sequence[int], turns: int
 ) -> tuple[list[Row], list[str]]:
-    """A row for each pipeline depth, and who took part. The first turn warms up and does not count."""
+    """A row for each pipeline depth, and the servers measured. The first round warms up and does not count."""
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     rows = [Row(load.name, depth, {name: [] for name in commands}) for depth in depths]

@@ -72,7 +72,7 @@ def primaries(commands: dict[str, list[str]]) -> dict[str, list[str]]:
 def measure_throughput(
     commands: dict[str, list[str]], pairs: int, requests: int | None, report: Callable[[Row], None]
 ) -> tuple[list[Row], list[str]]:
-    """Every test at every depth on each primary in turn; also who took part."""
+    """Every test at every depth on each primary in turn; also the servers measured."""
     server_core, client_core = two_cores()
     rows: list[Row] = []
     measured = primaries(commands)
@@ -105,7 +105,7 @@ def measure_throughput(
 
 
 def couples(commands: dict[str, list[str]]) -> list[tuple[str, str]]:
-    """Who is synchronised with whom: redis-server with itself first, as what the others are compared with."""
+    """The primary-replica pairs: redis-server with itself first, as the baseline."""
     names = [name for name in (REFERENCE, SUBJECT) if name in commands]
     found = [(primary, replica) for primary in names for replica in names]
     return found + [(name, name) for name in commands if name not in (REFERENCE, SUBJECT)]

@@ -32,7 +32,7 @@ def measure_one(server: BenchmarkServer, numbers: list[int]) -> Iterator[tuple[s
 
 
 def measure(commands: dict[str, list[str]], count: int, turns: int) -> tuple[list[list[str]], list[str]]:
-    """The rows of the table, with a column for each server; also who took part."""
+    """The rows of the table, with a column for each server; also the servers measured."""
     numbers = random.Random(1).sample(range(count), count)
     found: dict[str, dict[str, list[float]]] = {}
     descriptions: dict[str, str] = {}

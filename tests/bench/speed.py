@@ -256,7 +256,10 @@ def measure(
     requests: int | None,
     report: Callable[[Row], None],
 ) -> tuple[list[Row], list[str]]:
-    """Every chosen test at every depth; `report` sees each row as soon as it is whole. Also who took part."""
+    """Every chosen test at every depth; `report` sees each row as soon as it is complete.
+
+    Also returns the servers measured.
+    """
     server_core, client_core = two_cores()
     tests = [test for test in TESTS if not names or test.name.lower() in names]
     rows: list[Row] = []

@@ -20,7 +20,7 @@ BURST_DELAY_MS = 1000
 
 
 def longest_wait_ms(pinger: WireClient, finished: Callable[[], bool]) -> float:
-    """Ping every millisecond until `finished` says so; the longest wait for an answer."""
+    """Ping every millisecond until `finished` is true; the longest wait for an answer."""
     longest = 0.0
     check_at = time.monotonic() + 0.05
     while True:
@@ -116,7 +116,7 @@ def measure_one(name: str, command: list[str], keys: int) -> tuple[dict[str, flo
 
 
 def measure(commands: dict[str, list[str]], keys: int) -> tuple[dict[str, dict[str, float]], list[str]]:
-    """event -> server -> milliseconds; also who took part."""
+    """event -> server -> milliseconds; also the servers measured."""
     found: dict[str, dict[str, float]] = {}
     descriptions: list[str] = []
     for name, command in commands.items():

@@ -88,7 +88,7 @@ def choose_options(rng: random.Random, kind: str, compat: str) -> list[str]:
 
 @dataclass
 class Plan:
-    """What a run is told."""
+    """The parameters of a run."""
 
     seed: int
     seconds: float
@@ -126,14 +126,14 @@ class World:
     # -- the tree -----------------------------------------------------------------------------------------
 
     def choose_tree(self) -> list[tuple[Node, Node | None]]:
-        """Who follows whom from now on, from the top down."""
+        """The new replication tree, from the top down."""
         rng = self.rng
         top = rng.choice([node for node in self.nodes if node.kind in self.may_lead])
         depth = {top.number: 1}
         tree: list[tuple[Node, Node | None]] = [(top, None)]
         rest = [node for node in self.nodes if node is not top]
         rng.shuffle(rest)
-        rest.sort(key=lambda node: node.kind == VALKEY)  # those under whom not everybody may stand come last
+        rest.sort(key=lambda node: node.kind == VALKEY)  # those that not every server can replicate come last
         for node in rest:
             parents = [
                 placed for placed, _ in tree
@@ -160,7 +160,7 @@ class World:
             node.start()
             if (
                 parent is None and self.rng.random() < 0.5
-            ):  # before anybody follows: nobody is told of these keys
+            ):  # before any replica attaches: these keys are not propagated
                 node.call("DEBUG", "POPULATE", str(FILLER_KEYS), "filler", str(self.rng.choice((10, 500))))
         self.tell(self.shape())
 
@@ -275,7 +275,7 @@ class World:
             with contextlib.suppress(OSError):  # it learns it when all is healed
                 node.take_place()
             if lags and node is top:
-                time.sleep(LAG_S)  # and it goes on by itself before they ask it
+                time.sleep(LAG_S)  # and it resumes by itself before they query it
         self.tell(f"new tree: {self.shape()}")
 
     def do_failover(self) -> None:
@@ -351,7 +351,7 @@ class World:
             self.insist(node)
 
     def insist(self, node: Node) -> None:
-        """Have it where it is to stand, though it may be busy loading."""
+        """Give it its place in the tree, even if it is busy loading."""
         for left in (2, 1, 0):
             try:
                 node.take_place()
@@ -361,7 +361,7 @@ class World:
                     raise
 
     def settle(self) -> None:
-        """Until every replica stands where the top does."""
+        """Wait until every replica has the offset of the top."""
         deadline = time.monotonic() + SETTLE_WITHIN_S
         places: list[tuple[str, str]] = []
         while time.monotonic() < deadline:

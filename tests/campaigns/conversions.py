@@ -30,7 +30,7 @@ MAKES = {
     "valkey-server": "valkey-8",
     "valkey-server-9": "valkey-9",
 }
-EPOCH_MS = 4_000_000_000_000  # expire times are whole steps behind it, so that a TTL tells them exactly
+EPOCH_MS = 4_000_000_000_000  # expire times are whole steps after it, so that a TTL identifies them exactly
 STEP_MS = 1_000_000_000
 LIBRARY = "#!lua name={0}\nredis.register_function('{0}', function(keys, arguments) return {1} end)"
 EDGES = [
@@ -144,7 +144,7 @@ class DataSet:
 
 
 class Content:
-    """All that a server holds, as far as it can tell."""
+    """All that a server holds, as far as it can report it."""
 
     def __init__(self, client: WireClient) -> None:
         self.keys: dict[tuple[int, bytes], Any] = {}
@@ -178,7 +178,7 @@ class Content:
 
 
 def both_tell(one: dict[bytes, Any], other: dict[bytes, Any]) -> list[Any]:
-    """What both servers say of a stream, side by side: versions differ in what they know."""
+    """What both servers report about a stream, side by side: versions differ in their fields."""
     groups = zip(one.get(b"groups", []), other.get(b"groups", []), strict=True)
     pairs = [(one, other), *groups]
     return [

@@ -124,7 +124,7 @@ def split_quorum(group: Group, rng: random.Random) -> int:
 
 
 def unheard_primary(group: Group, rng: random.Random) -> int:
-    """What it answers does not reach those who judge; everybody else has it."""
+    """The primary's replies do not reach the voters; all other machines get them."""
     group.network.cut([group.primary().machine], [judge.machine for judge in group.judges])
     time.sleep(rng.uniform(3, 5))
     return 1
@@ -272,7 +272,7 @@ class Round:
 
 
 class Sum:
-    """The rounds of one make, of one fault or of all."""
+    """The rounds of one setup, for one fault or for all."""
 
     def __init__(self, rounds: Sequence[Round]) -> None:
         count = max(1, len(rounds))

@@ -75,7 +75,7 @@ class NameServer:
 
 
 class Service(NameServer):
-    """A name whose addresses are told late."""
+    """A DNS name whose addresses are updated late."""
 
     def __init__(self, network: Network, stale_s: float) -> None:
         super().__init__(network)
@@ -88,7 +88,7 @@ class Service(NameServer):
         self.teller.start()
 
     def set(self, addresses: Sequence[str]) -> None:
-        """These are the pods from now on; DNS will say so when its answer is old."""
+        """These are the pods from now on; DNS shows them once its cached answer expires."""
         self.history.append((time.monotonic(), tuple(addresses)))
 
     def tell(self) -> None:
@@ -175,7 +175,7 @@ class Round:
         self.seed, self.kind, self.timeout_ms, self.is_short = seed, kind, timeout_ms, is_short
         self.rng = random.Random(seed)
         self.stale_s = self.rng.uniform(0, stale_s)
-        self.grace_s = GRACE_S + self.stale_s  # who comes back is seen that late
+        self.grace_s = GRACE_S + self.stale_s  # a returning pod is seen that late
         self.is_over = threading.Event()
         self.kills = seed % 3 == 0  # the agents, which takes time that is none of theirs
         self.times: list[str] = []
@@ -228,7 +228,7 @@ class Round:
                 env={**os.environ, "PYTHONPATH": str(PACKAGE_ROOT)},
             )  # fmt: skip
 
-    # -- the story ------------------------------------------------------------------------------------------
+    # -- the scenario ---------------------------------------------------------------------------------------
 
     def play(self) -> None:
         self.add(2 * SHARDS)
@@ -285,7 +285,7 @@ class Round:
             time.sleep(0.05)
         self.times.append(f"{what} {max(0.0, took_s):.1f}")
 
-    # -- what the servers say -------------------------------------------------------------------------------
+    # -- the servers' views ---------------------------------------------------------------------------------
 
     def connect(self, pod: Pod) -> Connection:
         with self.client.inside():
@@ -325,7 +325,7 @@ class Round:
         return fields["role"] == "master" or fields["master_link_status"] == "up"
 
     def views(self) -> str:
-        """For people: what every node says."""
+        """Every node's view, for the log."""
         lines = []
         for pod in self.pods:
             try:

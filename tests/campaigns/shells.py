@@ -121,7 +121,7 @@ def both_in_terminal(
 
 
 class Person:
-    """Somebody at a terminal, who types and waits for what a program shows."""
+    """A simulated user at a terminal, who types and waits for a program's output."""
 
     def __init__(self, start: Callable[[], None], rows: int = 30, columns: int = 100) -> None:
         self.child, self.terminal = pty.fork()
@@ -150,7 +150,7 @@ class Person:
         """How the program ended."""
         while True:
             if not select.select([self.terminal], [], [], timeout_s)[0]:
-                os.kill(self.child, signal.SIGKILL)  # its status tells that it did not end by itself
+                os.kill(self.child, signal.SIGKILL)  # its status shows that it did not end by itself
             try:
                 if not os.read(self.terminal, 1 << 16):
                     break
@@ -189,9 +189,10 @@ def words_of(line: str) -> list[str]:
 
 
 def difference(real: Result, own: Result) -> str:
-    """The lines that differ, with what stands around them; nothing for equal results.
+    """The lines that differ, with their context; nothing for equal results.
 
-    Both shells tell the time of a request that took half a second: that is the machine's, not theirs.
+    Both shells print the time of a request that took half a second: that depends on the machine, and is
+    ignored.
     """
     real, own = ((status, TIMES.sub(b"", out), complaint) for status, out, complaint in (real, own))
     if real == own:

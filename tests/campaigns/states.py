@@ -58,7 +58,8 @@ STATES: dict[str, Sequence[Words]] = {
 SLOW_STATES: dict[str, Sequence[Words]] = {
     "runs a slow script": [("EVAL", "while true do end", "0")],
 }
-# A pause never shrinks, so that a short one would last a minute; and Redis 7.0 ends when it unblocks who is held back.
+# A pause never shrinks, so that a short one would last a minute; and Redis 7.0 crashes when it unblocks a
+# paused client.
 SENSELESS = frozenset(
     ("writes paused", event)
     for event in (
@@ -77,7 +78,7 @@ CONDITIONS: dict[str, Sequence[Words]] = {
     "writes paused": [("CLIENT", "PAUSE", "60000", "WRITE")],
     "a replica": [("REPLICAOF", "127.0.0.1", "1")],
 }
-# What somebody else does meanwhile; {id} is the client's.
+# What another client does meanwhile; {id} is the subject's.
 EVENTS: dict[str, Sequence[Words]] = {
     "the pause ends": [("CLIENT", "UNPAUSE")],
     "writes are paused": [("CLIENT", "PAUSE", "60000", "WRITE")],
@@ -121,7 +122,7 @@ ENDING: Sequence[Words] = [
     ("REPLICAOF", "NO", "ONE"),
     ("CONFIG", "SET", "min-replicas-to-write", "0", "maxmemory", "0"), ("ACL", "SETUSER", "default", "+@all"),
 ]  # fmt: skip
-# Each client goes on: what waited is served, and everybody is heard once more.
+# Each client resumes: blocked commands are served, and every client gets one more reply.
 SERVING: Sequence[Words] = [
     ("DEL", "q", "z"), ("RPUSH", "q", "x", "y"), ("ZADD", "z", "2", "n"), ("CLIENT", "UNBLOCK", "{id}"),
     ("SCRIPT", "KILL"),
@@ -155,14 +156,16 @@ def all_pairs(
         rng.shuffle(two)
         two.sort(key=lambda name: name in LAST)
         if "tracks prefixes" in two and event == "databases are swapped":
-            continue  # Redis 7.0 tells nobody that a list went to who waited for it
+            continue  # Redis 7.0 does not propagate that a list went to a blocked client
         if condition == "writes paused" and two[0] in WRITING and two[1] == "monitors":
             continue  # whether it sees what others had to wait with is up to chance
         yield Scene(condition, two[0], two[1], event)
 
 
 class Cast:
-    """The clients of a scene on one server: the subject, who waits beside it, and who brings the event about."""
+    """The clients of a scene on one server: the subject, a second blocked client, and the one that causes the
+    event.
+    """
 
     def __init__(self, connect: Callable[[], WireClient], settle: Callable[[Cast], None]) -> None:
         self.settle = settle
@@ -172,7 +175,7 @@ class Cast:
         self.subject_id = str(self.subject.call("CLIENT", "ID").value)
 
     def do(self, client: WireClient, words: Words) -> None:
-        if words[0] == "!":  # by somebody who does not wait
+        if words[0] == "!":  # sent by a client that is not blocked
             client, words = self.other, words[1:]
         client.send(*[word.replace("{id}", self.subject_id) for word in words])
         self.settle(self)
@@ -187,7 +190,7 @@ class Cast:
         return came
 
     def play(self, scene: Scene) -> list[list[bytes]]:
-        """What each client has heard in the end."""
+        """What each client has received in the end."""
         for words in scene.condition:
             self.do(self.actor, words)
         self.do(self.beside, ("BLPOP", "q", "0"))
@@ -197,7 +200,7 @@ class Cast:
             self.do(self.actor, words)
         for words in [*ENDING, *SERVING]:
             self.do(self.other, words)
-        # Neither real server answers who has asked for a shutdown that was called off: Redis 7.0 ends then.
+        # Neither real server replies to a SHUTDOWN that was aborted: Redis 7.0 exits then.
         asked_for_shutdown = ("SHUTDOWN",) in scene.event
         for client in self.clients[: 2 if asked_for_shutdown else 3]:
             self.do(client, ("PING",))

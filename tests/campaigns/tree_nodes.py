@@ -19,12 +19,12 @@ from support.servers import ServerProcess
 
 GOSSAMER, REDIS, VALKEY = "gossamer", "redis-server", "valkey-server"
 FOLLOW_WITHIN_S = 15.0
-PORTS = (10_000, 32_000)  # below those that are given to whoever asks for any
+PORTS = (10_000, 32_000)  # below the ephemeral range
 LATER = (b"-LOADING", b"-ERR REPLICAOF not allowed while failing over")
 
 
 def lasting_port() -> int:
-    """A free one that the kernel gives to nobody else while its server is down."""
+    """A free port that the kernel does not hand out while its server is down."""
     while True:
         port = random.SystemRandom().randrange(*PORTS)
         with socket.socket() as probe, contextlib.suppress(OSError):
@@ -66,13 +66,13 @@ class Node:
         self.take_place()
 
     def place(self, parent: Node | None) -> None:
-        """Where it is to stand, whether it can be told now or not."""
+        """Set its place in the tree, whether or not it can be reconfigured now."""
         self.parent = parent
         if parent is not None:
             self.link.lead_to(parent.server.port)
 
     def take_place(self) -> None:
-        """Tell it whom to follow; no harm where it does."""
+        """Send it REPLICAOF for its place; harmless if it is there already."""
         if not self.is_up():
             return
         words = ("NO", "ONE") if self.parent is None else ("127.0.0.1", str(self.link.port))
@@ -146,7 +146,7 @@ def essence(entry: object) -> object:
 
 
 def stream_essence(value: object) -> object:
-    """XINFO STREAM FULL without the shape of the tree and what only newer servers tell."""
+    """XINFO STREAM FULL without the shape of the tree and what only newer servers report."""
     if not isinstance(value, list):
         return value
     result = []

@@ -100,7 +100,7 @@ class Gate:
 
 
 def at_terminal(shell, history, gate=-1):
-    """A person before a new shell; with a gate, its editor is loaded when that opens."""
+    """A user at a new shell; with a gate, its editor is loaded when that opens."""
 
     def start():
         # A fork of the test process: drop the handler that an earlier test's tool may have left, and the
@@ -185,7 +185,7 @@ def test_a_ctrl_d_typed_between_two_prompts_is_not_lost(shell, tmp_path):
 
 
 class ServerWatch:
-    """Looks from outside at who waits there."""
+    """Watches the server's blocked clients from another connection."""
 
     def __init__(self, shell):
         self.client = WireClient(shell.address.port)

@@ -14,7 +14,7 @@ NODE_IDS = (ME, OTHER, THIRD, MY_REPLICA, OTHERS_REPLICA, NOBODY, "x", "")
 
 
 def nodes(members: SilentMembers, compat: str) -> str:
-    """A primary, its replica, and two other shards; some slots belong to nobody."""
+    """A primary, its replica, and two other shards; some slots are unassigned."""
     return (
         members.line(ME, "master", "1", 1, "0-5460 5462", compat)
         + members.line(OTHER, "master", "2", 2, "5463-10922", compat)
@@ -24,7 +24,7 @@ def nodes(members: SilentMembers, compat: str) -> str:
     )
 
 
-# {a} is this node, {c} its replica, {b} and {d} other primaries, {e} a replica of {b}, {f} nobody.
+# {a} is this node, {c} its replica, {b} and {d} other primaries, {e} a replica of {b}, {f} unknown.
 LIFE = """
 CLUSTER | CLUSTER HELP x | CLUSTER FOO | cluster foo bar
 CLUSTER MYID | CLUSTER MYSHARDID | CLUSTER myid x
@@ -77,7 +77,7 @@ CLUSTER SETSLOT 5 STABLE | CLUSTER RESET | CLUSTER INFO | CLUSTER SLOTS | CLUSTE
 
 
 def life() -> Iterator[list[str]]:
-    """From a member with slots to a node that knows nobody."""
+    """From a member with slots to a node that knows no other."""
     ids = {node_id[0]: node_id for node_id in (ME, OTHER, THIRD, MY_REPLICA, OTHERS_REPLICA, NOBODY)}
     for line in LIFE.strip().splitlines():
         for command in line.split(" | "):

@@ -42,7 +42,7 @@ def last_job(cluster: ClusterOfProcesses, index: int) -> dict[bytes, object]:
 
 
 class Writer(threading.Thread):
-    """Counts up in some keys, and says what it was told last; it follows redirections."""
+    """Increments some keys and remembers the last replies; it follows redirections."""
 
     def __init__(self, cluster: ClusterOfProcesses) -> None:
         super().__init__()

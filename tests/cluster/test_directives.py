@@ -37,7 +37,7 @@ def test_replica_validity_factor(factor: int, stands: bool) -> None:
     replica = world.processes[3]
     replica.state.settings.replica_validity_factor = factor
     replica.state.settings.repl_ping_period_ms = 0
-    replica.first_sync_ms = world.now + 1_000_000  # it hears nothing new of its primary
+    replica.first_sync_ms = world.now + 1_000_000  # it receives nothing new from its primary
     world.run_until(world.now + 500)
     replica.last_received_ms = world.now - 30 * world.node_timeout_ms
     assert after_crash(world).state.myself.votes() is stands
@@ -65,7 +65,7 @@ def test_replica_migration_and_its_barrier(allowed: bool, barrier: int, moves: b
 
 
 def test_blacklist_ttl() -> None:
-    """For so long others may not bring back a node that one was told to forget; it does not come back by itself."""
+    """For that long gossip does not re-add a forgotten node; nor does it return by itself."""
     world = settled_world()
     node, gone = world.processes[0], world.processes[5]
     node.state.settings.compat = REDIS_70  # later versions make the others forget as well

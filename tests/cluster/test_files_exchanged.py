@@ -14,7 +14,7 @@ from support.servers import PEERS, ServerAbsent, wait_until
 from support.still_cluster import THIRD, SilentMembers, StillNode, without_times
 
 pytestmark = pytest.mark.peers
-# Members in every state that a file can tell of: id, place, flags, primary, config epoch.
+# Members in every state that a file can hold: id, address, flags, primary, config epoch.
 FURTHER = (
     ("1", "::1:7101@17101", "master", "-", 31),
     ("2", "fe80::1234:5678:7102@17102", "slave,nofailover", THIRD, 3),
@@ -27,7 +27,7 @@ NAMED = ["--cluster-announce-hostname", "host.example"]
 
 
 def passed_on(first: str, second: str, compat: str, text: str) -> tuple[list[bytes], list[bytes]]:
-    """What two servers tell of the cluster, the second of which reads the file that the first one wrote."""
+    """Two servers' views of the cluster; the second reads the file that the first one wrote."""
     told: list[list[bytes]] = []
     for kind in (first, second):
         node = StillNode(kind, compat, text, NAMED)

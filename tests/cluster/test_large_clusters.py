@@ -18,7 +18,7 @@ def test_gossip_reduces_pings() -> None:
 
 
 def test_every_shard_recovers_quickly_when_a_quarter_of_the_primaries_dies() -> None:
-    """Within one node timeout: nobody waits for the end of an attempt, or for hearsay to get around."""
+    """Within one node timeout: no node waits for an attempt to expire, or for gossip to spread."""
     recovery = Recovery(24, 25, "ours", node_timeout_ms=3000)
     assert recovery.killed == 6
     assert recovery.left_behind() == 0

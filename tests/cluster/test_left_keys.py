@@ -25,7 +25,7 @@ def test_keys_of_a_lost_slot_are_deleted_unless_they_were_imported_again(comes_b
     assert moves.order(target, SLOT, b"importing", source) and moves.order(target, SLOT, b"node", target)
     if comes_back:
         world.run_until(world.now + world.node_timeout_ms)
-        assert moves.order(source, SLOT, b"importing", target)  # the replica is not told
+        assert moves.order(source, SLOT, b"importing", target)  # not replicated
         source.write(SLOT, 2)
         world.run_until(world.now + 200)
     source.crash()

@@ -52,7 +52,7 @@ def test_a_stalled_primary_accepts_no_writes_before_it_has_reached_a_majority(
 def test_packets_from_before_a_stall_are_ignored(world: World) -> None:
     primary, *others = world.processes
     primary.paused = True
-    world.run_until(world.now + world.node_timeout_ms // 4)  # they send, and nobody reads
+    world.run_until(world.now + world.node_timeout_ms // 4)  # they send, and nothing is read
     ways = [(primary.index, other.index) for other in others]
     world.change_cut(ways + [(there, here) for here, there in ways], 1)
     world.run_until(world.now + world.node_timeout_ms)

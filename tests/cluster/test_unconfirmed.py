@@ -72,7 +72,7 @@ class Move:
         self.wait(200)
 
     def owner_in_the_end(self) -> Process:
-        """Clients go on writing. Nothing may be lost, and one primary has the keys."""
+        """Clients continue writing. Nothing may be lost, and one primary has the keys."""
         for _ in range(LONG_MS // 200):
             self.write()
         self.rules.check_writes(self.world)

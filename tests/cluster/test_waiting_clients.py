@@ -24,7 +24,7 @@ WAITS: tuple[tuple[Argument, ...], ...] = (
 
 
 def told_when_a_slot_leaves(node: StillNode) -> list[bytes]:
-    """What each client hears when SLOT goes to another node, and then when the cluster goes down."""
+    """What each client receives when SLOT goes to another node, and then when the cluster goes down."""
     waiting = [node.server.client() for _ in WAITS]
     for client, command in zip(waiting, WAITS, strict=True):
         client.send(*command)
@@ -51,7 +51,7 @@ def told_when_a_slot_leaves(node: StillNode) -> list[bytes]:
 
 
 def told_when_a_key_goes_ahead(node: StillNode) -> list[bytes]:
-    """What a consumer hears whose stream is gone while its slot is on its way."""
+    """What a blocked consumer receives when its stream is migrated ahead of its slot."""
     stream = TAG + "s"
     told = [node.client.call("XGROUP", "CREATE", stream, "g", "$", "MKSTREAM").raw]
     with node.server.client() as waiting:

@@ -220,7 +220,7 @@ def test_a_replica_hides_and_never_removes(caller: Caller) -> None:
     assert caller.line("HLEN h") == 3
     sweep(caller)
     assert caller.expired_fields == []
-    caller.state.hides_expired = False  # what its primary says finds them
+    caller.state.hides_expired = False  # its primary's commands see them
     assert caller.line("HLEN h") == 6
     assert caller.line("HDEL h f0 f2 f4") == 3
 

@@ -261,5 +261,5 @@ def test_a_change_is_reported_if_and_only_if_the_key_changed(
         changed = {key for key in before.keys() | after.keys() if before.get(key) != after.get(key)}
         assert changed <= set(caller.modified)
         assert (dirty != caller.state.dirty) == bool(caller.modified)
-        if not name.endswith("STORE"):  # an equal result is stored again, and said so
+        if not name.endswith("STORE"):  # an equal result is stored again, and reported as a change
             assert changed == set(caller.modified)

@@ -16,7 +16,9 @@ NAMES = sorted(name for name in dir(Config().settings) if not name.startswith("_
 
 
 def declared_types() -> dict[str, str]:
-    """As they stand in the source: a compiled server takes no value of another type, an interpreted one any."""
+    """The types as declared in the source: a compiled server accepts no value of another type, an interpreted
+    one any.
+    """
     source = Path(settings.__file__).with_name("settings.py").read_text(encoding="utf-8")
     return dict(re.findall(r"self\.(\w+): (\w+) =", source))
 

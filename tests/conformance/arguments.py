@@ -37,7 +37,7 @@ def either(*choices: str | bytes) -> st.SearchStrategy[bytes]:
 
 
 def weighted(*choices: tuple[int, st.SearchStrategy[bytes]]) -> st.SearchStrategy[bytes]:
-    """One of these strategies, each as often as its weight says."""
+    """One of these strategies, each chosen in proportion to its weight."""
     table = [index for index, (weight, _) in enumerate(choices) for _ in range(weight)]
     return st.sampled_from(table).flatmap(lambda index: choices[index][1])
 
@@ -188,8 +188,9 @@ pattern = either(
 
 
 def spelled(part: Spelled) -> Argument:
-    """A literal becomes a strategy: a str is a keyword (case varies), bytes stand as they are, a tuple is
-    a sequence."""
+    """A literal becomes a strategy: a str is a keyword (case varies), bytes are kept as they are, a tuple is
+    a sequence.
+    """
     if isinstance(part, str):
         return word(part)
     if isinstance(part, bytes):
@@ -285,7 +286,7 @@ def command(
     """A command by its grammar.
 
     name: may hold a subcommand ("OBJECT ENCODING"). mangle: now and then arguments are dropped, doubled or
-    added; say False where that could block, hang or randomize. client: who sends it, None for any client of
+    added; pass False where that could block, hang or randomize. client: the sender, None for any client of
     the group.
     """
     whole = sequence(*name.split(" "), *parts)

@@ -40,7 +40,7 @@ def unordered_pairs(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
 
 
 def same_kind(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
-    """The same type of reply, both null or both not; the value is nobody's promise."""
+    """The same type of reply, both null or both not; the value is unspecified."""
     return ours.kind == theirs.kind and ours.is_null == theirs.is_null and not ours.is_error
 
 
@@ -226,7 +226,7 @@ def denials(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
 
 
 def role(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
-    """The same role; the offset counts whatever the process has ever told to an append only file."""
+    """The same role; the offset counts whatever the process has ever written to an append only file."""
     return [item.raw for item in ours.items()[::2]] == [item.raw for item in theirs.items()[::2]]
 
 
@@ -254,7 +254,7 @@ OPEN_IN_A_STRUCTURE = re.compile(
 
 
 RULES: dict[bytes, Rule] = {
-    # Order is nobody's promise.
+    # The order is unspecified.
     b"KEYS": unordered,
     b"SMEMBERS": unordered,
     b"SINTER": unordered,

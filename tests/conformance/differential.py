@@ -286,7 +286,7 @@ def comparable(kind: bytes, encoding: bytes, value: object) -> object:
 
 
 def without_times(value: object) -> object:
-    """What XINFO STREAM FULL tells, but for points in time."""
+    """The reply to XINFO STREAM FULL, without its timestamps."""
     if isinstance(value, list):
         return [without_times(item) for item in value]
     return "a time" if isinstance(value, int) and value > UNIX_TIME_MS else value
@@ -343,8 +343,8 @@ def step_differs(step: Step, ours: list[list[Reply]], theirs: list[list[Reply]])
 def unordered_burst(argv: Sequence[bytes], mine: list[Reply], other: list[Reply]) -> bool:
     """Several messages of one step, whose order is open.
 
-    PUBLISH finds the patterns of a client in any order; UNSUBSCRIBE and its kin without a channel give the
-    names up in any order, while the counts fall alike; keyspace events of one command keep their order.
+    PUBLISH finds the patterns of a client in any order; UNSUBSCRIBE and its variants without a channel give
+    the names up in any order, while the counts fall alike; keyspace events of one command keep their order.
     """
     if argv[0].upper() in (b"PUBLISH", b"SPUBLISH"):
         return sorted(reply.raw for reply in mine) == sorted(reply.raw for reply in other)
@@ -375,7 +375,7 @@ def defined_content(outcome: Outcome) -> dict[str, object]:
 
 
 def difference(ours: Outcome, theirs: Outcome) -> str | None:
-    """The first step whose replies differ, or differing content; told with everything that led to it."""
+    """The first step whose replies differ, or differing content; reported with everything that led to it."""
     for position in range(max(len(ours.observed), len(theirs.observed))):
         if position >= min(len(ours.observed), len(theirs.observed)):
             fewer = "ours" if len(ours.observed) < len(theirs.observed) else "theirs"
@@ -426,9 +426,9 @@ def assert_same(
     protocol: int,
     with_digest: bool = False,
 ) -> None:
-    """Run the sequence on both targets; AssertionError with the story when they differ.
+    """Run the sequence on both targets; AssertionError with the history when they differ.
 
-    with_digest: compare DEBUG DIGEST too, which only servers of one make have in common.
+    with_digest: compare DEBUG DIGEST too, which only servers of one implementation have in common.
     """
     reference = carry_out(theirs, group, snippets, protocol, with_digest)
     subject = carry_out(ours, group, snippets, protocol, with_digest)

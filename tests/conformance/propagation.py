@@ -159,7 +159,7 @@ def same_effect(mine: Effect, other: Effect, random_members: bool) -> bool:
 def stream_difference(
     ours: Sequence[Effect], theirs: Sequence[Effect], random_members: bool = False
 ) -> str | None:
-    """Where two streams part, with what stands around it."""
+    """Where two streams diverge, with context."""
     for i in range(max(len(ours), len(theirs))):
         if i < len(ours) and i < len(theirs) and same_effect(ours[i], theirs[i], random_members):
             continue
@@ -173,7 +173,7 @@ def stream_difference(
 
 
 def in_order_of_names(stream: Sequence[Effect]) -> list[Effect]:
-    """The stream with removals of single keys, as SCAN meets due ones, in order as far as they stand in a row."""
+    """The stream with each run of single-key removals sorted, since SCAN meets expired keys in any order."""
     result: list[Effect] = []
     row: list[Effect] = []
     for effect in (*stream, BEGIN):
@@ -218,7 +218,7 @@ class Listening:
         self.peer.stop()
 
     def streams(self, group: Group, steps: Sequence[Step]) -> tuple[list[Effect], list[Effect]]:
-        """What both tell of the same steps, each from an empty server on."""
+        """What both propagate for the same steps, each from an empty server."""
         for target in (self.ours, self.theirs):
             prepare(target, group)
             target.settle()

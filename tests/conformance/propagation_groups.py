@@ -160,8 +160,8 @@ SERVED = [
 FORMS_GROUP = Group("forms", FORMS, config=SETTINGS)
 SERVED_GROUP = Group("served", SERVED, clients=4, config=SETTINGS)
 
-# Groups of commands that manage the server or its clients: they change no keys, or more than keys. DEBUG POPULATE
-# changes keys that nobody is meant to hear of.
+# Groups of commands that manage the server or its clients: they change no keys, or more than keys. DEBUG
+# POPULATE changes keys without propagating them.
 MANAGING = ("acl", "connection", "debug", "introspection", "server")
 # Groups that only some releases have are propagated in equivalent forms; test_replicated_writes.py checks those.
 DATA_GROUPS = sorted(

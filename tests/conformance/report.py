@@ -168,7 +168,7 @@ def sequences_of(name: str, sequences: int, starting: int) -> list[list[Snippet]
 
 
 def version_of(pool: ServerPool, compat: str) -> str:
-    """The name and version of a real server, as it tells them itself."""
+    """The name and version of a real server, as it reports them."""
     with pool.get("peer", compat).client() as client:
         fields = dict(
             line.split(b":", 1) for line in client.call("INFO", "server").plain().splitlines() if b":" in line

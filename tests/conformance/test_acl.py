@@ -30,7 +30,7 @@ pytestmark = pytest.mark.peers
 KEY = b"key:1"
 CHANNEL = b"news"
 
-# What no key specification tells: the rest of a request, behind its name.
+# What no key specification gives: the rest of a request, after its name.
 WHOLE: dict[bytes, list[bytes]] = {
     b"eval": [b"return 1", b"1", KEY],
     b"eval_ro": [b"return 1", b"1", KEY],
@@ -62,7 +62,7 @@ CHANNELS = frozenset(
     b"publish spublish subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe".split()
 )
 
-# Who tries: the rules of each user; {command} stands for the name of the one that is tried.
+# The rules of each user; {command} is replaced by the name of the command that is tried.
 USERS = {
     "allowed": "+@all ~* &*",
     "command-denied": "+@all -{command} ~* &*",
@@ -102,7 +102,7 @@ def place(spec: KeySpec, argv: list[bytes]) -> None:
 
 
 def common_table(compat: str, targets: Pair) -> dict[bytes, Command]:
-    """The commands that both servers have; what only Gossamer has is nobody's to compare."""
+    """The commands that both servers have; what only Gossamer has cannot be compared."""
     theirs = set(targets(compat)[1].control().call("COMMAND", "LIST").plain())
     table = build_table((all_commands(),), BY_NAME[compat])
     for command in table.values():
@@ -144,7 +144,7 @@ def test_each_command_is_allowed_and_denied_as_by_the_real_server(
 
 
 def tried(target: Target, user: str, command: Command) -> tuple[bytes, bytes]:
-    """What ACL DRYRUN says of a request, and, if it is denied, what the request itself gets."""
+    """The reply of ACL DRYRUN for a request, and, if it is denied, what the request itself gets."""
     rules = USERS[user].format(command=command.full_name.decode()).split()
     argv = request(command)
     control = target.control()
@@ -173,7 +173,7 @@ def test_each_category_has_the_commands_of_the_real_one(compat: str, targets: Pa
 
 @pytest.mark.parametrize("compat", BY_NAME)
 def test_categories_in_any_order_allow_what_they_allow_there(compat: str, targets: Pair) -> None:
-    """Redis 7.0 makes its text anew from all commands that it has: what the texts mean is compared there."""
+    """Redis 7.0 regenerates its text from all commands that it has: what the texts mean is compared there."""
     ours, theirs = (target.control() for target in targets(compat))
     table = common_table(compat, targets)
     categories = [name.decode() for name in ours.call("ACL", "CAT").plain()]
@@ -288,7 +288,7 @@ def test_a_server_explains_why_its_users_prevent_the_start(compat: str, lines: s
 
 
 def command_line_with_file(server: ServerProcess) -> list[str]:
-    """The configuration file stands first."""
+    """The configuration file comes first."""
     words = ServerProcess.command_line(server)
     path = next(word for word in words if word.endswith("server.conf"))
     words.remove(path)
@@ -372,7 +372,7 @@ def test_config_rewrite_writes_the_users(compat: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("compat", BY_NAME)
 def test_clients_of_users_that_lost_their_rights_are_disconnected(compat: str) -> None:
-    """By SETUSER, DELUSER and LOAD: who is closed, who stays."""
+    """By SETUSER, DELUSER and LOAD: which clients are closed, and which stay."""
     outcome = []
     files = {
         "users.acl": "user a on nopass &* +@all ~*\nuser b on nopass +@all &c*\nuser c on nopass +@all ~*\n"

@@ -223,7 +223,7 @@ def shows_the_order_of_a_set(call: tuple[bytes, ...]) -> bool:
 
 
 def differences(ours: Target, theirs: Target, calls: list[tuple[bytes, ...]]) -> list[str]:
-    """Every call whose replies differ, told in one line."""
+    """Every call whose replies differ, reported in one line."""
     group = Group(
         "edges",
         [],

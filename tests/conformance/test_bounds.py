@@ -47,7 +47,7 @@ def spelled(directive: Number, value: int) -> str:
 
 
 def conversation(server: ServerProcess) -> list[bytes]:
-    """What a new client hears."""
+    """The replies that a new client gets."""
     with server.client() as client:
         return [client.call(*line.split(" ")).raw for line in COMMANDS]
 

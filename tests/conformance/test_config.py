@@ -201,7 +201,7 @@ SIZES = [
 
 
 def candidates(directive: Directive) -> list[str]:
-    """Values that tell a kind and its bounds from others."""
+    """Values that distinguish a kind and its bounds from others."""
     if isinstance(directive, YesNo):
         return ["yes", "no", "YES", "on", "1", "", "yes "]
     if isinstance(directive, Choice):
@@ -357,7 +357,7 @@ def test_patterns_find_what_the_peer_finds(client: WireClient, compat: Compat, p
     assert len(ours) == len(found)
 
 
-# Files and command lines: the peer is started and told to listen nowhere, so that it ends at once.
+# Files and command lines: the peer is started and configured to listen nowhere, so that it exits at once.
 
 FILES = [
     "foo bar\n", "timeout\n", "timeout 1 2\n", '\n\n# c\ntimeout "1\n', "TIMEOUT abc\n", "save\n", "save 1\n",
@@ -404,7 +404,7 @@ def without_patch_level(report: str) -> str:
 
 
 def peer_complaint(program: str, arguments: list[str], directory: Path, stdin: bytes = b"") -> str:
-    """What the peer says against its configuration; nothing where it is content."""
+    """The peer's error for its configuration; empty if it accepts it."""
     result = subprocess.run(
         [*program_of(program), *arguments],
         cwd=directory,

@@ -162,7 +162,7 @@ class ScriptedServer:
 
 
 def requests_in(data: bytes) -> int:
-    """How many whole requests stand in data."""
+    """How many complete requests the data contains."""
     count = position = 0
     while position < len(data):
         end = data.find(b"\r\n", position)
@@ -338,7 +338,7 @@ def test_the_append_only_file_gets_one_del(compat: str) -> None:
 
 @contextlib.contextmanager
 def counted(client: WireClient) -> Iterator[list[int]]:
-    """How many connections to targets INFO tells of."""
+    """How many connections to targets INFO reports."""
 
     def look() -> int:
         text = client.call("INFO", "stats").plain()

@@ -65,7 +65,7 @@ KEYS = [b"key:%d" % number for number in range(5)]
 def removals(
     listening: Listening, commands: Sequence[Sequence[str | bytes]]
 ) -> tuple[list[Effect], list[Effect]]:
-    """What both tell once these commands made them remove KEYS from databases 0 and 1, in an order of names."""
+    """What both propagate once these commands made them remove KEYS from databases 0 and 1, sorted by name."""
     told: tuple[list[Effect], list[Effect]] = ([], [])
     for target in (listening.ours, listening.theirs):
         target.control().pipeline([("FLUSHALL",), ("SELECT", "0")])

@@ -42,7 +42,7 @@ def test_a_resp2_client_receives_redirected_invalidations(compat: str) -> None:
         reader.call("MGET", "x", "y")
         writer.call("SET", "x", "1")
         told: list[object] = list(heard(listener))
-        writer.call("SET", "x", "2")  # nobody read it since
+        writer.call("SET", "x", "2")  # no client has read it since
         writer.call("FLUSHALL")
         told += heard(listener)
         return told

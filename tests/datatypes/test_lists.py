@@ -47,7 +47,7 @@ def removed_from(model: list[bytes], element: bytes, limit: int) -> list[bytes]:
 
 
 class Walk:
-    """A random walk over one list and its model; `argv` of each step is what a server is told."""
+    """A random walk over one list and its model; `argv` of each step is the command for a server."""
 
     def __init__(self, rng: random.Random, limits: Limits) -> None:
         self.rng = rng

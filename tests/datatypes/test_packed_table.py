@@ -127,7 +127,7 @@ def test_a_table_answers_as_a_dict_and_keeps_its_invariants(steps: list[tuple], 
         key = b"filler:%d" % n
         model[key] = Entry(0, b"x", 0, 7)
         insert_or_replace(table, key, model[key])
-    handed_out = []  # with a copy of each: no later change may show in what somebody holds
+    handed_out = []  # with a copy of each: no later change may show in a value that was handed out
     for number, step in enumerate(steps):
         if number % 3 == 0:
             handed_out += [(data, bytearray(data)) for data in [*table.buckets, *all_items(table)[-8:]]]

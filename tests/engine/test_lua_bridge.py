@@ -23,7 +23,7 @@ def evaluate(engine: Engine, *words: bytes) -> bytes:
 
 
 def watched_engine(serve: Callable[[], bool] = lambda: True) -> Engine:
-    """One that kills a slow script when `serve` says so."""
+    """An engine that kills a slow script when `serve` asks for it."""
 
     class Hooks(Killer):
         def serve_others(self) -> bool:

@@ -15,7 +15,7 @@ from support.sanitizer import SANITIZED
 
 
 class Killing(EngineHooks):
-    """Somebody else's connection, which kills the script when it is served."""
+    """Another client's connection, which kills the script when it is served."""
 
     def __init__(self) -> None:
         self.engine: Engine | None = None

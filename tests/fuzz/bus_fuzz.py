@@ -136,7 +136,7 @@ def fuzz(inputs: int, seed: int) -> int:
 
 
 def told(process: Process) -> tuple[int, list[bytes]]:
-    """What a stranger must not change."""
+    """What an unknown node must not change."""
     state = process.state
     return state.current_epoch, [owner.node_id if owner else b"" for owner in state.owners]
 

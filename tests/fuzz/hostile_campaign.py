@@ -137,13 +137,13 @@ class Victim:
 
 
 def drain(listener: socket.socket) -> None:
-    """Forget connections that nobody has taken."""
+    """Drop connections that were not accepted."""
     while select.select([listener], [], [], 0)[0]:
         listener.accept()[0].close()
 
 
 class Campaign:
-    """All replicas, in turn. `counts` says what happened."""
+    """All replicas, in turn. `counts` records what happened."""
 
     def __init__(self, seed: int, modes: list[str]) -> None:
         self.seed = seed
@@ -189,7 +189,7 @@ class Campaign:
                 print(f"{number + 1 - first} inputs, {rate:.0f}/s, {dict(self.counts)}", flush=True)
 
     def one(self, victim: Victim, rng: random.Random) -> None:
-        """One connection, from its first request to the end that one of the two makes of it."""
+        """One connection, from its first request until either side closes it."""
         primary = victim.turn_to_next()
         try:
             primary.accept(SILENCE_S)

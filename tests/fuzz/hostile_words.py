@@ -112,7 +112,7 @@ class Words:
     # -- the handshake ------------------------------------------------------------------------------------
 
     def answer(self, rng: random.Random, request: list[bytes]) -> bytes:
-        """To what a replica asks before PSYNC; mostly a good one, or nobody would ever come further."""
+        """A reply to a request before PSYNC; mostly a valid one, or the handshake would never complete."""
         if rng.random() < 0.02:
             return rng.choice(ANSWERS) + rng.choice([b"\r\n", b"\n", b"\r\n\r\n", b""])
         return b"+PONG\r\n" if request[0] == b"PING" else b"+OK\r\n"
@@ -191,7 +191,7 @@ class Words:
                     else b"key:%d" % number
                 )
                 output.raw(body[1:])
-        output.raw(bytes([EOF]) + bytes(8))  # a check sum of 0 is none
+        output.raw(bytes([EOF]) + bytes(8))  # a checksum of 0 is none
         data = output.drain()
         while rng.random() < 0.15:
             data = damage(rng, data, self.bodies)

@@ -5,7 +5,7 @@ accepted. As a program it runs a campaign:
 
     PYTHONPATH=src:tests python -m fuzz.payload_fuzz --inputs 1000000 --seed 1
 
-Claims, for every input (with a check sum that is right, as an attacker's is): RESTORE answers OK or an error
+Claims, for every input (with a checksum that is right, as an attacker's is): RESTORE answers OK or an error
 of its own; a value that it made has as many elements as it reports, each once and in order, and its DUMP is
 accepted again; fifty random commands of its type end in a reply; no bug is logged; memory stays below 16 MB
 and four times the input.
@@ -138,7 +138,7 @@ def doubled_bodies(rng: random.Random) -> list[bytes]:
 
 
 def sealed(body: bytes, version: int) -> bytes:
-    """A payload: the body, the version, and the check sum that fits."""
+    """A payload: the body, the version, and the checksum that fits."""
     whole = body + version.to_bytes(2, "little")
     return whole + crc64(whole).to_bytes(8, "little")
 
@@ -166,7 +166,7 @@ def damage(rng: random.Random, body: bytes, others: Sequence[bytes]) -> bytes:
         return body[:at] + body[at + rng.randint(1, 8) :]
     if how == 7:
         return bytes([rng.randrange(32)]) + body[1:]
-    place = rng.randrange(max(1, min(len(body), 12)))  # headers: sizes and counts stand in front
+    place = rng.randrange(max(1, min(len(body), 12)))  # headers: sizes and counts come first
     return body[:place] + bytes([rng.randrange(256)]) + body[place + 1 :]
 
 
@@ -174,7 +174,7 @@ ELEMENTS = [b"a", b"b", b"1", b"-5", b"", b"x" * 70, b"\x00\xff", b"member-1", b
 NUMBERS = [b"0", b"1", b"-1", b"2", b"5", b"-3", b"100"]
 FLOATS = [b"0", b"1.5", b"-2", b"inf", b"-inf", b"1e300"]
 IDS = [b"-", b"+", b"0", b"1-1", b"5", b"1526919030474-55", b"18446744073709551615-18446744073709551615"]
-# Words of a command: k key, e element, n number, f float, i stream id; others as they stand.
+# Words of a command: k key, e element, n number, f float, i stream id; others are literal.
 GENERAL = [
     "TYPE k",
     "OBJECT ENCODING k",
@@ -241,7 +241,7 @@ def listed(client: EngineClient, *words: str) -> list[object]:
 
 
 def check_value(client: EngineClient, kind: bytes) -> None:
-    """As many elements as it says, each once, in the order of its type."""
+    """As many elements as it reports, each once, in the order of its type."""
     if kind == b"list":
         count, items = client.answer("LLEN", "k"), listed(client, "LRANGE", "k", "0", "-1")
     elif kind == b"set":

@@ -15,7 +15,7 @@ START_MS = 1_700_000_000_000
 
 
 class WorkingClock(Clock):
-    """Stands still, but that every removed key takes `cost_us`."""
+    """Frozen, except that every removed key takes `cost_us`."""
 
     def __init__(self, state: KeyspaceState, cost_us: int) -> None:
         self.state = state

@@ -82,7 +82,7 @@ def test_a_value_that_moves_or_is_in_use_stays_intact(database: Database) -> Non
     database.transfer(b"k", database, b"moved", False)
     assert database.state.lazyfree.pending() == 0
     database.delete(b"moved")
-    assert value.length() == COUNT  # the command that deleted it may go on with it
+    assert value.length() == COUNT  # the command that deleted it may still use it
 
 
 def test_a_small_value_is_freed_at_once(database: Database) -> None:

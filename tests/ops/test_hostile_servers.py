@@ -16,7 +16,7 @@ ALONE, REPLICA, CLUSTER = (
     for mode, role in (("standalone", "master"), ("standalone", "slave"), ("cluster", "master"))
 )
 LINE = "a" * 40 + " 127.0.0.1:7000@17000 myself,master - 0 0 {} connected {}"
-# What INFO says, and what CLUSTER NODES does.
+# The replies to INFO and CLUSTER NODES.
 LIES = {
     "numbers": (
         ALONE + "used_memory:nan\r\nconnected_clients:1e999\r\ndb0:keys=abc\r\ndb1:keys=" + "9" * 30,

@@ -45,14 +45,14 @@ def complete_end(recording: Recording, cut: int) -> int:
 
 @pytest.fixture(scope="module", params=[False, True], ids=["plain", "checksums"])
 def recording(request: pytest.FixtureRequest) -> Recording:
-    # Check sum lines need room too: the same number of commands does not fit beside them.
+    # Checksum lines need room too: the same number of commands does not fit beside them.
     return record(FILE_BYTES, 1_850 if request.param else COMMANDS, checksums=request.param)
 
 
 def test_every_cut_ends_at_the_longest_complete_prefix(
     recording: Recording, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """One scanner that is fed byte by byte and told each time that the file ends there."""
+    """One scanner that is fed byte by byte, with an end of file signalled after each."""
     data = recording.data()
     scanner = AofScanner()
     for cut in range(1, len(data) + 1):
@@ -141,7 +141,7 @@ def test_every_flipped_bit_keeps_the_file_from_loading(capsys: pytest.CaptureFix
 
 
 def test_every_flipped_bit_of_a_file_with_one_line_is_found() -> None:
-    """Nothing before its only line tells that the file has checksums."""
+    """Nothing before its only line shows that the file has checksums."""
     recording = Recording(checksums=True)
     recording.unit(command(b"SET", b"key", b"value"))
     recording.unit(command(b"RPUSH", b"list", b"1"), command(b"LPOP", b"list"))

@@ -9,7 +9,7 @@ from support.servers import ServerAbsent
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["gossamer", "redis-server"])
 def test_a_kill_loses_no_acknowledged_write(kind: str) -> None:
-    """The real server proves that the load itself tells the truth."""
+    """The real server proves that the load's own checks are right."""
     try:
         killing = run(kind, 5 if kind == "gossamer" else 3, 7)
     except ServerAbsent as absent:

@@ -119,7 +119,7 @@ def value_content(value: bytes | Value) -> dict[str, Any]:
 
 
 class Collector(Visitor):
-    """Keeps all that a file tells."""
+    """Collects everything in a file."""
 
     def __init__(self) -> None:
         self.version = 0

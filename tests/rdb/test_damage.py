@@ -85,7 +85,7 @@ def test_every_cut_is_refused() -> None:
 
 @pytest.mark.parametrize("name", LEGACY)
 def test_a_damaged_file_without_a_checksum_never_raises_anything_else(name: str) -> None:
-    """Before version 5 nothing tells that a value's bytes changed; the structure must hold all the same."""
+    """Before version 5 nothing shows that a value's bytes changed; the structure must hold anyway."""
     data = read_data(f"legacy/{name}")
     rng = random.Random(name)
     most = 400 if len(data) < 2000 else 10
@@ -254,7 +254,7 @@ ELEMENTS = st.one_of(
 @given(st.lists(ELEMENTS, max_size=12), st.sampled_from([1, 2]))
 @settings(max_examples=1000, deadline=None)
 def test_duplicates_are_found_and_nothing_else(elements: list[bytes], stride: int) -> None:
-    """The quick filter must not depend on where in the listpack an element stands."""
+    """The quick filter must not depend on where in the listpack an element is."""
     filter_ = DuplicateFilter()
     members = elements[::stride]
     assert filter_.has_duplicates(listpack.encode(elements), stride) == (len(set(members)) < len(members))

@@ -42,7 +42,7 @@ def test_dump_of_a_real_server_has_its_expected_content(name: str) -> None:
         for key, entry in keys.items():
             got = content[index][key]
             if name == "redis-6.2" and "expire_at_ms" in entry:
-                # That server had no command to tell the time.
+                # That server had no command to read the time.
                 assert entry["expire_at_ms"] is None
                 entry["expire_at_ms"] = got["expire_at_ms"]
             if name == "redis-6.2" and entry["type"] == "stream":

@@ -144,7 +144,7 @@ LOOKS_TWICE = (
 
 
 def begin_slow_script(client: WireClient, other: WireClient) -> None:
-    """One of about a second and a half; others hear -BUSY when this comes back."""
+    """A script of about a second and a half; other clients get -BUSY when this returns."""
     began = time.monotonic()
     client.call("EVAL_RO", LOOKS_TWICE, "0", "1000000")
     client.send("EVAL_RO", LOOKS_TWICE, "0", str(int(1_500_000 / (time.monotonic() - began))))
@@ -169,7 +169,7 @@ def test_no_data_set_is_replaced_under_a_script(mode: str) -> None:
 
 
 def test_commands_received_before_the_link_broke_apply_once_the_script_ends() -> None:
-    """And the next link goes on behind it: no write is lost, none is run twice."""
+    """And the next link resumes after it: no write is lost, none is run twice."""
     with ScriptedPrimary() as primary:
         words = ["--replicaof", f"127.0.0.1 {primary.port}", "--busy-reply-threshold", "50"]
         with ServerProcess("gossamer", words) as replica:

@@ -31,7 +31,7 @@ def follows(stack: ExitStack, primary: ScriptedPrimary, *options: str) -> Server
 
 
 def serve_well(primary: ScriptedPrimary, replica: ServerProcess) -> None:
-    """Be an honest primary at last; the replica has what it is told."""
+    """Finally act as a correct primary; the replica then has its data."""
     while True:
         try:
             primary.await_psync()

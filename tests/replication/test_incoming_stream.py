@@ -11,7 +11,7 @@ from support.wire import encode
 
 
 class Disk(DurabilityBackend):
-    """An append only file that is as far as the test says."""
+    """An append only file whose progress the test controls."""
 
     def __init__(self) -> None:
         self.fed = 0

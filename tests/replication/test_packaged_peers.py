@@ -59,7 +59,7 @@ def follow(replica: ServerProcess, primary: ServerProcess) -> None:
 
 
 def content(client: WireClient) -> dict[bytes, Any]:
-    """What servers of all these versions tell of their keys."""
+    """What servers of all these versions report about their keys."""
     found: dict[bytes, Any] = {}
     for key in client.call("KEYS", "*").plain():
         kind = client.call("TYPE", key).plain()
@@ -110,7 +110,9 @@ def test_it_is_a_replica_of_gossamer(stack: ExitStack, kind: str, diskless: str)
 def test_redis_6_2_is_sent_a_compatible_snapshot_without_configuration(
     stack: ExitStack, diskless: str
 ) -> None:
-    """It says nothing of itself: it takes a snapshot, leaves, and is sent an older version of the format."""
+    """It does not announce its version: it reads a snapshot, disconnects, and is sent an older version of the
+    format.
+    """
     primary = start(stack, "gossamer", "--repl-diskless-sync", diskless)
     replica = start(stack, "redis-server-6.2")
     with primary.client() as client:

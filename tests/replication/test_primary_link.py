@@ -24,7 +24,7 @@ UNPRINTABLE = b"\xff" * 40
 
 
 class Bridge(LinkBackend):
-    """A connection that stands when it is asked for, and a snapshot that goes nowhere."""
+    """A connection that opens at once, and a snapshot that is discarded."""
 
     def __init__(self) -> None:
         self.sent = b""
@@ -138,7 +138,7 @@ def test_a_snapshot_of_no_sensible_size_is_not_begun(header: bytes) -> None:
 
 
 def test_a_snapshot_that_fails_before_it_is_complete_ends_the_connection() -> None:
-    """As where it is loaded while it arrives: what still comes of it is nobody's."""
+    """As when it is loaded while it arrives: the rest of it must be discarded."""
     scene = Scene()
     scene.link.receive(b"+FULLRESYNC " + OTHER + b" 0\r\n$100\r\nREDIS")
     assert scene.link.state == TRANSFER

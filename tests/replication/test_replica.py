@@ -422,7 +422,7 @@ def attached(node: Node) -> WireClient:
 
 @pytest.mark.parametrize("kind", ["gossamer", "redis-server"])
 def test_nothing_but_the_stream_goes_to_a_replica(nodes: Nodes, kind: str) -> None:
-    """Any reply would stand between its bytes: both servers close the connection, and run nothing on the keyspace."""
+    """Any reply would corrupt the stream: both servers close the connection, and run nothing on the keyspace."""
     requests = (
         ["PING"], ["GET", "k"], ["SET", "k", "1"], ["SLOWLOG", "GET"], ["XINFO", "HELP"], ["NOSUCH"], ["GET"],
         ["MULTI"], ["SUBSCRIBE", "c"], ["REPLCONF", "listening-port", "1"], ["PUBLISH", "c", "m"],

@@ -16,7 +16,7 @@ SECOND_US = 1_000_000
 
 
 class Transfers(TransferBackend):
-    """Snapshots that take until the test says so."""
+    """Snapshots that finish when the test lets them."""
 
     def __init__(self) -> None:
         self.started: list[tuple[list[Replica], bool]] = []
@@ -51,7 +51,7 @@ class Chance(EngineHooks):
 
 
 class House:
-    """A primary with what it stands on."""
+    """A primary with its fake environment."""
 
     def __init__(self) -> None:
         self.transfers = Transfers()

@@ -27,7 +27,7 @@ def replica() -> Iterator[ServerProcess]:
 
 @pytest.fixture
 def primary(replica: ServerProcess) -> Iterator[ServerProcess]:
-    """A primary whose only replica stands still, with a write that it does not have."""
+    """A primary whose only replica is stopped, with a write that it does not have."""
     with ServerProcess("gossamer", ["--repl-diskless-sync-delay", "0"]) as server:
         with replica.client() as client:
             client.call("REPLICAOF", "127.0.0.1", str(server.port))

@@ -17,7 +17,7 @@ from scaling.scenes import Scene, all_scenes
 from scaling.servers import ServerStage
 from support.engines import new_engine
 
-LEAST_MS = 1.0  # below, nobody waits
+LEAST_MS = 1.0  # below this, the delay does not matter
 WORSE = 1.6
 MORE_THAN_LINEAR = 5.0
 TRIES = 5

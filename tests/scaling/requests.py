@@ -57,7 +57,7 @@ COUNTS = frozenset(("numkeys", "numfields", "numids"))
 
 @dataclass(frozen=True)
 class Sizes:
-    """How much there is: words of each argument that may stand several times, elements of the key, other keys."""
+    """How much there is: repetitions of each repeatable argument, elements of the key, other keys."""
 
     arguments: int = 1
     elements: int = 1

@@ -49,7 +49,7 @@ def loop() -> Iterator[Loop]:
     gc.collect()
     gc.disable()  # as in the server
     loop = Loop(new_engine(), LoopHooks(), Host())
-    loop.add_timer(0, lambda: 0)  # it never waits, since nobody else would wake it
+    loop.add_timer(0, lambda: 0)  # it never waits, since nothing else would wake it
     yield loop
     gc.enable()
     loop.poller.close()

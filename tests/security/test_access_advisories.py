@@ -64,7 +64,7 @@ def guest_of(engine: Any, *rules: str) -> EngineClient:
 
 
 def test_cve_2023_41053() -> None:
-    """SORT_RO did not say which keys it reads, so key patterns did not hold."""
+    """SORT_RO did not declare which keys it reads, so key patterns did not hold."""
     engine = new_engine()
     EngineClient(engine).call("RPUSH", "secret", "1", "2")
     guest = guest_of(engine, "+@all", "~public:*")

@@ -93,7 +93,7 @@ def test_cve_2021_32627() -> None:
 
 @pytest.mark.parametrize("kind", ["hash", "zset", "list"])
 def test_cve_2021_32628(kind: str) -> None:
-    """Huge limits of ziplist entries let a packed value grow beyond what its header can say."""
+    """Huge limits of ziplist entries let a packed value grow beyond what its header can express."""
     client = new_client()
     for setting in (
         "max-ziplist-value",
@@ -122,7 +122,7 @@ def test_cve_2021_32628(kind: str) -> None:
 
 
 def test_cve_2021_32687() -> None:
-    """An intset of more than its header's count of bytes can say was written out of bounds."""
+    """An intset of more than its header's count of bytes can express was written out of bounds."""
     client = new_client()
     client.call("CONFIG", "SET", "set-max-intset-entries", 2**31)
     client.call("SADD", "a", *range(0, 3000, 2))

@@ -11,7 +11,7 @@ PRIMARY_INFO = b"role:master\r\n"
 
 
 def switched(voted: tuple[int, ...] = (4, 4)) -> tuple[Bench, Instance]:
-    """A Sentinel that has heard of the failover of epoch 4 from 10.0.0.1 to 10.0.0.2; and the old primary."""
+    """A Sentinel that knows of the failover of epoch 4 from 10.0.0.1 to 10.0.0.2; and the old primary."""
     bench = Bench()
     bench.pass_ms(1200)
     bench.report_info(bench.primary, PRIMARY_INFO)

@@ -105,7 +105,7 @@ def test_a_lost_connection_is_reopened_after_a_second() -> None:
     bench.pass_ms(1100)
     second = bench.primary.link.commands
     assert second is not None and second is not first and not bench.primary.link.disconnected
-    bench.machine.on_lost(first, "again", bench.now)  # nobody cares for the old one
+    bench.machine.on_lost(first, "again", bench.now)  # the old one is ignored
     assert bench.primary.link.commands is second
 
 

@@ -33,7 +33,7 @@ def run(module: str, *arguments: str) -> str:
 
 
 def networks() -> set[str]:
-    """What stands in this namespace, by name."""
+    """The networks in this namespace, by name."""
     return {line.split(":")[0].strip() for line in Path("/proc/net/dev").read_text().splitlines()[2:]}
 
 

@@ -51,12 +51,12 @@ def test_three_gossamer_sentinels_fail_over_and_demote_the_old_primary() -> None
             wait_until(
                 lambda: any(each.said("+convert-to-slave") for each in made.sentinels), what="a demotion"
             )
-            # The leader tells of the switch when the other replica follows, which may be after that.
+            # The leader announces the switch when the other replica follows, which may be after that.
             wait_until(lambda: made.sentinels[1].said("+switch-master"), what="the end of the failover")
             heard = [listener.read().plain()[2:]]
             while heard[-1][0] != b"+switch-master":
                 heard.append(listener.read().plain()[2:])
-        # The others may hear of the new primary before they have agreed on the end of the old one.
+        # The others may learn of the new primary before they have agreed on the end of the old one.
         assert all(any(each.said(event) for each in made.sentinels) for event in ("+sdown", "+odown"))
         switch = next(text for channel, text in heard if channel == b"+switch-master")
         assert switch == f"{NAME} 127.0.0.1 {old.port} 127.0.0.1 {port}".encode()
@@ -104,7 +104,7 @@ def test_no_failover_without_a_majority() -> None:
         with pytest.raises(AssertionError):
             wait_until(lambda: made.sentinels[0].said("+elected-leader"), 2.0)
         assert made.sentinels[0].primary_port() == made.servers[0].port
-        made.sentinels[1].start()  # what it knew stands in its file
+        made.sentinels[1].start()  # its state is in its file
         made.wait_switch(made.servers[0].port, made.sentinels[:2])
 
 
@@ -114,7 +114,7 @@ def test_a_killed_sentinel_restarts_with_its_id_and_votes() -> None:
         identity = sentinel.call("SENTINEL", "MYID").value
         assert sentinel.call("SENTINEL", "FAILOVER", NAME).raw == b"+OK\r\n"
         port = made.wait_switch(made.servers[0].port)
-        for kind in (OURS, THEIRS, OURS):  # each goes on from the file that the one before it left
+        for kind in (OURS, THEIRS, OURS):  # each starts from the file that the one before it left
             sentinel.crash()
             sentinel.kind = kind
             sentinel.start()

@@ -25,7 +25,7 @@ class NameServer:
         return self.table.get(name, "")
 
     def settle(self) -> None:
-        """Wait for every question that is under way."""
+        """Wait for every question that is in progress."""
         for entry in self.names.known.values():
             if entry.thread is not None:
                 entry.thread.join(10.0)
@@ -64,7 +64,7 @@ def test_a_dead_name_server_blocks_nothing(server: NameServer) -> None:
         server.now_s += 2
         assert server.names.resolve("cache") == "10.0.0.1"
     assert time.monotonic() - began < 1.0
-    assert server.questions == 2  # one is under way
+    assert server.questions == 2  # one is in progress
     server.there.set()
     server.settle()
 

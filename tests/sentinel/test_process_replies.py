@@ -91,7 +91,7 @@ def test_replies_are_the_same_to_the_byte(pair: SentinelGroup, line: str) -> Non
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("what", ["MASTERS", "MASTER", "REPLICAS", "SLAVES"])
 def test_instances_are_reported_field_by_field(pair: SentinelGroup, what: str, protocol: int) -> None:
-    wait_until(pair.is_ready)  # other tests may have made them connect anew
+    wait_until(pair.is_ready)  # other tests may have made them reconnect
     words = ["SENTINEL", what] + ([] if what == "MASTERS" else [NAME])
     told: list[Any] = []
     for sentinel in pair.sentinels:
@@ -151,7 +151,7 @@ def test_the_command_docs_have_the_same_metadata_in_other_words(pair: SentinelGr
 
 
 def documented(reply: Any) -> dict[str, dict[str, Any]]:
-    """Full name -> what COMMAND DOCS tells, subcommands included."""
+    """Full name -> its COMMAND DOCS entry, subcommands included."""
     found: dict[str, dict[str, Any]] = {}
     items = reply.plain()
     for name, told in zip(items[::2], items[1::2], strict=True):

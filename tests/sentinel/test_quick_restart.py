@@ -18,7 +18,7 @@ def lose_link(bench: Bench, instance: Instance) -> None:
 
 
 def refuse(bench: Bench, instance: Instance, length_ms: int) -> None:
-    """Nobody is there: every attempt to connect fails at once."""
+    """Nothing listens: every attempt to connect fails at once."""
     bench.absent.add(instance)
     end = bench.now + length_ms
     while bench.now < end:
@@ -71,6 +71,6 @@ def test_a_killed_primary_that_is_back_at_once_is_not_failed_over() -> None:
         primary.crash()
         time.sleep(0.1)  # the fault itself: away for so long
         primary.start()
-        group.wait_ready()  # everybody has heard of it again
+        group.wait_ready()  # every Sentinel sees it again
         assert {sentinel.primary_port() for sentinel in group.sentinels} == {primary.port}
         assert not any(sentinel.said("+sdown master") for sentinel in group.sentinels)

@@ -35,7 +35,7 @@ def test_a_flood_of_unknown_sentinels_is_bounded_and_causes_no_writes() -> None:
         forge(bench, number)
     absent_strangers(bench, met)
     assert len(bench.primary.sentinels) == MAX_SENTINELS
-    assert bench.primary.sentinels[met.run_id] is met  # who has answered stays
+    assert bench.primary.sentinels[met.run_id] is met  # one that has answered stays
     bench.pass_ms(3000)
     assert bench.backend.saves == saves
     assert known_in_file(bench) == 1
@@ -49,7 +49,7 @@ def test_a_silent_unknown_sentinel_is_forgotten_and_one_that_answered_is_not() -
     for number in range(20):
         forge(bench, number)
     absent_strangers(bench, met)
-    bench.absent.add(met)  # it is gone, and counts all the same
+    bench.absent.add(met)  # it is gone, and counts anyway
     bench.pass_ms(59_000)
     assert len(bench.primary.sentinels) == 21
     bench.pass_ms(2500)

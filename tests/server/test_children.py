@@ -27,7 +27,7 @@ def savers(server: ServerProcess) -> list[str]:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_snapshot_that_is_cancelled_is_no_failure_and_begun_again(kind: str) -> None:
-    """SIGUSR1 to the child says so; any other signal is an error, and writes are refused."""
+    """SIGUSR1 to the child cancels it; any other signal is an error, and writes are refused."""
     with start(kind, "--save", "1 1", "--rdb-key-save-delay", "1000000") as server, server.client() as client:
         client.call("DEBUG", "POPULATE", "100")
         client.call("SET", "k", "v")

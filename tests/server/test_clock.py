@@ -19,7 +19,7 @@ from support.servers import ServerProcess, wait_until
 HOUR_MS = 3_600_000
 HOUR_US = HOUR_MS * 1000
 
-# Adds what stands in the file $SET_CLOCK to what the process takes for the wall clock.
+# Adds the offset in the file $SET_CLOCK to the process's wall clock.
 SETTER = r"""
 #define _GNU_SOURCE
 #include <stdio.h>

@@ -24,7 +24,7 @@ def run_id(server: ServerProcess) -> bytes:
 
 
 def restart(server: ServerProcess, *words: str) -> None:
-    """Let it begin anew; it has when it answers under another run id."""
+    """Restart it; that is complete when it answers with another run id."""
     before = run_id(server)
     with server.client() as client:
         client.send_raw(b"DEBUG " + " ".join(words).encode() + b"\r\n")

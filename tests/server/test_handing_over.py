@@ -17,7 +17,7 @@ KEYS = 50
 
 @pytest.fixture(params=["gossamer", "redis-server", "valkey-server"])
 def pair(request: pytest.FixtureRequest) -> Iterator[ClusterOfProcesses]:
-    """A primary of ours with a replica of each make."""
+    """A Gossamer primary with a replica of each implementation."""
     try:
         cluster = ClusterOfProcesses(["gossamer", request.param], shards=1, replicas=1)
     except ServerAbsent as absent:

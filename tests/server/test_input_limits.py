@@ -55,7 +55,7 @@ def test_a_client_that_sends_too_much_at_once_is_closed(
                     client.read()
             return
         client.send("PING")
-        other.call("RPUSH", "q", "x")  # for who waits
+        other.call("RPUSH", "q", "x")  # for the blocked client
         if first == ["MULTI"]:
             client.send("DISCARD")
             client.send("PING")

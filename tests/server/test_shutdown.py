@@ -25,7 +25,7 @@ def start(kind: str, directory: Path, kept: str) -> ServerProcess:
 
 
 def begin_slow_writes(server: ServerProcess, client: WireClient, in_transaction: bool) -> None:
-    """Have a slow script under way that has written and is to write."""
+    """Have a slow script in progress that has written and is to write."""
     if in_transaction:
         client.pipeline(
             [("MULTI",), ("SET", "before", "1"), ("EVAL", SLOW_WRITES, "0"), ("SET", "after", "1")]

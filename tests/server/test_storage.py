@@ -180,4 +180,4 @@ def is_running(process_id: str) -> bool:
         state = Path(f"/proc/{process_id}/stat").read_text()
     except FileNotFoundError:
         return False
-    return state.rpartition(")")[2].split()[0] != "Z"  # somebody else may not have waited for it yet
+    return state.rpartition(")")[2].split()[0] != "Z"  # its parent may not have reaped it yet

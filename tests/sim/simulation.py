@@ -24,7 +24,7 @@ class Crash(BaseException):
 
 
 class Timeline:
-    """Virtual time in ms, and who can reach whom. Machines are known by a number."""
+    """Virtual time in ms, and the connectivity between machines. Machines are known by a number."""
 
     def __init__(self, start_ms: int = 0) -> None:
         self.now = start_ms

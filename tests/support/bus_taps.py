@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from gossamer.server.cluster.bus import PacketReader
 
 OPENED: Final = 0
-TO_NODE: Final = 1  # a packet for the node that the tap stands before
+TO_NODE: Final = 1  # a packet for the node behind the tap
 FROM_NODE: Final = 2
 CLOSED: Final = 3
 

@@ -41,7 +41,7 @@ class Caller:
     """Calls commands of some groups; an error is raised as CommandError.
 
     After a call `events` holds (event, key), `modified` the keys that changed, `propagated` the commands
-    said to replace this one (None: the command as it came).
+    propagated in place of this one (None: the command itself).
     """
 
     def __init__(

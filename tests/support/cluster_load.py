@@ -21,7 +21,7 @@ NUMBERS: Final = itertools.count(1)  # of the sets of this process
 
 @functools.cache
 def tag_of(slot: int) -> str:
-    """What stands between braces in keys of that slot."""
+    """A hash tag for keys of that slot."""
     return str(next(number for number in itertools.count() if key_slot(b"%d" % number) == slot))
 
 

@@ -69,7 +69,7 @@ def load(path: Path) -> Trace:
 
 
 def knowledge(cluster: ClusterOfProcesses, index: int) -> str:
-    """What a node knows, as its file would say it."""
+    """A node's view, in the format of nodes.conf."""
     nodes = cluster.call(index, "CLUSTER", "NODES").split(b"\r\n", 1)[1].strip().decode()
     epoch = cluster.call(index, "CLUSTER", "INFO").split(b"cluster_current_epoch:")[1].split(b"\r\n")[0]
     return f"{nodes}\nvars currentEpoch {epoch.decode()} lastVoteEpoch 0\n"
@@ -110,7 +110,7 @@ def record(kinds: list[str]) -> Trace:
 
 
 class Stand(ClusterBackend):
-    """Our machine where a real node was: it hears what that one heard, and nobody hears it."""
+    """Our state machine in place of a real node: it gets that node's packets, and its own go nowhere."""
 
     def __init__(self, trace: Trace, index: int) -> None:
         self.trace = trace
@@ -141,7 +141,7 @@ class Stand(ClusterBackend):
         return self.machine.state
 
     def callers_of_links(self) -> dict[int, int]:
-        """Who opened a link says so with the first packet."""
+        """The first packet on a link identifies the node that opened it."""
         callers: dict[int, int] = {}
         for event in self.events:
             if event.kind == TO_NODE and event.link not in callers:
@@ -199,7 +199,7 @@ class Stand(ClusterBackend):
     # -- the backend -----------------------------------------------------------------------------------------
 
     def connect(self, link: Link) -> bool:
-        return True  # it stands as soon as the real node speaks on its own
+        return True  # it is open as soon as the real node sends on its own link
 
     def close(self, link: Link) -> None:
         return
@@ -283,7 +283,7 @@ def own_id(text: str) -> bytes:
 
 
 def view(state: State) -> dict[str, tuple[str, str, int, int]]:
-    """Who is what, as a node sees it: role, primary, slots, config epoch."""
+    """Every node as one node sees it: role, primary, slots, config epoch."""
 
     def of(node: Node) -> tuple[str, str, int, int]:
         primary = node.primary

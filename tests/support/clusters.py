@@ -148,7 +148,9 @@ class ClusterOfProcesses:
         )
 
     def agrees(self) -> bool:
-        """Whether every node calls the cluster ok, misses nobody, and sees every replica attached and online."""
+        """Whether every node reports the cluster as ok, suspects no node, and sees every replica attached and
+        online.
+        """
         replicas = len(self.nodes) - self.shards
         for index in self.indices():
             if b"cluster_state:ok" not in self.call(index, "CLUSTER", "INFO"):

@@ -16,7 +16,7 @@ def at(server):
 
 
 def tool(*words):
-    """The exit status and all output of `gossamer WORDS`. A server stands for its address."""
+    """The exit status and all output of `gossamer WORDS`. A server is replaced by its address."""
     output = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
     with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
         status = main([at(word) if hasattr(word, "port") else str(word) for word in words])

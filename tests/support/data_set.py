@@ -82,7 +82,7 @@ def change(client: WireClient, number: int) -> None:
 
 
 def digest(client: WireClient) -> bytes:
-    """DEBUG DIGEST: for two servers of one make."""
+    """DEBUG DIGEST: for two servers of one implementation."""
     return client.call("DEBUG", "DIGEST").raw
 
 

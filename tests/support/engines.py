@@ -38,7 +38,7 @@ class Ticking(Clock):
 
 
 class Killer(EngineHooks):
-    """Somebody else's connection, which kills the script when it is served."""
+    """Another client's connection, which kills the script when it is served."""
 
     def __init__(self, words: Sequence[bytes] = (b"SCRIPT", b"KILL")) -> None:
         self.engine: Engine | None = None

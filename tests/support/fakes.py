@@ -192,7 +192,7 @@ class Lines(EventLog):
 
 
 class Tape(WriteFeed):
-    """What AOF and replicas are told, in lines as `0:SET key value`, between MULTI and EXEC where it is one unit."""
+    """The propagated commands, in lines as `0:SET key value`, between MULTI and EXEC where it is one unit."""
 
     def __init__(self) -> None:
         self.told: list[bytes] = []

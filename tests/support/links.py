@@ -54,7 +54,7 @@ class Link:
         self.left_bytes = count
 
     def stall(self, seconds: float) -> None:
-        """Carry nothing for so long; nobody is told."""
+        """Carry nothing for that long, without notifying either end."""
         self.stalled_until = time.monotonic() + seconds
 
     def heal(self) -> None:

@@ -55,9 +55,9 @@ def role_of(server: ServerProcess) -> list[bytes]:
 
 
 class Group:
-    """Servers of which one takes writes, whoever decides that, and clients on two machines of their own.
+    """Servers of which one accepts writes, and clients on two machines of their own.
 
-    Children found the group, and say whether all agree.
+    Subclasses create the group, and check whether all agree.
     """
 
     def __init__(self) -> None:
@@ -66,19 +66,19 @@ class Group:
         self.servers: list[
             HostedServer
         ] = []  # one of them has the data that clients write, the others copies
-        self.judges: Sequence[Hosted] = []  # who together decide which one
+        self.judges: Sequence[Hosted] = []  # the voters that choose the primary
         self.writers: list[SteadyWriter] = []
         self.paused: list[ServerProcess] = []
         self.isolated_s = 0.0  # when a fault cut the primary off from most of the others
 
-    # -- what children say --------------------------------------------------------------------------------
+    # -- for subclasses -----------------------------------------------------------------------------------
 
     def processes(self) -> Sequence[Hosted]:
         """Everything that runs."""
         raise NotImplementedError
 
     def companion(self, rng: random.Random) -> Hosted:
-        """Somebody who may stay with the primary without giving it a majority."""
+        """A machine that may stay with the primary without giving it a majority."""
         raise NotImplementedError
 
     def is_settled(self) -> bool:

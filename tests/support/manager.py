@@ -51,7 +51,7 @@ def run_real(
 
 
 class Killed(BaseException):
-    """Stands for SIGKILL: no handler of the tool may see it."""
+    """Simulates SIGKILL: no handler of the tool may see it."""
 
 
 CHANGES = re.compile(

@@ -69,7 +69,7 @@ def unshare_command() -> list[str] | None:
 
 
 def enter(module: str) -> None:
-    """Go on in namespaces of one's own, as `python -m module` with the same arguments."""
+    """Continue in new namespaces, as `python -m module` with the same arguments."""
     if os.environ.pop(ENTERED, "") and os.getpid() == 1:
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(
@@ -186,14 +186,16 @@ class Network:
         return machine
 
     def unplug(self, machine: Machine) -> None:
-        """Take a machine off the network for good, as when a pod is deleted: nobody is told, and nothing answers."""
+        """Take a machine off the network for good, as when a pod is deleted: no peer is notified, and nothing
+        answers.
+        """
         cable = f"net{self.number}-{self.machines.index(machine) + 1}"
         run_tool("ip", "link", "set", cable, "down")
 
     # -- faults -------------------------------------------------------------------------------------------
 
     def cut(self, sources: Iterable[Machine], targets: Iterable[Machine]) -> None:
-        """What any of the sources sends to any of the targets is lost from now on, and nobody is told."""
+        """What any of the sources sends to any of the targets is silently dropped from now on."""
         self.change(sources, list(targets), 1)
 
     def mend(self, sources: Iterable[Machine], targets: Iterable[Machine]) -> None:
@@ -222,7 +224,7 @@ class Network:
                 self.apply(target)
 
     def apply(self, target: Machine) -> None:
-        """Tell the kernel from whom a machine hears nothing."""
+        """Configure the kernel to drop a machine's packets from the sources that are cut."""
         deaf = [source.address for source in self.machines if self.cuts[source, target] > 0]
         lines = ["flush set inet faults deaf"]
         if deaf:

@@ -74,11 +74,11 @@ def is_unseen(step: Step) -> bool:
 
 
 def is_disputed(step: Step) -> bool:
-    """What may leave a difference between a redis-server and its own replica, or between makes.
+    """What may leave a difference between a redis-server and its own replica, or between implementations.
 
-    Valkey refuses LREM with the least count of all. PFADD to a damaged HyperLogLog changes it in Redis up to the
-    element that fails, and no replica hears of that. PFCOUNT keeps its result in the string, also at a replica.
-    Valkey reads 32 bits of the index of LSET, so it runs what Redis 7.0 finds out of range.
+    Valkey refuses LREM with the least count of all. PFADD to a damaged HyperLogLog changes it in Redis up to
+    the element that fails, and that is not propagated. PFCOUNT keeps its result in the string, also at a
+    replica. Valkey reads 32 bits of the index of LSET, so it runs what Redis 7.0 finds out of range.
     """
     name = step.argv[0].upper() if step.argv else b""
     if name == b"LSET" and len(step.argv) > 2 and len(step.argv[2]) >= len(str(1 << 31)):
@@ -92,7 +92,7 @@ def is_flush(step: Step) -> bool:
 
 
 class Worker(threading.Thread):
-    """Plays scenes to the server whose port `port_of` gives, and keys of its own, until told to stop."""
+    """Plays scenes to the server whose port `port_of` gives, and keys of its own, until stopped."""
 
     def __init__(
         self, name: str, seed_number: int, scenes: Sequence[Scene], port_of: Callable[[], int], pause_s: float

@@ -34,7 +34,7 @@ class ScriptedPrimary:
         self.listener.close()
 
     def accept(self, timeout_s: float | None = None) -> None:
-        """The replica's next connection, in place of the last one; on it nobody waits longer than `timeout_s`."""
+        """The replica's next connection, in place of the last one; its operations time out after `timeout_s`."""
         self.hang_up()
         self.connection, _ = self.listener.accept()
         self.connection.settimeout(self.timeout_s if timeout_s is None else timeout_s)

@@ -107,7 +107,7 @@ class Bench:
     # -- time and what arrives ----------------------------------------------------------------------------
 
     def pass_ms(self, length_ms: int, answers: bool = True) -> None:
-        """Tick through a time; PING is answered by everybody unless told otherwise."""
+        """Tick for that long; by default every instance answers PING."""
         end = self.now + length_ms
         while self.now < end:
             self.now = min(self.now + 100, end)
@@ -117,7 +117,7 @@ class Bench:
                 self.answer_pings()
 
     def take_connections(self) -> None:
-        """Every connection that was begun is made, unless nobody is there."""
+        """Complete every pending connection, unless nothing listens there."""
         for connection in self.backend.opened:
             if not connection.made and connection.instance not in self.absent:
                 self.machine.on_connected(connection, self.now)
@@ -167,13 +167,13 @@ class Bench:
         return [kind + b" " + text for kind, text in self.backend.events if not kinds or kind in kinds]
 
     def meet(self, number: int) -> Instance:
-        """Another Sentinel says hello; its id is the digit forty times."""
+        """Another Sentinel sends a hello; its id is the digit forty times."""
         run_id = b"%d" % number * 40
         self.hello(b"10.0.1.%d,26379,%s,0,main,10.0.0.1,6379,0" % (number, run_id))
         return self.primary.sentinels[run_id]
 
     def add_replicas(self, *numbers: int) -> list[Instance]:
-        """Replicas as the primary's INFO tells them, each known in its turn."""
+        """Add replicas through the primary's INFO, and let each report its own."""
         lines = [
             b"slave%d:ip=10.0.0.%d,port=6379,state=online,offset=0,lag=0" % (index, number)
             for index, number in enumerate(numbers)

@@ -61,7 +61,7 @@ class SentinelProcess(ServerProcess):
         return found
 
     def primary_port(self) -> int:
-        """Where this Sentinel says that the primary is."""
+        """The primary's port according to this Sentinel."""
         address = self.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME).plain()
         return int(address[1])
 

@@ -211,7 +211,7 @@ class ServerProcess:
         return status
 
     def suspend(self) -> None:
-        """SIGSTOP: it stands still until resume()."""
+        """SIGSTOP, until resume()."""
         os.kill(self.pid, signal.SIGSTOP)
 
     def resume(self) -> None:

@@ -29,7 +29,7 @@ WAIT_MS: Final = 500
 
 
 class SteadyWriter(threading.Thread):
-    """Writes within a with statement. `connect` and `turn_to_next` say to whom."""
+    """Writes within a with statement. `connect` and `turn_to_next` choose the server."""
 
     def __init__(
         self, key: str, rate: float, batch: int = 1, waits: bool = False, machine: Machine | None = None
@@ -61,7 +61,7 @@ class SteadyWriter(threading.Thread):
             self.join()
 
     def connect(self) -> WireClient:
-        """To whoever should take writes; sets `place`. Raises OSError."""
+        """Connect to the server that should accept writes; sets `place`. Raises OSError."""
         raise NotImplementedError
 
     def turn_to_next(self, refusal: bytes) -> None:
@@ -80,7 +80,7 @@ class SteadyWriter(threading.Thread):
                 if connection is None:
                     connection = self.connect()
                 refusal = self.write(connection)
-            except (OSError, IndexError):  # also half an answer of somebody who is just starting
+            except (OSError, IndexError):  # also a partial reply from a server that is just starting
                 pass
             if refusal is not None:
                 if connection is not None:
@@ -125,7 +125,7 @@ class SteadyWriter(threading.Thread):
         return {word: count for word, count in self.refusals.items() if word not in REDIRECTIONS}
 
     def first_from_another(self, old: Place) -> float | None:
-        """When the first write was taken by somebody else than this one."""
+        """When another server than this one first accepted a write."""
         return next((at for at, place in list(self.answers) if place != old), None)
 
     def last_before(self, moment: float) -> float:

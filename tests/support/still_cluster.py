@@ -75,7 +75,9 @@ class StillNode:
         self.heard = [self.bring_to_hear(nodes, bus_port)] if kind == "gossamer" else []
 
     def bring_to_hear(self, nodes: str, bus_port: int) -> socket.socket:
-        """One PONG of every primary that is silent ever after: Gossamer serves nothing before it has heard of most."""
+        """Send one PONG from every primary, which then stays silent: Gossamer serves nothing before it has
+        seen a majority.
+        """
         state = read_file(nodes.encode() + b"vars currentEpoch 9 lastVoteEpoch 0\n", 0)
         assert state is not None
         link = socket.create_connection(("127.0.0.1", bus_port))
@@ -139,7 +141,7 @@ class Twins:
 
 
 def answers(client: WireClient, cases: Iterable[Sequence[Asked]]) -> list[tuple[Sequence[Asked], bytes]]:
-    """What a server sends for each case, as one text; the client begins anew with each."""
+    """What a server sends for each case, as one text; the client reconnects for each."""
     asked = list(cases)
     parts: list[bytes] = []
     for requests in asked:

@@ -44,7 +44,7 @@ class Twins:
         return ours
 
     def exchange(self, key):
-        """Each side goes on with the other's value."""
+        """Each side continues with the other's value."""
         ours, theirs = self.both("DUMP", key)
         if not ours.is_null:
             assert self.ours.answer("RESTORE", key, 0, theirs.value, "REPLACE") == b"OK"
@@ -107,7 +107,10 @@ def recording(name):
 
 
 def check_recording(name, protocol):
-    """Each line is `command => RESP2 reply [=> RESP3 reply]`. At a DUMP, the engine goes on with Redis's value."""
+    """Each line is `command => RESP2 reply [=> RESP3 reply]`.
+
+    At a DUMP, the engine continues with Redis's value.
+    """
     client = new_client()
     client.call("HELLO", protocol)
     for command, *replies in recording(name):

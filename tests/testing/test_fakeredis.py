@@ -255,7 +255,7 @@ def test_no_socket_path_is_no_address() -> None:
 def test_a_reused_server_starts_at_the_present_time() -> None:
     gc.collect()
     spare = server_pool.Reusable("redis:7.2")
-    spare.server.clock.shift(86400)  # stands for a day of real time
+    spare.server.clock.shift(86400)  # simulates a day of real time
     spare.give_back()
     assert server_pool.acquire("redis:7.2") is spare
     with spare.server as server:

@@ -62,7 +62,7 @@ def test_a_test_server_ends_with_its_parent() -> None:
 
 
 def is_there(process_id: int) -> bool:
-    """A process that ended and that nobody has asked about is gone too."""
+    """A process that has exited but was not reaped counts as gone."""
     try:
         with open(f"/proc/{process_id}/stat", encoding="ascii") as file:
             return file.read().rpartition(")")[2].split()[0] != "Z"

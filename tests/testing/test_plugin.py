@@ -12,7 +12,7 @@ import redis
 import gossamer
 import gossamer.testing.mocking
 import gossamer.testing.process.external
-import gossamer.testing.server  # a run within this process must not load them anew
+import gossamer.testing.server  # a run within this process must not load them again
 import gossamer.testing.transport.connections
 
 pytest_plugins = ["pytester"]

@@ -45,7 +45,7 @@ def test_a_partitioned_primary_is_replaced_and_follows_when_it_is_back() -> None
 
 
 def story(seed: int) -> list[str]:
-    """What a cluster's nodes say while one of them is lost."""
+    """The cluster's log lines while one node is lost."""
     with gossamer.Cluster(seed=seed, real_time=False) as cluster:
         cluster.nodes[0].kill()
         cluster.wait_for_failover()

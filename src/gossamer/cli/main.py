@@ -27,12 +27,12 @@ SERVERS: Final = {
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run the command line and return the exit status. Output is flushed; if that fails, the user is told."""
+    """Run the command line and return the exit status. Output is flushed; if that fails, the error is reported."""
     try:
         status = dispatch(argv)
         sys.stdout.flush()
         return status
-    except KeyboardInterrupt:  # before a subcommand was loaded, which would say more
+    except KeyboardInterrupt:  # before a subcommand was loaded to handle it
         return 130
     except BrokenPipeError:  # `gossamer --version | head`
         drop_output()

@@ -1,6 +1,6 @@
 """Declares `gossamer pod`. The work is done in `ops/kubernetes/`.
 
-Like `serve`, these are the main processes of pods and no tools: they take no target, and have no dry run.
+Like `serve`, these are the main processes of pods and not tools: they take no target, and have no dry run.
 """
 
 from __future__ import annotations

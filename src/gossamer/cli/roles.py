@@ -1,7 +1,7 @@
 """`gossamer` can be started under the names of Redis's and Valkey's programs, by links with these names.
 
-A program that looks for `redis-server` runs what it finds, reads `--version`, and hands over redis-server's arguments.
-Owns: which name stands for which subcommand, and the version line.
+A program that looks for `redis-server` runs what it finds, reads `--version`, and hands over redis-server's
+arguments. Owns: which name selects which subcommand, and the version line.
 """
 
 import os
@@ -23,7 +23,7 @@ FAMILIES: Final = {"gossamer": REDIS_72, "redis": REDIS_72, "valkey": VALKEY_80}
 
 
 def role_of(program: str) -> tuple[str, Compat] | None:
-    """The subcommand behind a name like `redis-server`, and the server it answers as; None for other names.
+    """The subcommand behind a name like `redis-server`, and the server that it emulates; None for other names.
 
     `rdb` is the program of rdbtools, and `redis-trib.rb` the tool of old clusters. `gossamer link` makes no
     links with these two names: the original programs may be installed too.
@@ -37,7 +37,7 @@ def role_of(program: str) -> tuple[str, Compat] | None:
 
 
 def version_line(program: str, words: list[str], compat: Compat) -> str:
-    """What the program of that name prints for --version; `--compat NAME` selects the server to answer as."""
+    """What the program of that name prints for --version; `--compat NAME` selects the server to emulate."""
     for at, word in enumerate(words[:-1]):
         for each in COMPATS:
             if word == "--compat" and words[at + 1] == each.name:

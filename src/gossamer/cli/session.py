@@ -27,7 +27,7 @@ WAIT: Final = Option(
 
 
 def options_of(arguments: Arguments) -> ClusterOptions:
-    """Each option sets the field of `Options` that its `dest` names."""
+    """Each option sets the field of `ClusterOptions` that its `dest` names."""
     values = vars(arguments)
     return ClusterOptions(
         **{

@@ -50,7 +50,7 @@ class BadQuotes(UsageError):
 
 
 def split(argv: Sequence[str]) -> Arguments:
-    """Options come first; the command begins at the first argument that is no option or @NAME."""
+    """Options come first; the command begins at the first argument that is not an option or @NAME."""
     known = {flag: option for option in CLI.all_options() for flag in option.flags}
     rest = list(argv)
     given: dict[str, str] = {}  # in the order of the command line

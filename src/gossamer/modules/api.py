@@ -1,4 +1,4 @@
-"""What the implementation of a built-in module uses of the server."""
+"""The server interface that the built-in modules are implemented against."""
 
 from collections.abc import Iterable
 from typing import Any, Final, TypeVar, cast
@@ -72,7 +72,10 @@ class AuxCodec:
         raise NotImplementedError
 
     def check_libraries(self, content: Any) -> None:
-        """Raise MissingExtra if a server could not use it. It asks before it gives up its old data."""
+        """Raise MissingExtra if a server could not use it.
+
+        The server checks this before discarding its old data.
+        """
 
     def commands(self, content: Any) -> Iterable[list[bytes]]:
         """The public commands that recreate it: equal for equal data, whichever server wrote it."""
@@ -92,7 +95,7 @@ State = TypeVar("State", bound=ModuleState)
 
 
 def module_state(session: Session, state_class: type[State]) -> State:
-    """The server's state of that class, up to date with the keys. Ask for it anew in each command."""
+    """The server's state of that class, up to date with the keys. Fetch it again in each command."""
     return cast(State, session.keyspace.modules.get(state_class))
 
 

@@ -1,4 +1,4 @@
-"""What a module's `declarations.py` is written with. Every server imports those files, and nothing else of a module."""
+"""The helpers for a module's `declarations.py`. Every server imports those files, and nothing else of a module."""
 
 from typing import Any, Final, final
 
@@ -24,7 +24,7 @@ WRITE_KEY: Final = (KeySpec("RW access update", index=1),)
 
 @final
 class ModuleCommand:
-    """A command with its documentation and the place of its handler."""
+    """A command with its documentation and the import path of its handler."""
 
     def __init__(self, declared: Command, handler: str, syntax: str, summary: str) -> None:
         self.declared: Command = declared

@@ -218,7 +218,7 @@ class PageRequest(BaseHTTPRequestHandler):
     def log_message(self, format: str, *arguments: object) -> None:
         """Log nothing: the terminal shows the readings."""
 
-    # -- who may ask --------------------------------------------------------------------------------------
+    # -- access control -----------------------------------------------------------------------------------
 
     def is_admitted(self) -> bool:
         """Whether the request may be answered. If not, the refusal is sent here."""

@@ -127,7 +127,7 @@ def scale(release: Release, setting: Setting) -> str:
 
 
 def rotate_password(release: Release, setting: Setting) -> str:
-    """As the manual says. An ACL user is added on the way, and no pod restarts."""
+    """Follows the manual. An ACL user is added on the way, and no pod restarts."""
     begun_s, old, new = time.time(), release.password, f'a "b\\ #{secrets.token_hex(8)}'
 
     def pod_ids() -> set[str]:

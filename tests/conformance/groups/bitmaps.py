@@ -122,7 +122,7 @@ COMMANDS = [
     command("BITFIELD", key, reads, weight=2),
     command("BITFIELD_RO", key, reads, weight=3),
     command("BITFIELD_RO", key, writes, weight=1),
-    # A refused write must stay within the string: the real servers lengthen it and tell nobody.
+    # A refused write must stay within the string: the real servers lengthen it without propagating that.
     about_one_key(
         ("SET", key, b"\x7f" * 40),
         (

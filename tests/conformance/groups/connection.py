@@ -44,7 +44,7 @@ COMMANDS = [
             ("USER", either("default", "nobody")),
             ("SKIPME", either("yes", "no", "x")),
             ("MAXAGE", either("100000", "x", "0", "-1")),
-        ).map(lambda words: (*words, b"ID", b"999999999")),  # whatever else it says, nobody is meant
+        ).map(lambda words: (*words, b"ID", b"999999999")),  # whatever the other filters, no client matches
         client=None,
         weight=1,
         mangle=False,

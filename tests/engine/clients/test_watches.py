@@ -26,7 +26,7 @@ def call(engine: Engine, client: Client, *words: str) -> bytes:
 
 
 def stale(engine: Engine, client: Client, key: str) -> None:
-    """Leave a key whose time is over, which nobody has removed yet."""
+    """Leave a key that has expired but is not removed yet."""
     call(engine, client, "SET", key, "value", "PX", "1")
     clock = engine.clock
     assert isinstance(clock, ManualClock)

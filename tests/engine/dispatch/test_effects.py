@@ -36,7 +36,7 @@ from support.fakes import Tape
 
 EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "8"))
 CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ
-NAMES = [name for name in DATA_GROUPS if name != "events"]  # which changes what is said
+NAMES = [name for name in DATA_GROUPS if name != "events"]  # which changes what is propagated
 ALL = (
     *(importlib.import_module(f"conformance.groups.{name}").GROUP for name in NAMES),
     FORMS_GROUP,
@@ -60,7 +60,7 @@ class Sleeper(EngineHooks):
 
 
 class Silent(EventLog):
-    """Neither the engine nor the loader must have anything to tell."""
+    """Neither the engine nor the loader may have anything to report."""
 
     def write(self, level: int, text: str) -> None:
         if level >= LOG_NOTICE:
@@ -97,7 +97,7 @@ def content_of(keyspace: Keyspace) -> Content:
 
 
 class Subject:
-    """An engine with clients, and everything that it says."""
+    """An engine with clients, and everything that it reports."""
 
     def __init__(self, compat: str, group: Group) -> None:
         self.clock = ManualClock()
@@ -141,7 +141,8 @@ class Subject:
                 assert watcher.watch_dirty, f"{changed} changed, and a WATCH did not see it"
             self.check_events(own, changed)
         if wrote:
-            # A consumer whom XREADGROUP made without entries counts as a change, and no real server tells it.
+            # A consumer that XREADGROUP created without entries counts as a change, and no real server
+            # propagates it.
             assert own or self.has_streams, "dirty moved, and no effect tells why"
         elif own and not removed_by_server:
             told = {effect.argv[0].upper() for effect in own}
@@ -213,7 +214,7 @@ def test_every_change_is_propagated_and_replays_to_the_same_data_set(group: Grou
 
 
 def told_by(*lines: str) -> list[bytes]:
-    """What a feed hears while these commands run."""
+    """What a feed receives while these commands run."""
     engine = new_engine("redis:7.0", FORMS_GROUP, ManualClock())
     tape = Tape()
     engine.effects.feeds.append(tape)

@@ -28,7 +28,7 @@ QUICK = ["--repl-diskless-sync-delay", "0"]
 
 
 class ServerWithFile(ServerProcess):
-    """A server with a configuration file, so that it can write down what it is told."""
+    """A server with a configuration file, so that CONFIG REWRITE works."""
 
     def __init__(self, kind: str, lines: Sequence[str] = ()) -> None:
         super().__init__(kind, start=False)
@@ -205,7 +205,7 @@ def test_keys_of_a_cluster_are_counted_deleted_and_expire() -> None:
     with ClusterOfProcesses(["redis-server"]) as cluster:
         at = f"127.0.0.1:{cluster.nodes[0].port}"
         for number in range(60):
-            for index in range(3):  # whoever owns the slot takes it
+            for index in range(3):  # the slot's owner accepts it
                 cluster.call(index, "SET", f"user:{number}", number)
                 cluster.call(index, "SET", f"other:{number}", number)
         assert '[OK] 60 keys match "user:*".' in run_tool(["keys", "count", at, "user:*"])[1]

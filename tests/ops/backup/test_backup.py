@@ -93,7 +93,7 @@ def test_a_replica_as_the_target_is_reported(tmp_path: Path, capfd: pytest.Captu
             client.call("REPLICAOF", "127.0.0.1", primary.port)
         with (
             primary.client() as client
-        ):  # somebody else's key under the name of our mark is no run to go on with
+        ):  # another client's key with the name of our marker is not a run to resume
             client.call("SET", MARKER, "[1]")
         words = ["restore", str(dump), f"127.0.0.1:{replica.port}"]
         assert main(words) == 1

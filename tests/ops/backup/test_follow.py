@@ -94,7 +94,7 @@ def bring(place: Path, server: ServerProcess, **options: Any) -> None:
 
 
 def settle() -> int:
-    """A moment that lies behind all that was done before, and before all that comes: what has arrived was seen."""
+    """A time after everything done so far and before everything that follows: all that arrived has been seen."""
     begun_ms = now_ms()
     wait_until(lambda: now_ms() > begun_ms + 150)
     middle_ms = now_ms()

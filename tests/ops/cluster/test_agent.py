@@ -26,7 +26,7 @@ SERVICE = "_redis._tcp.redis.test"
 
 
 class Records:
-    """A DNS server that tells ports too, as that of Kubernetes does for a named port."""
+    """A DNS server that returns ports too, as that of Kubernetes does for a named port."""
 
     def __init__(self, directory: Path) -> None:
         self.file = directory / "dnsmasq.conf"
@@ -113,7 +113,7 @@ def test_pods_come_back_with_other_addresses_and_are_one_cluster_again() -> None
 
 @pytest.mark.peers
 def test_the_agent_stays_small(records: Records) -> None:
-    """It stands beside servers for whose memory people pay."""
+    """It runs beside servers whose memory is paid for."""
     with ClusterOfProcesses(["redis-server"], join=False) as nodes:
         records.set([node.port for node in nodes.nodes])
         agent = start_agent(records, "--shards", "3")

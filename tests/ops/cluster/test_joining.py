@@ -33,7 +33,7 @@ ROUNDS = 400
 
 
 class ToyNode:
-    """A node as far as the agent can tell: whom it knows, and where it looks for them."""
+    """A node as the agent sees it: which nodes it knows, and at which addresses."""
 
     def __init__(self, name: str, address: Address) -> None:
         self.name, self.address = name, address

@@ -40,7 +40,7 @@ def count(cluster: ClusterOfProcesses, index: int) -> int:
 
 
 def slots(cluster: ClusterOfProcesses, index: int) -> list[str]:
-    """What a node says that it owns, open slots included."""
+    """The slots that a node claims, open slots included."""
     lines = cluster.call(index, "CLUSTER", "NODES").decode().splitlines()
     return next(line for line in lines if "myself" in line).split(" ")[8:]
 
@@ -104,7 +104,7 @@ def test_a_node_is_added_and_removed_although_each_run_is_killed(
         add = ["add-node", new, old, "--cluster-slave", "--cluster-master-id", primary]
         step, lived = 1, [False, False]
         while not all(lived):
-            # Nodes keep one that was forgotten out for 60 s, and newer ones tell the others: it gets a new id.
+            # Nodes ban a forgotten id for 60 s, and newer ones gossip the ban: so it gets a new id.
             assert spare.call(0, "CLUSTER", "RESET", "HARD") == b"+OK\r\n"
             new_id = spare.node_id(0)
             remove = ["del-node", old, new_id, "--watch", "0"]

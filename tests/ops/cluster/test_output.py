@@ -41,7 +41,7 @@ def journals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def same(program: str, words: list[str], answers: str = "") -> str:
-    """Give both the same words and compare all that can be seen. What was said."""
+    """Give both the same arguments and compare all their output. Returns the output."""
     theirs = run_real(program, words, answers)
     ours = run([*(["--valkey"] if program == "valkey-cli" else []), *words], answers)
     shown = "".join(line for line in ours[1].splitlines(keepends=True) if not line.startswith(OURS))

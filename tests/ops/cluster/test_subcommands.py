@@ -39,7 +39,7 @@ def places(cluster: ClusterOfProcesses) -> list[str]:
 def test_create_killed_at_each_step_makes_one_complete_cluster(nodes: ClusterOfProcesses) -> None:
     words = ["create", "--replicas", "1", *places(nodes)]
     step = 1
-    while not run_until([*words, "--yes"], step):  # the next run goes on where the one before was killed
+    while not run_until([*words, "--yes"], step):  # the next run resumes where the one before was killed
         step += 1
     assert step > 20
     status, output, errors = run_real("redis-cli", ["check", places(nodes)[3]])

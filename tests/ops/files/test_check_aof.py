@@ -77,7 +77,7 @@ FIX = CheckAofOptions(fix=True)
 FIX_YES = CheckAofOptions(fix=True, yes=True)
 
 
-# -- what a path stands for ---------------------------------------------------------------------------------
+# -- resolving a path ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("path", [MANIFEST, "", ".."])

@@ -31,7 +31,7 @@ def down(node: NodeSample) -> NodeSample:
 
 
 class Story:
-    """Samples a second apart, and what is said of the last one."""
+    """Samples a second apart, and the alerts of the last one."""
 
     def __init__(self) -> None:
         self.readings = Readings()
@@ -127,7 +127,7 @@ def test_an_alert_keeps_the_time_when_it_began() -> None:
 
 
 def test_a_delayed_reply_causes_no_spike() -> None:
-    """A busy machine reads one answer late and the next at once; the server's clock tells when they were made."""
+    """A busy machine reads one answer late and the next at once; the server's clock shows when they were made."""
     readings = Readings()
     for at, second, commands in ((10.0, 9, 0), (19.99, 10, 1000), (20.0, 20, 11_000)):
         node = primary(server_time_usec=second * 1_000_000, total_commands_processed=commands)

@@ -26,7 +26,7 @@ def samples(count: int = 5) -> list[Sample]:
 @pytest.mark.parametrize("name", ["a.jsonl", "a.jsonl.gz"])
 def test_a_recording_gives_the_samples_back(tmp_path: Path, name: str) -> None:
     path = tmp_path / name
-    for half in (samples()[:3], samples()[3:]):  # a second run goes on in the same file
+    for half in (samples()[:3], samples()[3:]):  # a second run continues in the same file
         recorder = Recorder(path)
         for sample in half:
             recorder.write(sample)

@@ -23,7 +23,7 @@ from gossamer.ops.monitor.stat_screen import StatScreen, TableScreen
 def use(
     options: StatOptions, story: Callable[[StatScreen, Any], Awaitable[None]], allows_actions: bool = False
 ) -> None:
-    """Run the screen without a terminal, and a story with it."""
+    """Run the screen without a terminal, and a scenario on it."""
 
     async def run() -> None:
         app = StatScreen(options, allows_actions, [])
@@ -119,7 +119,7 @@ def test_a_recording_is_shown_at_its_own_pace(tmp_path: Path) -> None:
 
     async def story(app: StatScreen, pilot: Any) -> None:
         assert app.shown[0][1] == f"127.0.0.1:{server.port}"
-        await pilot.press("l")  # there is nobody to ask
+        await pilot.press("l")  # there is no server to ask
         await until(pilot, lambda: app.feed is not None and app.feed.number == 3)
 
     use(StatOptions([], replay=tmp_path / "a", speed=1.0), story)

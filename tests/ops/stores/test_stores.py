@@ -61,7 +61,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 
 
 def filled_folders(store: Store) -> list[str]:
-    """SeaweedFS goes on listing a folder for some minutes after its last object was deleted."""
+    """SeaweedFS keeps listing a folder for some minutes after its last object was deleted."""
     is_seaweedfs = "seaweedfs" in os.environ["PYTEST_CURRENT_TEST"]
     return [name for name in store.folders() if not is_seaweedfs or store.files(name)]
 

@@ -137,7 +137,7 @@ def counts_old_votes(original: Original) -> Original:
 
 
 def keeps_no_own_vote(original: Original) -> Original:
-    """Who stands votes for itself, and then for another one in the same epoch."""
+    """A candidate votes for itself, and then for another one in the same epoch."""
 
     def ask_for_votes(core: Core) -> None:
         before = core.state.last_vote_epoch
@@ -164,7 +164,7 @@ def takes_equal_claims(original: Original) -> Original:
 
 
 def forgets_epochs(original: Original) -> Original:
-    """The file does not say which epoch it was."""
+    """The file does not record the epoch."""
 
     def file_text(state: State) -> bytes:
         kept = state.current_epoch, state.last_vote_epoch
@@ -218,7 +218,7 @@ def serves_at_once(original: Original) -> Original:
 
 
 def takes_back_at_once(original: Original) -> Original:
-    """Who answers again has not failed, whatever the others are deciding."""
+    """FAIL is cleared as soon as a node answers, whatever the others are deciding."""
 
     def clear_failure(core: Core, node: Node) -> None:
         node.flags &= ~FAILED
@@ -296,7 +296,7 @@ def starts_at_once(original: Original) -> Original:
 
 
 def stays_behind(original: Original) -> Original:
-    """A replica goes on with the address that its primary had."""
+    """A replica keeps using its primary's old address."""
 
     def move_to(core: Core, node: Node, *place: Any) -> None:
         core.backend.primary_moved = lambda ip, port: None  # type: ignore[method-assign]

@@ -50,7 +50,7 @@ class Figures:
         self.writes += len(run.rules.taken)
         self.lost += run.rules.lost
         self.longest_loss = max(self.longest_loss, run.rules.lost_span_ms / run.world.node_timeout_ms)
-        # A primary that was told to end just before the healing ends after it, and starts later still.
+        # A primary that was shut down just before the healing exits after it, and starts later still.
         calm_ms = max([run.healed_ms, *[when for when, _, text in run.world.history if text == "start"]])
         if run.settled_ms:
             self.healing.append((run.settled_ms - calm_ms) / run.world.node_timeout_ms)

@@ -82,7 +82,7 @@ class Connection(ExportLink):
         self.later(self.target, self.establish)
 
     def later(self, process: Process, function: Any, *arguments: Any) -> None:
-        """Something arrives, in order, while the connection stands."""
+        """Deliver something, in order, while the connection is open."""
         self.due_ms = max(self.due_ms, self.world.now + self.world.latency())
         self.world.after(self.due_ms - self.world.now, self.arrive, process, function, *arguments)
 
@@ -165,7 +165,7 @@ class Links(ExportLinks):
 
 
 class Exports:
-    """The jobs of all nodes; and who ends when one comes to a state."""
+    """The jobs of all nodes, and which node crashes when a job reaches a given state."""
 
     def __init__(self, world: World, state: bytes, ends_other: bool, back_after_ms: int) -> None:
         self.world = world
@@ -174,9 +174,10 @@ class Exports:
         self.interrupted = False
         self.jobs: dict[Process, SlotJobs] = {}
         self.lives: dict[Process, int] = {}
-        self.arriving: dict[Process, list[int]] = {}  # as its disk says
+        self.arriving: dict[Process, list[int]] = {}  # as saved on its disk
         self.connections: list[Connection] = []
-        self.markers: list[tuple[Version, bytes]] = []  # what the stream says of imports, and where
+        # The import markers in the stream, and their positions.
+        self.markers: list[tuple[Version, bytes]] = []
         self.seen: dict[Process, bytes] = {}
         for process in world.processes:
             self.begin(process)

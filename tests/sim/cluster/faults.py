@@ -104,7 +104,7 @@ class Faults:
         if not process.alive:
             self.world.record(process, "start")
             process.start()
-            if self.renumbered:  # whoever starts later than the others has not heard where they are
+            if self.renumbered:  # a node that starts later than the others does not know their addresses
                 self.world.after(1000, self.introduce)
 
     def crash_primary(self) -> None:
@@ -117,7 +117,8 @@ class Faults:
         is_copied = process.upstream != b"" or any(
             p.alive and p.has_data and not p.forgotten for p in replicas
         )
-        is_alike = all(p is not self.world.without_list for p in [process, *replicas])  # else nobody votes
+        # Otherwise no node votes.
+        is_alike = all(p is not self.world.without_list for p in [process, *replicas])
         if not self.data_lost and process.alive and is_copied and is_alike:
             self.data_lost = process.loses_data = True
             self.crash(process, 50, 2 * self.world.node_timeout_ms)
@@ -166,7 +167,7 @@ class Faults:
         process.disk_fails = False
 
     def set_clock(self) -> None:
-        """Somebody sets the wall clock: packets tell other times of PONGs."""
+        """Step the wall clock: packets then carry other PONG times."""
         self.anybody().clock_step_ms += self.random.choice((-1, 1)) * self.random.choice(
             (400, 5000, 3_600_000)
         )
@@ -214,7 +215,8 @@ class Faults:
             return
         process = self.random.choice(replicas)
         if election.may_stand(process.machine.core):
-            return  # it is a primary before all are told, and its slots would be forgotten with it
+            # It becomes a primary before all have forgotten it, and its slots would be forgotten with it.
+            return
         process.forgotten = True
         for turn, other in enumerate(processes):
             if other is not process:
@@ -244,7 +246,7 @@ class Faults:
         self.world.after(3000, self.introduce)
 
     def introduce(self) -> None:
-        """An operator, or an agent, tells one node where all others are now."""
+        """An operator, or an agent, gives one node the new addresses of all others."""
         alive = [p for p in self.world.processes if p.alive and not p.paused]
         if not alive:
             return
@@ -370,5 +372,5 @@ class Faults:
             self.start(process)
         if self.moves.moved:
             self.world.after(FIX_MS, self.moves.fix)
-        if self.renumbered:  # whoever was introduced behind a cut has not heard of it
+        if self.renumbered:  # a node that was introduced during a partition has missed that
             self.world.after(1000, self.introduce)

@@ -99,7 +99,7 @@ def the_targets_replica_lags(stage: Stage) -> None:
 
 
 def write_unknown_to_source(stage: Stage, target: Process) -> None:
-    """The target finishes and takes writes, but crashes before the source's shard has heard that."""
+    """The target finishes and takes writes, but crashes before the source's shard learns of that."""
     wait_for(stage, lambda: target.serves(SLOT))
     drop_packets(stage, 500, *stage.world.processes[::3])
     stage.write(10)
@@ -129,7 +129,7 @@ def a_replaced_target_aborts(stage: Stage) -> None:
     stage.wait(FAILOVER_MS)
     drop_packets(stage, 1000, nodes[3])  # keeps the source's round open
     stage.wait(200)
-    nodes[1].bus_stalled_until_ms = stage.world.now + 300  # so it answers before it is told of the failover
+    nodes[1].bus_stalled_until_ms = stage.world.now + 300  # so it answers before it learns of the failover
     restart(nodes[1])
     stage.wait(TIMEOUT_MS)
     nodes[4].start()
@@ -190,7 +190,10 @@ def a_handover_in_a_minority(stage: Stage) -> None:
 
 
 def outrank_target_unseen(stage: Stage, *unseen: int) -> list[Process]:
-    """The slot moves while n5 does not hear these nodes. Then the source outranks the target, unheard by it."""
+    """The slot moves while n5 is cut off from these nodes.
+
+    Then the source outranks the target, which does not notice.
+    """
     nodes = stage.begin()
     stage.cut(nodes[5], *[nodes[index] for index in unseen])
     start_handover(stage)
@@ -213,7 +216,7 @@ def let_the_target_speak_first(stage: Stage, nodes: list[Process]) -> None:
 
 @scene
 def a_bystander_restarts(stage: Stage) -> None:
-    """It knows only that the source has given the slot up. It must not tell the target otherwise."""
+    """It knows only that the source has given the slot up. It must not send the target a contrary UPDATE."""
     nodes = outrank_target_unseen(stage, 1, 4)
     restart(nodes[5])
     let_the_target_speak_first(stage, nodes)

@@ -100,7 +100,7 @@ class MigrationRun(Run):
 
 
 class AtomicRun(MigrationRun):
-    """The same with CLUSTER MIGRATESLOTS, which nobody mends."""
+    """The same with CLUSTER MIGRATESLOTS, without any repair."""
 
     def play(self) -> None:
         world, rules = self.world, self.rules

@@ -25,7 +25,7 @@ class Moves:
         self.moved: set[int] = set()
 
     def order(self, process: Process, slot: int, action: bytes, target: Process | None) -> bool:
-        """CLUSTER SETSLOT at one node; whether it could be said."""
+        """CLUSTER SETSLOT at one node; whether it could be sent."""
         if not process.alive or process.paused or process.state.myself.primary is not None:
             return False
         if process.state.has_unconfirmed_claim(b""):

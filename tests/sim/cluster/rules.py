@@ -25,13 +25,13 @@ MINORITY_GRACE_MS: Final = 300
 
 
 class Rules(Observer):
-    """Listens, remembers, and says what was broken."""
+    """Observes the nodes, and reports broken invariants."""
 
     def __init__(self) -> None:
         self.violations: list[str] = []
         self.votes: dict[tuple[int, int], bool] = {}  # (process, epoch) -> whether for itself
         self.winners: dict[int, int] = {}  # epoch -> process
-        self.epochs: dict[int, int] = {}  # process -> the greatest epoch that it told
+        self.epochs: dict[int, int] = {}  # process -> the greatest epoch that it sent
         self.claims: dict[tuple[int, bytes], bytes] = {}  # (config epoch, sender) -> slots
         self.claimers: dict[int, set[bytes]] = {}
         self.by_hand = False  # epochs without votes
@@ -41,7 +41,7 @@ class Rules(Observer):
         self.lost = 0  # of them
         self.lost_span_ms = 0  # the longest time of which a node lost every write
         self.elections = 0
-        self.trace = 0  # tells one history from another
+        self.trace = 0  # distinguishes one history from another
 
     def broken(self, rule: str, text: str) -> None:
         self.violations.append(f"{rule}: {text}")
@@ -69,7 +69,7 @@ class Rules(Observer):
         told = self.epochs.get(process.index, 0)
         if message.current_epoch < told:
             self.broken("epochs", f"n{process.index} goes back from epoch {told} to {message.current_epoch}")
-        if not process.has_not_saved:  # it votes for nobody then, and goes on with what others tell
+        if not process.has_not_saved:  # it casts no vote then, and follows the others' epochs
             self.epochs[process.index] = message.current_epoch
         if message.kind == AUTH_REQUEST and process.state.myself.node_id in process.state.settings.voters:
             self.on_vote(process, message)

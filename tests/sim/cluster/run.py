@@ -22,7 +22,7 @@ PEACE_MS: Final = 3000
 
 
 class Client:
-    """Writes to slots by chance, follows redirections, and asks for WAIT with all replicas."""
+    """Writes to slots at random, follows redirections, and asks for WAIT with all replicas."""
 
     def __init__(self, world: World, rules: Rules) -> None:
         self.world = world
@@ -51,7 +51,7 @@ class Client:
             world.after(CONFIRM_MS, self.confirm, process, version, (slot, self.number), world.now + WAIT_MS)
 
     def record_alone(self) -> None:
-        """Who has a way to which of those who decide now, be it over others: what they heard counts for a node."""
+        """Record which voters each node can reach, also through others: gossip counts as contact."""
         world = self.world
         left = [process for process in world.processes if process.alive and not process.paused]
         while left:
@@ -70,9 +70,10 @@ class Client:
                         self.reached[process.index, other.index] = world.now
 
     def alone_since(self, process: Process) -> int:
-        """Since when a node has lacked a way to most of those who decide; 0: it has one.
+        """Since when a node has been unable to reach a majority of the voters; 0: it can.
 
-        One that goes as another comes back leaves no moment at which a node could know that it has lost most of them.
+        If one voter leaves as another returns, there is no moment at which a node could know that it lost the
+        majority.
         """
         world = self.world
         times = sorted(
@@ -161,7 +162,7 @@ class Run:
             world.run_until(min(world.now + LOOK_MS, until_ms))
 
     def await_agreement(self) -> None:
-        """All must agree within the promised time, and go on agreeing."""
+        """All must agree within the promised time, and keep agreeing."""
         world, rules = self.world, self.rules
         retry_timeout_ms = 12 * world.node_timeout_ms + 20_000
         problem = ""

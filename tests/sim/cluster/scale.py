@@ -194,7 +194,7 @@ class ScaleWorld(Timeline):
         return [((1 << end) - (1 << first)).to_bytes(SLOTS // 8, "little") for first, end in ranges]
 
     def meet_in_a_chain(self) -> None:
-        """Deal the slots, and let each node meet the one before it: all the others it has to hear of."""
+        """Assign the slots, and let each node meet the one before it; it learns of all others by gossip."""
         for index, member in enumerate(self.members):
             state = member.state
             if index < self.shards:

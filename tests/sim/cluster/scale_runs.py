@@ -37,14 +37,16 @@ def take_ours(world: ScaleWorld) -> None:
 
 
 def take_valkey_8(world: ScaleWorld) -> None:
-    """Suspicion spreads by chance, all shards stand at once, and who loses waits for the end of the attempt."""
+    """Suspicion spreads by random gossip, all shards request votes at once, and a loser waits for its attempt
+    to expire.
+    """
     for member in world.members:
         pace = member.machine.core.pace
         pace.notifies_successors, pace.asks_again, pace.shard_delay_ms = False, False, 0
 
 
 def take_valkey_9(world: ScaleWorld) -> None:
-    """As before, but the shards stand one after the other, half a second apart."""
+    """As before, but the shards request votes one after the other, half a second apart."""
     take_valkey_8(world)
     for member in world.members:
         member.machine.core.pace.shard_delay_ms = 500

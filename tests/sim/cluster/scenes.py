@@ -74,7 +74,7 @@ class Stage(Run):
         self.wait(2 * TIMEOUT_MS)
 
     def stand_slowly(self, replica: Process) -> None:
-        """Go on until a replica wants to stand. It will wait a second, as one of Redis may."""
+        """Run until a replica schedules an election. It will wait a second, as a Redis replica may."""
         for _ in range(FAILOVER_MS):
             if replica.machine.core.election.start_ms:
                 replica.machine.core.election.start_ms = self.world.now + 1000
@@ -143,7 +143,9 @@ def a_minority_suspects_a_primary(stage: Stage) -> None:
 
 @scene
 def an_old_report(stage: Stage) -> None:
-    """Three primaries of five miss n0, but n1 did so long before the others. It could not tell n2 that this is over."""
+    """Three primaries of five suspect n0, but n1 did so long before the others, and could not withdraw its
+    report at n2.
+    """
     nodes = stage.begin(shards=5)
     stage.cut(nodes[0], nodes[1])
     stage.wait(3 * TIMEOUT_MS)
@@ -156,7 +158,7 @@ def an_old_report(stage: Stage) -> None:
 
 @scene
 def empty_primaries_end(stage: Stage) -> None:
-    """Half of the primaries end. They had no slots, so the others go on."""
+    """Half of the primaries crash. They had no slots, so the others keep serving."""
     nodes = stage.begin(empty=3)
     for process in nodes[-3:]:
         process.crash()
@@ -258,7 +260,7 @@ def two_takeovers(stage: Stage) -> None:
 
 @scene
 def a_replaced_primary_returns(stage: Stage) -> None:
-    """It does not reach its successor, so others must tell it. Any write that it takes is lost."""
+    """It does not reach its successor, so others must send it an UPDATE. Any write that it accepts is lost."""
     nodes = stage.begin()
     nodes[0].crash()
     stage.wait(FAILOVER_MS)

@@ -31,14 +31,14 @@ UNIX_MS: Final = 1_700_000_000_000
 PORT: Final = 7000
 BUS_PORT: Final = 17000
 TICK_MS: Final = 100
-FOLLOW_MS: Final = 50  # so often a replica hears of its primary
+FOLLOW_MS: Final = 50  # how often a replica receives data from its primary
 SLOTS: Final = 16384
 DOUBTS_MS: Final = 60_000
 ASKS_WITHIN_MS: Final = 10_000
 
 
 class Observer:
-    """Who looks on. Nothing here may change anything."""
+    """Observes the world. Nothing here may change anything."""
 
     def on_vote(self, process: Process, message: Message) -> None: ...
 
@@ -68,7 +68,7 @@ class Process:
         self.ip = b"10.0.0.%d" % (index + 1)
         self.alive = False
         self.paused = False
-        self.forgotten = False  # the others were told to forget it; it runs on
+        self.forgotten = False  # the others have forgotten it; it keeps running
         self.life = 0
         self.last_heard: dict[int, int] = {}  # by process: what was on its way arrives behind a cut
         self.inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # what arrives while it is stopped
@@ -78,7 +78,7 @@ class Process:
         self.crash_after_steps = 0
         self.crashes_after_vote = False
         self.clock_step_ms = 0
-        self.bus_stalled_until_ms = 0  # its bus packets arrive only then; clients and replication go on
+        self.bus_stalled_until_ms = 0  # its bus packets arrive only then; clients and replication continue
         self.filters_until_ms = 0  # it drops the packets that it gets, and the links stay open
         # data
         self.version = EMPTY
@@ -408,7 +408,7 @@ class WorldBackend(ClusterBackend):
 
 
 class WorldLog(EventLog):
-    """What a node logs is a part of the story."""
+    """A node's log, which is part of the trace."""
 
     def __init__(self, process: Process) -> None:
         self.process = process
@@ -439,7 +439,7 @@ class World(Timeline):
             count += 1 - count % 2  # an odd number of them; the last one may have no other task
         self.processes = [Process(self, i) for i in range(count)]
         self.voters: list[bytes] = []  # ids, as `cluster-voters` names them
-        self.without_list: Process | None = None  # as a node of another make
+        self.without_list: Process | None = None  # like a Redis or Valkey node
         self.at_ip = {process.ip: process for process in self.processes}
 
     def configure(self, process: Process, state: State) -> None:
@@ -495,7 +495,7 @@ class World(Timeline):
         self.after(due - self.now, target.receive, life, target.heard, link, message)
 
     def lose(self, wire: Wire) -> None:
-        """The connection ends; both ends hear of it, if they can."""
+        """The connection ends; both ends are notified, if they can be."""
         if wire not in self.wires:
             return
         self.wires.remove(wire)

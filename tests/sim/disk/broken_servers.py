@@ -163,7 +163,7 @@ class WithoutMulti(Wrapped):
 
 
 class ForksLate(MachineDisk):
-    """The new base holds writes that stand in the new increment as well."""
+    """The new base holds writes that are in the new increment as well."""
 
     forks_late = True
 

@@ -27,7 +27,7 @@ from support.wire import encode
 IMAGES_PER_POINT: Final = 40
 NO_START: Final = "no server starts on it"
 SYNC_MS_MAX: Final = 900  # the schedule lets no sync of the other thread take longer
-SECOND_LIVES: Final = 6  # states of a history from which a server goes on
+SECOND_LIVES: Final = 6  # states of a history from which a server continues
 
 
 class Violation(Exception):
@@ -55,7 +55,7 @@ class History:
     ) -> None:
         self.machine = machine
         self.directives = directives
-        self.disk_type = disk_type  # of a server that goes on from a crash
+        self.disk_type = disk_type  # of a server that continues from a crash
         self.found: dict[tuple[int, bool], list[int] | str] = {}
 
     def judge(self, image: Image, promise: Promise) -> None:
@@ -75,12 +75,12 @@ class History:
             raise Violation(f"{places[-1]} units are left where {promise.at_least} were promised")
 
     def index_of(self, image: Image, appendonly: bool) -> int | str:
-        """After how many units at most the data stood as the image has it; or what is wrong with it."""
+        """After how many units at most the data equalled the image; or what is wrong with it."""
         places = self.places_of(image, appendonly)
         return places if isinstance(places, str) else places[-1]
 
     def places_of(self, image: Image, appendonly: bool) -> list[int] | str:
-        """After how many units the data stood as the image has it, sometimes more than once."""
+        """After how many units the data equalled the image, sometimes more than once."""
         key = (image.key(), appendonly)
         known = self.found.get(key)
         if known is None:
@@ -117,7 +117,7 @@ def crashes(
 def try_history(
     name: str, history: History, seed: int, limit: int, tally: Tally, again: int = SECOND_LIVES
 ) -> None:
-    """Judge every crash of a history; then go on from some of the states."""
+    """Check every crash of a history; then continue from some of the states."""
     rng = random.Random(seed)
     tally.histories += 1
     tally.units += len(history.machine.history) - 1
@@ -140,7 +140,7 @@ def try_history(
 
 
 def second_life(history: History, image: Image, rng: random.Random) -> History | None:
-    """A server that goes on from a crash; None where it does not start, which was judged already."""
+    """A server that continues from a crash; None where it does not start, which was checked already."""
     directives = {**history.directives, "appendonly": "yes"}
     now_us = int(history.machine.clock.now_us())
     machine = Machine(ModelDisk(image), directives, now_us, history.disk_type)
@@ -230,7 +230,7 @@ def drive(
 
 
 def settle(machine: Machine, rng: random.Random) -> None:
-    """Let a child come to its end while writes go on."""
+    """Let a child come to its end while writes continue."""
     for _ in range(60):
         if not machine.processes.busy() and not machine.background.tasks:
             break
@@ -407,11 +407,11 @@ class HoleTally:
         self.whole = 0
         self.refused = 0
         self.wrong = 0
-        self.unsummed = 0  # of the wrong ones: all is well up to the last check sum line that is whole
+        self.unsummed = 0  # of the wrong ones: all is well up to the last checksum line that is whole
 
 
 def summed_part(image: Image) -> Image:
-    """The image without the last batch of each increment, if that batch's check sum line was torn off."""
+    """The image without the last batch of each increment, if that batch's checksum line was torn off."""
     files = dict(image.files)
     for path, data in files.items():
         if path.endswith(".incr.aof"):
@@ -421,10 +421,11 @@ def summed_part(image: Image) -> Image:
 
 
 def holes(checksums: bool, states: int, seed: int) -> HoleTally:
-    """Crash states whose unsynced tail may have blocks of zeros in it, with and without check sum lines.
+    """Crash states whose unsynced tail may have blocks of zeros in it, with and without checksum lines.
 
-    This is beyond what the appendonly file promises by itself: zeros inside of a value look like a value. With check
-    sums a server refuses them and names the place, unless the crash has also torn off the sum that covers them.
+    This is beyond what the appendonly file promises by itself: zeros inside of a value look like a value.
+    With checksums a server refuses them and names the place, unless the crash has also torn off the sum that
+    covers them.
     """
     tally = HoleTally()
     while len(tally.states) < states:

@@ -359,7 +359,7 @@ class Machine:
         self.save_tried: set[int] = set()
         self.forked_at = -1
         self.switched = directives is not None and directives.get("appendonly") == "yes"  # AOF is complete
-        self.rewrite_from = -1  # the place in the history where a rewrite under way began
+        self.rewrite_from = -1  # the place in the history where a rewrite in progress began
         self.floor = 0  # what a finished rewrite holds in any case
         self.config_name = ""
         self.config_contents: frozenset[bytes] | None = None
@@ -468,7 +468,7 @@ class Machine:
     # -- the append only file -----------------------------------------------------------------------------
 
     def info_fields(self) -> dict[bytes, bytes | int]:
-        """What INFO persistence says."""
+        """The fields of INFO persistence."""
         info_fields: dict[bytes, bytes | int] = {}
         PersistenceInfo(self.persistence).add_info_fields(info_fields)
         return info_fields
@@ -518,7 +518,7 @@ class Machine:
     # -- the other thread, the configuration --------------------------------------------------------------
 
     def sync_is_late(self, limit_ms: int) -> bool:
-        """Whether the schedule should let the other thread go on."""
+        """Whether the schedule should let the other thread continue."""
         if not self.background.tasks:
             return False
         return int(self.clock.now_us()) - self.background.submitted_us > limit_ms * 1000

@@ -123,7 +123,7 @@ class Fault:
 
 
 class ModelDisk(Disk):
-    """The disk of one run. `journal` tells what happened; `operations` names what a fault can break."""
+    """The disk of one run. `journal` records what happened; `operations` names what a fault can break."""
 
     def __init__(self, image: Image | None = None) -> None:
         self.image = image if image is not None else Image()  # what is durable at the beginning
@@ -370,7 +370,7 @@ class ModelInputFile(InputFile):
 
 
 class Replay:
-    """What is durable and what waits, at a point of a journal. `advance` goes on to the next point."""
+    """What is durable and what waits, at a point of a journal. `advance` continues to the next point."""
 
     def __init__(self, disk: ModelDisk) -> None:
         start = ModelDisk(disk.image)
@@ -403,7 +403,7 @@ class Replay:
             self.waiting[inode] = later
 
     def sync_directory(self, inode: int, upto: int) -> None:
-        """Make durable what the directory needs, and of others what cannot be told from it."""
+        """Make durable what the directory needs, and of others what cannot be separated from it."""
         needed = {inode: upto}
         for operation in reversed(self.changes):
             if any(needed.get(directory, 0) > operation.place for directory, _, _ in operation.entries):
@@ -414,7 +414,7 @@ class Replay:
     def change_entries(self, entries: dict[int, dict[str, int]], cuts: dict[int, int]) -> list[Operation]:
         """Apply what comes before the cut of every directory that it names; the rest is returned.
 
-        A directory without a cut takes nothing. What stands behind a change that is not made is not made.
+        A directory without a cut takes nothing. Nothing after a skipped change is applied.
         """
         stopped: set[int] = set()
         left: list[Operation] = []

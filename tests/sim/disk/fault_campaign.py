@@ -89,7 +89,7 @@ class FaultyRun:
         if kind == "write":
             self.write([words(command) for command in step[1:]])
         elif kind == "flush":
-            machine.background.drain()  # a sync that is under way may let the write wait
+            machine.background.drain()  # a sync that is in progress may let the write wait
             machine.flush()
             self.answered = len(machine.history) - 1
             self.look("a flush")
@@ -237,7 +237,7 @@ class Wrong(Exception):
 
 
 class FaultScenario:
-    """Steps, what stands on the disk before them, and with which directives."""
+    """Steps, the disk's contents before them, and the directives."""
 
     def __init__(
         self, directives: dict[str, str], steps: tuple[Step, ...], image: Callable[[], Image] = Image

@@ -151,7 +151,7 @@ def acknowledges_what_it_read(self: PrimaryLink) -> None:
 
 
 def keeps_its_history(self: PrimaryLink) -> None:
-    """What is replaced still counts as the data set of where the server stood."""
+    """A replaced data set keeps the replication position of the old one."""
 
 
 def counts_within_transactions(original: Any) -> Any:
@@ -193,7 +193,7 @@ def keeps_the_old_id(original: Any) -> Any:
 
 
 def keeps_its_replicas(self: Replicas) -> None:
-    """Nobody is disconnected when the history changes."""
+    """No replica is disconnected when the history changes."""
 
 
 def keeps_the_rest_of_the_old_data(self: IncomingSnapshot) -> None:

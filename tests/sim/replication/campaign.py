@@ -76,7 +76,7 @@ def broken_variants(names: list[str], parallel: int) -> list[str]:
 
 
 def replay(seed: int, variant: str) -> int:
-    """Tell one world; whether a rule was broken."""
+    """Print the trace of one world; return whether a rule was broken."""
     with patched(VARIANTS[variant]) if variant else contextlib.nullcontext():
         run = run_of(seed)
     for line in run.world.story:
@@ -102,7 +102,8 @@ def main() -> int:
     arguments.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
     options = arguments.parse_args()
     if os.environ.get("PYTHONHASHSEED") != "0":
-        # The order in which keys are walked follows from hashes: without that a seed does not say everything.
+        # The order in which keys are walked follows from hashes: without that a seed does not determine the
+        # run.
         module = [sys.executable, "-m", "sim.replication.campaign", *sys.argv[1:]]
         os.execve(sys.executable, module, {**os.environ, "PYTHONHASHSEED": "0"})
     if options.seed is not None:

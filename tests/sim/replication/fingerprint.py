@@ -54,7 +54,7 @@ def describe_stream(stream: Stream) -> tuple[object, ...]:
             pending.append(
                 (row[:ID_BYTES], int(entry.delivery_time_ms), int(entry.delivery_count), owner.name)
             )
-        # Consumers who own nothing are left out: the real servers do not tell replicas of all of them either.
+        # Consumers that own nothing are left out: the real servers do not propagate all of them either.
         groups.append((name, group.last_id, int(group.entries_read), pending))
     entries = [(entry.stream_id, list(entry.flat)) for entry in stream.entries()]
     return "stream", stream.last_id, int(stream.entries_added), stream.max_deleted_id, groups, entries

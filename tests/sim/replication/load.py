@@ -17,7 +17,7 @@ from support.random_load import Scene, draw_scenes
 
 SCENES = 300
 POOL_NUMBER = 1  # all worlds choose from the same scenes, so that a seed can be replayed alone
-SCENE_MAX_BYTES = 2000  # larger ones take time and say nothing more
+SCENE_MAX_BYTES = 2000  # larger ones take time and show nothing more
 STEP_MS = 12
 
 
@@ -47,7 +47,7 @@ class Player:
         self.go_on()
 
     def go_on(self) -> None:
-        """A few steps; who waits for something skips his."""
+        """A few steps; a blocked client skips its own."""
         node = self.node
         if not node.alive or node.lives != self.life:
             return
@@ -82,7 +82,7 @@ class Promise:
         self.life = node.lives
         self.client = client
         self.offset = node.place()[1]
-        self.ids = {node.place()[0]}  # of the primary's history since: it goes on under each of them
+        self.ids = {node.place()[0]}  # of the primary's history since: it continues under each of them
 
 
 class Waits:
@@ -95,7 +95,7 @@ class Waits:
         self.reached: dict[tuple[int, bytes], int] = {}
 
     def note(self, node: Node) -> None:
-        """It holds everything up to where it stands."""
+        """Record that it holds everything up to its offset."""
         replication_id, offset = node.place()
         where = (node.number, replication_id)
         self.reached[where] = max(self.reached.get(where, -1), offset)

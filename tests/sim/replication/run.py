@@ -27,11 +27,11 @@ from sim.replication.world import Node, World, is_settled
 Words = tuple[bytes | str | int, ...]
 LOAD_MS = 12_000
 HEALING_MS = 90_000
-LOOKED_AT_ONE_IN = 3  # of the offsets: all servers are looked at there or none; who differs stays different
+LOOKED_AT_ONE_IN = 3  # of the offsets: all servers are checked there or none; a difference persists
 
 
 class Tape:
-    """What was told in one history, from the offset where it began."""
+    """What was propagated in one history, from the offset where it began."""
 
     def __init__(self, first: int) -> None:
         self.first = first
@@ -95,7 +95,7 @@ class Run:
     # -- load ---------------------------------------------------------------------------------------------
 
     def write(self) -> None:
-        """A command at whoever takes writes."""
+        """A command at the server that accepts writes."""
         rng = self.world.random
         takers = [n for n in self.world.nodes if n.alive and not n.engine.is_replica]
         if not takers:
@@ -114,7 +114,9 @@ class Run:
             self.session(node, [client_words])
 
     def session(self, node: Node, commands: list[Words]) -> None:
-        """A client that comes, says all this, and leaves; the database is mostly that of the one before."""
+        """A client that connects, sends all this, and disconnects; the database is mostly that of the one
+        before.
+        """
         rng = self.world.random
         if rng.random() < 0.1:
             self.database = rng.randrange(3)
@@ -154,7 +156,7 @@ class Run:
         return rng.choice(choices)
 
     def read(self) -> None:
-        """Somebody asks a replica, whatever its state: half of a data set must not show."""
+        """Read from a replica, whatever its state: half of a data set must not show."""
         node = self.world.random.choice(self.world.nodes)
         if not node.alive:
             return
@@ -219,7 +221,7 @@ class Run:
         self.world.after(rng.randint(200, 6000), self.world.change_cut, pairs, -1)
 
     def promote(self, node: Node) -> None:
-        """By hand: one becomes the primary, most of the others are told so."""
+        """A manual failover: one becomes the primary, and most of the others are pointed at it."""
         if not node.alive or node.engine.server_flags.bits & SERVER_LOADING:
             return
         self.world.count("promotions")
@@ -313,7 +315,7 @@ class Run:
                 self.violate("half", f"node {node.number} serves what no history holds")
 
     def check_prefix(self, node: Node) -> None:
-        """The end of what it keeps, against what was told first."""
+        """The end of what it keeps, against what was first propagated."""
         backlog = node.replicas.stream.backlog
         if backlog is None or not node.knows():
             return

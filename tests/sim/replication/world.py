@@ -95,7 +95,7 @@ class Pipe:
         self.free_at = 0
         self.underway_bytes = 0
         self.is_held = False
-        self.kept: list[bytes] = []  # what has arrived while nobody wanted to read
+        self.kept: list[bytes] = []  # what has arrived while reading was paused
 
     def put(self, data: bytes) -> None:
         rng = self.world.random
@@ -191,7 +191,7 @@ class Wire(ClientTransport):
         self.world.after(self.world.latency(), lambda: self.life.act(lambda: self.lose(why)))
 
     def lose(self, why: str) -> None:
-        """The replica hears of the end, unless it wanted it."""
+        """The replica is notified of the end, unless it closed the link itself."""
         handler = self.handler
         self.handler = None
         if handler is not None:
@@ -246,7 +246,7 @@ class Hooks(EngineHooks):
 
 
 class Story(BugsKept):
-    """What a server logs is told."""
+    """A server's log, which goes into the trace."""
 
     def __init__(self, node: Node) -> None:
         super().__init__()
@@ -296,7 +296,7 @@ class Lifecycle(ReplicationEnvironment):
         self.world.after(int(delay_ms), lambda: self.act(run))
 
     def serve_others(self, wait_s: float) -> None:
-        """The world goes on until this server has had something to do, or the time is over."""
+        """The world runs until this server has had something to do, or the time is over."""
         world = self.world
         until = world.now + int(wait_s * 1000)
         acts = self.acts
@@ -450,7 +450,7 @@ class Node:
         cron.start(lambda after_ms, call: self.life.add_timer(after_ms + delay_ms, call))
 
     def end_turn(self) -> None:
-        """The replies leave, and the replicas are told."""
+        """End a loop iteration: send the replies, and feed the replicas."""
         if self.alive:
             if self.life.waits:
                 self.engine.flush_replies()

@@ -182,7 +182,7 @@ def counts_in_current_epoch(original: Original) -> Original:
 
 
 def trusts_itself(original: Original) -> Original:
-    """Who asks for votes leads at once."""
+    """A Sentinel that requests votes leads at once."""
 
     def elected(core: SentinelCore, primary: Instance, epoch: int) -> bytes:
         original(core, primary, epoch)

@@ -85,7 +85,7 @@ def broken_sentinels() -> list[str]:
 
 
 def replay(seed: int, variant: str) -> int:
-    """Tell one world; whether a rule was broken."""
+    """Print the trace of one world; return whether a rule was broken."""
     with broken({**VARIANTS, **RARELY_CAUGHT}[variant]) if variant else contextlib.nullcontext():
         run = Run(seed)
     print(run.title())

@@ -181,7 +181,7 @@ class Faults:
         self.cut(self.between([primary], others))
 
     def cut_one_way(self) -> None:
-        """Some directions between some nodes: what is said arrives, what is answered does not."""
+        """Some directions between some nodes: requests arrive, replies do not."""
         chosen = self.random.randrange(1, 5)
         nodes = self.world.nodes
         pairs = []

@@ -63,13 +63,13 @@ class Wire:
 
 
 class ServerNode(Node):
-    """A redis-server, as far as a Sentinel can tell."""
+    """A redis-server, as a Sentinel sees it."""
 
     def __init__(self, world: World, index: int, ip: bytes, name: bytes) -> None:
         super().__init__(world, index, ip, SERVER_PORT)
         self.name = name  # of the group that it belongs to
         self.run_id = b"%040x" % (index + 1)
-        self.upstream: ServerNode | None = None  # what REPLICAOF says
+        self.upstream: ServerNode | None = None  # as set by REPLICAOF
         self.priority = 100
         self.offset = 1
         self.counted_ms = world.now

@@ -43,7 +43,7 @@ NAMES: Final = (b"main", b"second")
 
 
 class Observer:
-    """Who looks on. `kind` and `text` are those of events; nothing here may change anything."""
+    """Observes the world. `kind` and `text` are those of events; nothing here may change anything."""
 
     def on_event(self, node: SentinelNode, kind: bytes, text: bytes) -> None: ...
 
@@ -407,7 +407,7 @@ class World(Timeline):
         self.at(wire.back_ms, wire.source.receive, function, wire, *arguments)
 
     def lose(self, wire: Wire) -> None:
-        """The other end is gone; the Sentinel hears of it unless the way back is cut."""
+        """The other end is gone; the Sentinel is notified unless the way back is cut."""
         wire.dead = True
         forget(wire)
         if not wire.closed and self.is_open(wire.target, wire.source):

@@ -137,7 +137,7 @@ def decide(core: Core, record: Handover) -> None:
         enter(core, record, RELEASED)
     elif (stage == ABORTED or stage == FENCED) and claimed_elsewhere(core, record, NO_RECORD):
         # The record is stale, and other nodes serve some of its slots. Reclaiming those would replace their
-        # keys with old ones; waiting for a single outcome would fence the rest for ever.
+        # keys with old ones; waiting for a single outcome would fence the rest forever.
         release_part(core, record)
     elif has_nothing_to_restore(core, record):
         # Both sides have aborted, but only the target has the keys. Reclaiming the slots would make it delete
@@ -155,7 +155,7 @@ def decide(core: Core, record: Handover) -> None:
             enter(core, record, record.fallback)
     elif stage == ABORTED and not record.is_source and owns_all and is_last_copy(core, record):
         # This promoted or restarted target owns the slots, and the source's shard has given up its keys.
-        # Staying aborted would leave the slots fenced for ever.
+        # Staying aborted would leave the slots fenced forever.
         enter(core, record, CLAIMED)
     elif is_agreed and may_claim(core, record):
         # Start an election. The new epoch outranks any claim that the other shard may have saved without

@@ -26,7 +26,10 @@ def document(session: Session, key: bytes, for_write: bool) -> ModuleValue | Non
 
 
 def entered(session: Session, key: bytes, value: ModuleValue) -> Node:
-    """The root of a document that a path is about to enter. Dividing it is no change of the key."""
+    """The root of a document that a path is about to enter.
+
+    Splitting it into branches does not count as a change.
+    """
     stored: Node = value.content
     root = divided(stored)
     if root is not stored:
@@ -168,7 +171,7 @@ class Edit:
                 propagate_documents(self.session, [self.key])
 
     def results(self) -> list[bytes | None]:
-        """A place for the result of each match."""
+        """A slot for the result of each match."""
         return [None for _ in self.matches]
 
     def reply(self, results: list[bytes | None], as_integers: bool) -> None:

@@ -1,4 +1,4 @@
-"""Every use of msgspec, with its errors in the words that clients of Redis see."""
+"""Every use of msgspec, with its errors translated to Redis's messages."""
 
 import re
 from collections.abc import Callable

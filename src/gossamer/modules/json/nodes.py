@@ -442,7 +442,7 @@ def with_range(array: Node, start: i64, stop: i64, texts: list[bytes]) -> Node:
 
 
 def without_elements(array: Node, descending: list[int]) -> Node:
-    """Where many elements of a long array go, its pages are packed and numbered only once."""
+    """Remove elements. If many of a long array go, its pages are packed and numbered only once."""
     if isinstance(array, ArrayBranch) and len(descending) > min(len(array.pages), 256):
         gone = set(descending)
         array.splice(

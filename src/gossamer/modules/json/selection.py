@@ -42,7 +42,7 @@ _KEPT_PATTERNS: Final = 16
 @final
 @mypyc_attr(acyclic=True)
 class Match:
-    """A value and its place: the member `name` of its parent or, if that is empty, the element `index`."""
+    """A value and its location: the member `name` of its parent or, if that is empty, the element `index`."""
 
     def __init__(self, node: Node, parent: "Match | None", name: bytes, index: i64) -> None:
         self.node: Node = node
@@ -62,7 +62,7 @@ class Match:
                 parent.replace(with_element(parent.node, self.index, node))
 
     def refresh(self) -> bool:
-        """Read the value again from the root; False if its place no longer exists."""
+        """Read the value again from the root; False if its location no longer exists."""
         parent = self.parent
         if parent is None:
             return True

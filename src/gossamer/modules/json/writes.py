@@ -80,7 +80,7 @@ class _Assignment:
         edit.check_room([text], 1 if len(self.name) else 0)
 
     def rebase(self) -> None:
-        """Continue from the key's present value, and leave out the places that it has lost."""
+        """Continue from the key's present value, and leave out the targets that no longer exist."""
         edit = self.edit
         value = document(edit.session, edit.key, True)
         assert value is not None
@@ -183,7 +183,9 @@ def json_mset(session: Session, argv: list[bytes]) -> None:
 
 
 def _place(match: Match) -> bytes:
-    """Text that begins with the place of each ancestor, and sorts members by name and elements last to first."""
+    """A sort key that begins with each ancestor's location, and orders members by name and elements last to
+    first.
+    """
     parent = match.parent
     if parent is None:
         return b""

@@ -37,7 +37,7 @@ class TopK:
         self.draws: i64 = 0
 
     def position_of(self, item: bytes) -> int:
-        """In the heap; -1 if it is not there."""
+        """The item's position in the heap; -1 if it is not there."""
         if self.positions is not None:
             return self.positions.get(item, -1)
         for position, other in enumerate(self.items):

@@ -25,7 +25,7 @@ class Catalog(ModuleState):
         super().__init__(keyspace)
         self.indexes: dict[bytes, Index] = {}
         self.aliases: dict[bytes, bytes] = {}
-        self.unsettled: dict[Index, None] = {}  # those that may have background work, in turn
+        self.unsettled: dict[Index, None] = {}  # those that may have background work, served round-robin
         self.checked_tick: i64 = 0  # TEMPORARY indexes are checked every 100 ms
         self.discarded: list[Any] = []  # containers of dropped indexes, which are emptied in slices
         self.discarded_bytes: i64 = 0

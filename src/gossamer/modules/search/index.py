@@ -37,7 +37,7 @@ class Index:
         self.failures: Failures = Failures()
         self.revision: i64 = 0  # of the schema; part of each fingerprint
         self.building: bool = False
-        # What the scan that is under way has yet to supply. Other queries need not wait for it.
+        # What the running scan has yet to supply. Other queries need not wait for it.
         self.lacks_documents: bool = False
         self.pending_fields: list[Field] = []
         self.pending_groups: set[bytes] = set()  # of synonyms

@@ -22,7 +22,7 @@ _OPERATORS: Final = bytes([code in b'()[]{}|-~%*:;"' for code in range(256)])
 
 @final
 class Lexer:
-    """Stands on one token. Its `value` still has the escapes."""
+    """Holds the current token. Its `value` still has the escapes."""
 
     def __init__(self, text: bytes, dialect: i64) -> None:
         self.text: bytes = text

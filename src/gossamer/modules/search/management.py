@@ -92,7 +92,7 @@ def delete_document(session: Session, argv: list[bytes]) -> None:
 
 
 def drop(session: Session, argv: list[bytes]) -> None:
-    """FT.DROPINDEX keeps the documents unless told otherwise; the older FT.DROP deletes them."""
+    """FT.DROPINDEX keeps the documents by default; the older FT.DROP deletes them."""
     catalog = catalog_of(session)
     if catalog.find(argv[1]) is None:
         return _refuse(session, argv, b"Unknown Index name")

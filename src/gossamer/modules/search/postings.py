@@ -21,7 +21,7 @@ from gossamer.modules.search.vocabulary import Vocabulary
 MAX_FREQUENCY: Final = 0xFFFFF
 MAX_POSITION: Final = 0x1FFFFFF
 MAX_OCCURRENCES: Final = 0x7FFFFFF
-SHARED_FIELD: Final = 15  # later fields have this one's bit, and are told apart by their occurrences
+SHARED_FIELD: Final = 15  # later fields have this one's bit, and are distinguished by their occurrences
 _OCCURRENCE_SHIFT: Final = 36
 _TERM_BYTES: Final = 210
 _INLINE_COMPACTION: Final = 1024

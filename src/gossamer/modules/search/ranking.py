@@ -53,7 +53,10 @@ class Ranking:
             self.numbers[at] = self.numbers[at] / float(divisor.distance(self.hits.docs[at]))
 
     def first(self, count: i64, divisor: Operator | None) -> vec[i64]:
-        """Positions in the hits. A divisor's distance only lowers a score, so it is computed for contenders alone."""
+        """Positions in the hits.
+
+        A divisor's distance only lowers a score, so it is computed only for hits that could still rank.
+        """
         size: i64 = min(count, self.hits.count)
         heap = vec[i64]([0] * size)
         self.heap = heap

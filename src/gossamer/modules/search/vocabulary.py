@@ -65,7 +65,10 @@ class Vocabulary:
         return words
 
     def similar(self, word: bytes, distance: i64, budget: Budget) -> list[bytes]:
-        """The words within a Levenshtein distance. All words behind a hopeless prefix are skipped at once."""
+        """The words within a Levenshtein distance.
+
+        All words with a prefix that cannot match are skipped at once.
+        """
         table = _EditTable(word, distance)
         words: list[bytes] = []
         for chunk in self.chunks:

@@ -16,7 +16,7 @@ _ELEMENT_BYTES: Final = 60  # its entries in the lists and the dictionary
 
 
 def _level_of(name: bytes) -> int:
-    """Each level holds a quarter of the one below. A hash stands in for chance, so that replicas agree."""
+    """Each level holds a quarter of the one below. A hash replaces the random draw, so that replicas agree."""
     bits = int.from_bytes(blake2b(name, digest_size=4).digest())
     return min((32 - bits.bit_length()) // 2, MAX_LEVEL)
 
@@ -40,7 +40,7 @@ class VectorSet:
         return size + (0 if self.projection is None else self.projection.nbytes)
 
     def input_dimensions(self) -> int:
-        """Of the projection; 0 without one."""
+        """The input dimensions of the projection; 0 without one."""
         return 0 if self.projection is None else int(self.projection.shape[1])
 
     def set_attributes(self, row: int, text: bytes) -> None:

@@ -1,6 +1,6 @@
-"""`gossamer doctor`: finds current and future problems, and tells what helps.
+"""`gossamer doctor`: finds current and future problems, and suggests remedies.
 
-Owns the questions to the servers, and the rules for settings and hosts. Current problems are found by
+Owns the queries to the servers, and the rules for settings and hosts. Current problems are found by
 `alerts.py`: for this, the doctor takes two samples, as the monitor does, and adds the remedies. Changes
 nothing.
 """
@@ -53,7 +53,7 @@ KINDS: Final = (
 
 @dataclass(frozen=True)
 class Finding:
-    """One problem. `kind` is a word for programs and for --ignore."""
+    """One problem. `kind` is an identifier for programs and for --ignore."""
 
     severity: str
     kind: str
@@ -65,10 +65,10 @@ class Finding:
 
 @dataclass
 class Evidence:
-    """Everything that was found out, as input for `examine`."""
+    """The data collected from the servers, as input for `examine`."""
 
     reading: Reading
-    settings: dict[str, dict[str, str]] = field(default_factory=dict)  # by address, if the server tells them
+    settings: dict[str, dict[str, str]] = field(default_factory=dict)  # by address, if CONFIG GET is allowed
     written_bytes: dict[str, float] = field(default_factory=dict)  # per second, by address of the primary
     passwordless: list[str] = field(default_factory=list)  # servers that answer without a password
     quorums: dict[str, str] = field(default_factory=dict)  # Sentinel -> its reply about quorum and majority
@@ -100,7 +100,7 @@ def run_doctor(
     return UNHEALTHY if grave else 0
 
 
-# -- the questions ------------------------------------------------------------------------------------------
+# -- collecting data ----------------------------------------------------------------------------------------
 
 
 def gather(targets: list[Target], connect: Connect) -> Evidence:
@@ -177,7 +177,7 @@ def is_open(address: Address, access: Access, connect: Connect) -> bool:
     return True
 
 
-# -- the judgement ------------------------------------------------------------------------------------------
+# -- checks -------------------------------------------------------------------------------------------------
 
 
 def sample_of(evidence: Evidence) -> Sample:

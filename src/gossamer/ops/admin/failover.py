@@ -59,7 +59,7 @@ class FailoverRequest:
 
     to: Address | None = None
     steps_down: bool = False
-    force: bool = False  # go on although the old primary does not answer
+    force: bool = False  # continue although the old primary does not answer
 
 
 def run_failover(session: ClusterSession, target: Target, wish: FailoverRequest) -> int:
@@ -133,7 +133,9 @@ def intact(replica: Replica) -> Replica:
 
 
 def check_rejections(session: ClusterSession, heir: InspectedServer | Member, wish: FailoverRequest) -> None:
-    """A primary that steps down is about to stop, and the same replica would then be promoted with less."""
+    """A primary that steps down is about to stop, and the same replica would then be promoted with missing
+    writes.
+    """
     if reason := rejected_writes(heir):
         if not wish.force and not wish.steps_down:
             raise Stop(f"[ERR] {reason} --force promotes it as it is.")
@@ -383,7 +385,8 @@ def preferred(
     priorities: dict[Address, int],
     heir: Address | None,
 ) -> Iterator[None]:
-    """Give `heir` the best replica-priority within the block, and wait until the Sentinel knows all priorities.
+    """Give the successor the best replica-priority within the block, and wait until the Sentinel knows all
+    priorities.
 
     No replica is set to 0, so automatic failover still works if this run is killed.
     """

@@ -1,8 +1,8 @@
-"""`gossamer keys`: counts, deletes or expires the keys of a pattern on all primaries, at a gentle pace.
+"""`gossamer keys`: counts, deletes or expires the keys of a pattern on all primaries, with throttling.
 
-Owns the pace: after each batch the tool rests, so that it never uses more than a fixed share of a server's
-time. Keys are removed with UNLINK, which frees large ones in the background. Each key has its own request, so
-that slots do not matter.
+Owns the throttling: after each batch the tool sleeps, so that it never uses more than a fixed share of a
+server's time. Keys are removed with UNLINK, which frees large ones in the background. Each key has its own
+request, so that slots do not matter.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ def batches(server: InspectedServer, job: KeysJob, databases: Sequence[int]) -> 
 
 
 def paced_scan(server: InspectedServer, job: KeysJob) -> Iterator[list[bytes]]:
-    """The keys in batches, with rests in between. The longer a server worked, the longer the rest."""
+    """The keys in batches, with pauses in between. The longer a server worked, the longer the pause."""
     begun_s = time.monotonic()
     for keys in scan(server.connection, job.pattern, SCAN_COUNT):
         yield keys

@@ -36,7 +36,8 @@ DELETING: Final = frozenset((b"DEL", b"UNLINK"))
 SPLIT: Final = {b"DEL": 1, b"UNLINK": 1, b"MSET": 2}  # command -> arguments for each key
 RENEWING: Final = frozenset((b"PEXPIREAT", b"EXPIREAT", b"PEXPIRE", b"EXPIRE", b"PERSIST"))
 RENEWING_FIELDS: Final = frozenset((b"HPEXPIREAT", b"HPERSIST"))
-NOT_REPLAYED: Final = frozenset((b"MOVE", b"COPY", b"SORT", b"RESTORE-ASKING"))  # they involve other places
+# They involve another database or server.
+NOT_REPLAYED: Final = frozenset((b"MOVE", b"COPY", b"SORT", b"RESTORE-ASKING"))
 SWEEPING: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"SFLUSH"))
 
 
@@ -80,7 +81,7 @@ class Origin:
     """The shard of the source that a stream comes from."""
 
     name: str
-    slots: Container[int] | None  # None if the source is no cluster
+    slots: Container[int] | None  # None if the source is not a cluster
 
     def owns(self, key: bytes) -> bool:
         return self.slots is None or key_slot(key) in self.slots
@@ -97,7 +98,7 @@ class Write:
 
 def suggests_divergence(command: Sequence[Word], reply: Reply) -> bool:
     """Whether a reply suggests that the target did not do what the source did."""
-    if command[0] == b"PTTL":  # asked before a renewal: the key may have expired here, and been made anew
+    if command[0] == b"PTTL":  # asked before a renewal: the key may have expired here, and been made again
         return not isinstance(reply, int) or reply < 0
     if command[0] in RENEWING_FIELDS and isinstance(reply, list):
         return any(code != 1 for code in reply)

@@ -187,7 +187,7 @@ def chain(files: list[str], offset: int) -> list[Segment]:
 
 @dataclass
 class Window:
-    """The moments to which a backup can be restored, except those within `late`."""
+    """The times to which a backup can be restored, except those within `late`."""
 
     first_ms: int
     last_ms: int
@@ -232,13 +232,13 @@ def window_text(window: Window) -> str:
 
 
 def notes_in(files: list[str], kind: str) -> list[tuple[int, int]]:
-    """The numbers in the names of all notes of a kind, sorted."""
+    """The numbers in the names of all marker files of a kind, sorted."""
     found = (re.search(rf"/{kind}-(\d+)-(\d+)$", file) for file in files)
     return sorted((int(each[1]), int(each[2])) for each in found if each)
 
 
 def late_in(files: list[str]) -> list[tuple[int, int]]:
-    """The periods in which the stream was late. A note with an end replaces the note without one."""
+    """The periods in which the stream was late. A marker with an end replaces the marker without one."""
     notes = notes_in(files, "late")
     ended = {from_ms for from_ms, to_ms in notes if to_ms != UNENDING_MS}
     return [(from_ms, to_ms) for from_ms, to_ms in notes if to_ms != UNENDING_MS or from_ms not in ended]

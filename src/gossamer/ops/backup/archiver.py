@@ -54,7 +54,7 @@ CONFIRM_S: Final = 1.0
 LATE_MS: Final = 1000  # the precision of a restore; writes that take longer to arrive are late
 WAIT_LIMIT_S: Final = 10.0  # for a stream to catch up, or to continue after a failover
 MIGRATION_TIMEOUT_MS: Final = 3_600_000  # for an atomic migration whose end never shows in the stream
-STALLED_S: Final = 3.0  # without storing anything, the archiver stops passing for a healthy replica
+STALLED_S: Final = 3.0  # after this long without storing, the archiver stops counting as a healthy replica
 HELD_BYTES: Final = 4 * SEGMENT_BYTES  # kept here while the store fails; the server keeps the rest
 INSPECT_S: Final = 60.0  # between two listings of the backup's own snapshots
 RECENT_COUNTS: Final = 16
@@ -130,7 +130,7 @@ class Receiver:
 
 
 class Timeline:
-    """Dates what arrives from all shards by one clock, and knows which moments can be restored."""
+    """Timestamps the writes of all shards with one clock, and tracks which moments can be restored."""
 
     def __init__(self, shards: int, receivers: list[Receiver]) -> None:
         self.receivers = receivers
@@ -147,7 +147,7 @@ class Timeline:
         self.late_write_ms = 0
 
     def now_ms(self) -> int:
-        """The time. If the clock is set back, it goes on from where it was."""
+        """The time. If the clock is set back, it continues from where it was."""
         with self.arrived:
             epoch_s = time.time() - time.monotonic()
             self.is_clock_set_back = epoch_s < self.epoch_s - LATE_MS / 1000

@@ -1,4 +1,5 @@
-"""The marker key of a live copy. It changes twice a second, which tells a running copy from an interrupted one.
+"""The marker key of a live copy. It changes twice a second, which distinguishes a running copy from an
+interrupted one.
 
 Its lines: the source, a time, and the replication histories that were followed (`source_guard.py`).
 """

@@ -42,7 +42,7 @@ RESTARTS_MAX: Final = 10
 
 
 class SourceChanged(Exception):
-    """A history has broken since the last survey, so nothing that was read since may be written."""
+    """A replication history has broken since the last topology check, so nothing read since then may be written."""
 
 
 class Reporter:
@@ -143,7 +143,7 @@ class ShardCopy:
         return first_database(reader.aux)
 
     def update(self, shard: Shard) -> bool:
-        """Take the shard's current slots. Returns whether any may have moved, if only there and back."""
+        """Adopt the shard's current slots. Returns whether any may have moved, if only there and back."""
         before = self.origin.slots, self.epoch
         self.origin.slots, self.epoch = slots_of(shard), shard.primary.config_epoch
         self.name, self.slots = str(shard.primary.address), ranges_of(shard)

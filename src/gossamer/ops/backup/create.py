@@ -206,7 +206,7 @@ class Backup:
                 record = self.source.read_shard(shard, partial(self.save, index))
             except READ_FAILURES as error:
                 with suppress(Unreachable, Refused):
-                    self.source.layout.check_unchanged()  # the better explanation
+                    self.source.layout.check_unchanged()  # if the layout changed, report that instead
                 raise BackupError(f"no backup: {error}") from error
             self.manifest.shards.append(record)
             self.print_line(shard_line(index, len(self.shards), record))

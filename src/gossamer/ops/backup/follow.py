@@ -50,7 +50,7 @@ def follow(
     print_line: Say,
     connect: Connect = Connection,
 ) -> None:
-    """Archive until told to stop. Raises one of FAILURES if the first backup fails or the last writes are lost."""
+    """Archive until stopped. Raises one of FAILURES if the first backup fails or the last writes are lost."""
     archiver: Archiver | None = None
     settings = options.backup
     retry_s = ITERATION_S

@@ -32,7 +32,7 @@ class KeyMoves:
         self.is_ambiguous = False  # the database of a write is unknown: see `may_mix_databases`
 
     def feed(self, shard: int, data: bytes, at_ms: int) -> None:
-        """Take bytes of one stream. `at_ms` never decreases from call to call."""
+        """Process bytes of one stream. `at_ms` never decreases from call to call."""
         parser = self.parsers[shard]
         parser.feed(data)
         while (argv := parser.next()) is not None:
@@ -76,7 +76,9 @@ class KeyMoves:
         self.migrations.add((shard, event.name))
 
     def span_around(self, at_ms: int) -> tuple[int, int]:
-        """The span that holds a moment; the moment itself if no key was between two shards then."""
+        """The migration interval that contains a moment; the moment itself if no key was between two shards
+        then.
+        """
         index = bisect.bisect_right(self.spans, at_ms, key=lambda span: span[1])
         is_inside = index < len(self.spans) and self.spans[index][0] <= at_ms
         return self.spans[index] if is_inside else (at_ms, at_ms)

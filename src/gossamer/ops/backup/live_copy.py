@@ -1,8 +1,8 @@
-"""Copies a live system into another server or cluster, and follows it until told to switch.
+"""Copies a live system into another server or cluster, and follows it until the switch-over is requested.
 
 Owns which targets are accepted, and the switch; `mirror.py` keeps the target up to date.
 
-A switch compares everything while the source still takes writes. Only the keys that changed meanwhile are
+A switch compares everything while the source still accepts writes. Only the keys that changed meanwhile are
 compared again during the pause, so its length does not depend on the size of the data set.
 """
 
@@ -63,7 +63,7 @@ class LiveCopy:
         self.scope = self.options.scope()
 
     def run(self, stop: threading.Event, switch: threading.Event) -> None:
-        """Follow the source until told to stop or to switch."""
+        """Follow the source until a stop or a switch is requested."""
         self.stop = stop
         with ExitStack() as resources:
 
@@ -195,7 +195,10 @@ class LiveCopy:
         )
 
     def repair(self, comparison: Comparison, repaired: set[Name]) -> None:
-        """Recheck the suspects, and copy those that differ once more. Keys that others wrote are not deleted."""
+        """Recheck the keys that may differ, and copy those that do once more.
+
+        Keys that others wrote are not deleted.
+        """
         comparison.sift(reads_again=True)
         names = {name for name, what in comparison.differing_keys() if what != EXTRA} - repaired
         repaired |= names

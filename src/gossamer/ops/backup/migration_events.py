@@ -1,4 +1,4 @@
-"""Reads the CLUSTER SYNCSLOTS commands with which a primary tells its replicas of an atomic slot migration."""
+"""Reads the CLUSTER SYNCSLOTS commands with which a primary notifies its replicas of an atomic slot migration."""
 
 from __future__ import annotations
 

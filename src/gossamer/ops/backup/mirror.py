@@ -43,7 +43,7 @@ class Mirror:
         while True:
             try:
                 return self.synchronize_once()
-            except SourceChanged:  # the next survey decides whether the source may still be copied
+            except SourceChanged:  # the next topology check decides whether the source may still be copied
                 self.applier.needs_repair = self.applier.has_new_libraries = True
 
     def synchronize_once(self) -> None:

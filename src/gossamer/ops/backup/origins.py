@@ -57,7 +57,7 @@ class Choice:
 
 
 class NoBackup(DataError):
-    """The place could be examined, and holds no backup."""
+    """The location is accessible, and holds no backup."""
 
 
 class CollapsedBackup(DataError):
@@ -132,7 +132,10 @@ def check_no_manifest_is_lost(store: Store) -> None:
 def check_key_count(
     store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: Say
 ) -> None:
-    """Refuse a state that has collapsed. Deletions within an archive were commanded, and only get a warning."""
+    """Refuse a state that has lost most of its keys.
+
+    Deletions within an archive were deliberate, and only get a warning.
+    """
     if found := collapse_at(states, chosen):
         full, text = found.before, f"{chosen}: {found}"
         is_refused = choice.is_unattended() or chosen.window is None or full.backup is not chosen.backup

@@ -56,7 +56,7 @@ class Manifest:
     name: str
     source: str
     kind: str
-    method: str  # "replication"; "scan", which is no point in time; or "replay": see `needs_replay`
+    method: str  # "replication"; "scan", which is not a point in time; or "replay": see `needs_replay`
     begun_ms: int
     ended_ms: int = 0
     encrypted: bool = False
@@ -68,7 +68,7 @@ class Manifest:
     is_named: bool = False  # the user chose the system
     identifiers: list[str] = field(default_factory=list)  # by which the system is recognized again
     primary: str = ""  # its address, unless the system is a cluster
-    is_baseline: bool = False  # its key count is no collapse, or the collapse was accepted
+    is_baseline: bool = False  # its key count has not collapsed, or the collapse was accepted
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
     order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
 
@@ -275,7 +275,7 @@ def open_shard(store: Store, manifest: Manifest, shard: ShardRecord, key: bytes 
     """The snapshot of a shard, as the server sent it."""
     if manifest.encrypted and key is None:
         raise StoreError(f"{store.where(manifest.name)} is encrypted: --key-file names its key")
-    if key is not None and not manifest.encrypted:  # it may come from somebody without the key
+    if key is not None and not manifest.encrypted:  # it may have been planted by someone without the key
         raise StoreError(
             f"{store.where(manifest.name)} is not encrypted: leave --key-file out if you trust it"
         )

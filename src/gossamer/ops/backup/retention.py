@@ -1,8 +1,8 @@
 """Retention: which backups of a system are kept, and the checks that precede any removal.
 
 Invariants: only the backups of one system are considered. None is removed before the newest one has been read
-back from the store, or while the key count has collapsed. A backup goes only if both its history and its time
-precede the newest one. An archive is kept or removed as a whole.
+back from the store, or while the key count has collapsed. A backup is removed only if both its history and
+its time precede the newest one. An archive is kept or removed as a whole.
 """
 
 from __future__ import annotations
@@ -153,7 +153,7 @@ def read_back(store: Store, manifest: Manifest, key: bytes | None) -> None:
 
 
 def remove_backup(store: Store, name: str) -> None:
-    """Remove a backup, the manifest first: what is left after an interruption is then no backup."""
+    """Remove a backup, the manifest first: what is left after an interruption then does not count as a backup."""
     files = [file for file in store.files(name) if file != f"{name}/{MANIFEST}"]
     store.delete([f"{name}/{MANIFEST}", *files])
 

@@ -61,7 +61,7 @@ def end_of(manifest: Manifest, window: Window) -> int:
 
 
 def archive_state(store: Store, backup: Manifest) -> State | None:
-    """The end of a backup's archive. A damaged one ends where it once did, so that it is not passed over."""
+    """The end of a backup's archive. A damaged one ends where it once did, so that it is not skipped."""
     if not backup.follows or not backup.name:  # a dry run's backup has no name
         return None
     window = archive_of(store, backup)
@@ -152,7 +152,8 @@ class Collapse:
 def collapse_at(states: Sequence[State], state: State) -> Collapse | None:
     """The collapse that one of the states shows, unless it was accepted.
 
-    Later states are compared with the last one that had not collapsed, so a second poor backup hides nothing.
+    Later states are compared with the last one that had not collapsed, so a second nearly empty backup hides
+    nothing.
     """
     full = states[0]
     for each in states[1 : states.index(state) + 1]:

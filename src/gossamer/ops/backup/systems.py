@@ -1,8 +1,9 @@
 """Decides which system a new backup belongs to, so that one store can hold the backups of several.
 
 A system is named by --system or by its entry in the targets file. Otherwise it is recognized by its
-identifiers (`Manifest.identifiers`) and keeps the name of its first backup. In doubt a backup starts a new
-system: that costs space, while a wrong match lets retention remove another system's backups.
+identifiers (`Manifest.identifiers`) and keeps the name of its first backup. If there is no certain match, a
+backup starts a new system: that costs space, while a wrong match lets retention remove another system's
+backups.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def fields_of(address: Address, target: Target, connect: Connect) -> dict[str, s
 
 
 def is_still_primary(backup: Manifest, target: Target, system: System, connect: Connect) -> bool:
-    """Distinguish a clone from a failover: both inherit a replication ID, but a clone's origin lives on.
+    """Distinguish a clone from a failover: both inherit a replication ID, but a clone's origin is still a primary.
 
     The address comes from the store, so it is never sent a password.
     """

@@ -1,11 +1,11 @@
 """`gossamer cluster join`: makes the servers behind a DNS name one healthy cluster, and keeps it healthy.
 
-Owns the rounds: ask DNS, ask all nodes, take the next step, look again. `joining.py` decides what the
-next step is. The agent keeps no files, and needs no rights except those of a client of the servers.
+Owns the rounds: ask DNS, ask all nodes, run the next step, repeat. `joining.py` decides what the next step
+is. The agent keeps no files, and needs no rights except those of a client of the servers.
 
 Several agents may run, but only one makes changes at a time. An agent that wants to make a change first sets
 its own client name on its connections to all nodes. Then it checks whether another agent has done the same.
-Of two agents, the one with the smaller name goes on, and the other one waits. The names vanish with the
+Of two agents, the one with the smaller name continues, and the other one waits. The names vanish with the
 connections, so a killed agent leaves nothing behind.
 """
 
@@ -52,7 +52,7 @@ ANSWER_S: Final = 2.0  # a node that needs longer counts as absent for now
 STEP_S: Final = 30.0
 ROUND_S: Final = 0.3  # between rounds while there is something to do
 NEW_ANSWER_S: Final = 0.3
-THREADS: Final = 32  # most of them wait for addresses where no node is any more
+THREADS: Final = 32  # most of them wait on addresses that no longer have a node
 REASONS_SHOWN: Final = 3
 NAME: Final = "gossamer-join"
 T = TypeVar("T")
@@ -90,7 +90,7 @@ class Agent:
         self.has_warned = False  # about nodes that cannot reach each other
         self.problems: dict[Address, str] = {}  # why an address from DNS did not answer
 
-    # -- looking --------------------------------------------------------------------------------------------
+    # -- reading the state ----------------------------------------------------------------------------------
 
     def look(self) -> None:
         """Ask DNS, then every node that is known from any source."""
@@ -221,10 +221,10 @@ class Agent:
             with suppress(Unreachable, Refused):  # a lost connection has lost its name too
                 member.call("CLIENT", "SETNAME", NAME)
 
-    # -- doing ----------------------------------------------------------------------------------------------
+    # -- making changes -------------------------------------------------------------------------------------
 
     def act(self, step: Step) -> None:
-        """Take a step. Raises Refused, Unreachable and Stop; the next round then looks at the result."""
+        """Run a step. Raises Refused, Unreachable and Stop; the next round then looks at the result."""
         members = self.state.members
         by_id = {member.node_id: member for member in members}
         view = ClusterView(members, self.session.options.access, self.session.connect)
@@ -292,7 +292,7 @@ class Agent:
             self.session.put("")
 
     def round(self) -> bool:
-        """Look at the nodes, and take one step. Returns whether everything is as wanted."""
+        """Read the nodes' state, and run one step. Returns whether everything is as wanted."""
         self.look()
         step = next_step(self.state, self.joining.wanted)
         self.state.is_balancing = isinstance(step, Migrate)

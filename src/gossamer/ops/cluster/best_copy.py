@@ -49,7 +49,7 @@ def is_volatile(view: ClusterView, member: Member) -> bool:
     """Whether a node has keys that neither a replica nor its configured persistence would bring back."""
     if not member.is_primary or view.replicas_of(member.node_id) or not member.databases():
         return False
-    with suppress(Refused):  # the user need not be allowed CONFIG GET
+    with suppress(Refused):  # the user may lack permission for CONFIG GET
         if member.info("persistence").get("aof_enabled") == "0":
             return as_list(member.call("CONFIG", "GET", "save"))[1:] == [b""]
     return False

@@ -1,4 +1,4 @@
-"""`call`, `set-timeout`, `backup` and `where`: one request to all nodes, snapshots, and the place of keys.
+"""`call`, `set-timeout`, `backup` and `where`: one request to all nodes, snapshots, and the location of keys.
 
 Owns the output of these verbs. The snapshots of a backup are transferred as to a replica.
 """

@@ -213,7 +213,7 @@ class Fixer:
         for stray in strays:
             KeyMover(self.session, stray, owner).return_to_owner(slot)
 
-    # -- slots that nobody serves ---------------------------------------------------------------------------
+    # -- uncovered slots ------------------------------------------------------------------------------------
 
     def cover(self) -> None:
         session, view = self.session, self.view

@@ -1,9 +1,9 @@
 """Finds the next step from any state of some nodes towards one healthy cluster, for `gossamer cluster join`.
 
-Owns the decisions, but makes no changes: `agent.py` does. There is no journal: the state after a
-killed run is handled like any other state.
+Owns the decisions, but makes no changes: `agent.py` does. There is no journal: the state after a killed run
+is handled like any other state.
 
-    nodes belong to one family if one of them knows the other; a family with slots is a cluster
+    a family is a set of nodes that know each other, directly or not; a family with slots is a cluster
     no cluster:    wait for the wanted number of nodes, introduce them, assign the slots
     one cluster:   introduce missing nodes: new ones, and those that came back with another address; then give
                    every node a role, and forget nodes that have been dead for long
@@ -73,7 +73,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
 
 
 def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayout) -> str:
-    """Why no new cluster is made yet. The worst mistake would be a second cluster beside a living one."""
+    """Why no new cluster is made yet. The worst mistake would be a second cluster beside a running one."""
     if state.has_lived:
         return "the cluster that was here does not answer"
     if len(members) < wanted.nodes():
@@ -83,7 +83,7 @@ def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayou
     return ""
 
 
-# -- who belongs together -----------------------------------------------------------------------------------
+# -- families -----------------------------------------------------------------------------------------------
 
 
 @dataclass
@@ -146,7 +146,7 @@ def absent_nodes(members: Sequence[Member]) -> dict[str, DiscoveredNode]:
 
 
 def unowned(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
-    """Assign slots that no node owns, neither a living nor a dead one."""
+    """Assign slots that no node owns, not even a dead one."""
     ranges = {found for member in members for node in member.known for found in node.slots}
     owned = {slot for first, last in ranges for slot in range(first, last + 1)}
     missing = [slot for slot in range(SLOTS) if slot not in owned]
@@ -235,7 +235,7 @@ def surplus(primaries: Sequence[Member], count: int) -> list[Member]:
     return ordered[-count:]
 
 
-# -- the dead -----------------------------------------------------------------------------------------------
+# -- dead nodes ---------------------------------------------------------------------------------------------
 
 
 def gone_for_good(state: State, members: Sequence[Member]) -> set[str]:

@@ -51,7 +51,7 @@ class Pace:
         self.keys = fixed_keys or self.least
 
     def record(self, keys: int, took_s: float) -> None:
-        """Adapt to a batch that has been moved, and rest if a latency limit is set."""
+        """Adapt to a batch that has been moved, and sleep if a latency limit is set."""
         if not self.is_fixed:
             if took_s > self.bound_s:
                 self.keys = max(self.least, int(keys * self.bound_s / took_s * 0.8))
@@ -123,7 +123,7 @@ class KeyMover:
 
     @cached_property
     def forms_differ(self) -> bool:
-        """Whether MIGRATE could plant a value that crashes the target; see datatypes/back_lengths.py."""
+        """Whether MIGRATE could send a value that crashes the target; see datatypes/back_lengths.py."""
         infos = [member.info("server") for member in (self.source, self.target)]
         if any("gossamer_version" in info for info in infos):
             return False  # it reads both forms, and asks which one to send

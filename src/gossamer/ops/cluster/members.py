@@ -264,7 +264,7 @@ def dead_nodes(view: ClusterView) -> list[DiscoveredNode]:
 
 
 def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNode) -> None:
-    """Refuse to forget a node that is still needed: it has slots, or living replicas."""
+    """Refuse to forget a node that is still needed: it has slots, or running replicas."""
     if node.slots:
         raise Stop(
             f"[ERR] Node {place(node.address)} still owns {node.slot_count()} slots: gossamer cluster fix first"
@@ -277,7 +277,7 @@ def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNo
 def stay_away(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
     """Watch until gossip cannot bring the nodes back.
 
-    That takes a moment if all nodes were told to forget them, else until nodes would accept them again.
+    That takes a moment if all nodes have run CLUSTER FORGET, else until nodes would accept them again.
     """
     gone = set(node_ids)
     untold = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]

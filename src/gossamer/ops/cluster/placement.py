@@ -124,7 +124,7 @@ def spread_step(shards: Shards) -> Step | None:
         return None
     for primary, replicas in shards:
         if {replica.machine for replica in replicas} == {primary.machine}:
-            for other, theirs in shards:  # one of `theirs` comes over in the next step
+            for other, theirs in shards:  # one of `theirs` moves here in the next step
                 if other.machine != primary.machine and any(m.machine != primary.machine for m in theirs):
                     return attach(replicas[0], other)
     load = Counter(primary.machine for primary, _ in shards)

@@ -192,7 +192,7 @@ def carry_out(
     for shard in shards:
         heir = by_id[shard.heir]
         if not heir.me.slots:
-            for node_id in shard.replicas:  # one that still loads could not be told to follow the heir
+            for node_id in shard.replicas:  # one that is still loading could not be pointed at the successor
                 wait_for_data(session, by_id[node_id], by_id[shard.old])
             replace_primary(session, view, by_id[shard.old], heir)
         for node_id in shard.replicas:

@@ -1,4 +1,4 @@
-"""`rolling`: restarts all nodes, one at a time, while the cluster goes on serving.
+"""`rolling`: restarts all nodes, one at a time, while the cluster continues serving.
 
 Owns the order: replicas first; before a primary is restarted, its best replica takes over. The user's command
 restarts a node. A journal records which nodes are done, so the next run continues after a killed one.

@@ -93,7 +93,7 @@ class ClusterSession:
         self.primary, self.primaries = ("primary", "primaries") if options.valkey else ("master", "masters")
         self.replicas = "replicas" if options.valkey else "slaves"
 
-    # -- speaking -------------------------------------------------------------------------------------------
+    # -- output ---------------------------------------------------------------------------------------------
 
     def print_line(self, text: str = "") -> None:
         """Print a line."""
@@ -124,7 +124,7 @@ class ClusterSession:
         if self.options.json:
             print(json.dumps(self.document, indent=2))
 
-    # -- asking ---------------------------------------------------------------------------------------------
+    # -- prompts --------------------------------------------------------------------------------------------
 
     def ask(self, question: str) -> str | None:
         """Ask a question. Returns the next line of standard input, None at its end."""

@@ -115,9 +115,9 @@ class Mover:
         self.settle(slots, source, target)
 
     def move_batch(self, slots: Sequence[int], keys: KeyMover) -> None:
-        """Move slots key by key. Each node is told about all of them at once, and so syncs nodes.conf once."""
+        """Move slots key by key. Each node gets SETSLOT for all of them at once, and so syncs nodes.conf once."""
         source, target = keys.source, keys.target
-        taken = target.slots()  # by an interrupted run, before the source heard of it
+        taken = target.slots()  # by an interrupted run, before the source was updated
         check_target([slot for slot in slots if slot not in source.me.migrating], source, target)
         balance = Balance(slots, source, target, merges=True)
         demand(
@@ -158,7 +158,7 @@ class Mover:
         self.keys += balance.keys
 
     def settle(self, slots: Sequence[int], source: Member, target: Member) -> None:
-        """Make the target the owner. Tell it first: only it can claim the slots with a new config epoch."""
+        """Make the target the owner. It gets SETSLOT first: only it can claim the slots with a new config epoch."""
         told = [("SETSLOT", slot, "NODE", target.node_id) for slot in slots]
         is_guarded = bool(slots) and could_undo_failover(self.view, target)
         if is_guarded:
@@ -170,7 +170,7 @@ class Mover:
         if is_guarded:
             require_epoch_known(self.view, target)
 
-    # -- telling --------------------------------------------------------------------------------------------
+    # -- progress -------------------------------------------------------------------------------------------
 
     def report(self, slot: int, source: Member, target: Member) -> None:
         if self.style == "lines":

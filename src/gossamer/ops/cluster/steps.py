@@ -113,7 +113,10 @@ class Promote(Step):
 
 @dataclass(frozen=True)
 class Succeed(Step):
-    """Promote the replica of a primary that will never return. Without a majority of the primaries, nobody votes."""
+    """Promote the replica of a primary that will never return.
+
+    Without a majority of the primaries, no election is possible.
+    """
 
     replica: str = ""
     has_majority: bool = True

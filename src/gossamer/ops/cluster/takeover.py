@@ -67,7 +67,7 @@ def knows_role(voter: Member, successor: Member) -> bool:
 
 
 def uninformed_voters(view: ClusterView, successor: Member) -> list[Member]:
-    """The primaries that would refuse their vote, because they have not heard whose replica the heir is."""
+    """The primaries that would refuse their vote, because they do not know the successor's primary yet."""
     return [voter for voter in voters_of(view) if not knows_role(voter, successor)]
 
 
@@ -81,12 +81,14 @@ def is_linked(member: Member, other: Member) -> bool:
 def has_later_epoch(voter: Member, successor: Member) -> bool:
     try:
         return voter.figure("cluster_current_epoch") > successor.figure("cluster_current_epoch")
-    except Refused:  # the user need not be allowed CLUSTER INFO
+    except Refused:  # the user may lack permission for CLUSTER INFO
         return False
 
 
 def share_of_votes(view: ClusterView, successor: Member) -> float:
-    """The share of the reachable primaries that would get the heir's request, grant it, and get their vote back."""
+    """The share of the reachable primaries that would get the successor's request, grant it, and get their
+    vote back.
+    """
     voters = voters_of(view)
     willing = [
         voter
@@ -107,7 +109,7 @@ def wait_for_voters(session: ClusterSession, view: ClusterView, successor: Membe
         wait_for(lambda: share_of_votes(view, successor) > 0.5, session.options.wait_s - MANUAL_FAILOVER_S)
 
 
-# -- the heir's last election -------------------------------------------------------------------------------
+# -- the successor's last election --------------------------------------------------------------------------
 
 
 def election_delay_s(successor: Member) -> float:
@@ -117,7 +119,7 @@ def election_delay_s(successor: Member) -> float:
     if product == "gossamer" or (product == "valkey" and release >= (8, 1)):
         return 0.0
     timeout_s = DEFAULT_NODE_TIMEOUT_S
-    with suppress(Refused):  # the user need not be allowed these commands
+    with suppress(Refused):  # the user may lack permission for these commands
         if not successor.figure("cluster_stats_messages_auth-req_sent"):
             return 0.0
         match as_list(successor.call("CONFIG", "GET", "cluster-node-timeout")):
@@ -131,7 +133,7 @@ def replica_for_s(successor: Member) -> int:
     fields = successor.info("replication")
     if fields.get("master_link_status") != "up":
         return max(number_in(fields, "master_link_down_since_seconds") - 1, 0)
-    with suppress(Refused):  # the user need not be allowed it
+    with suppress(Refused):  # the user may lack permission for it
         if age := re.search(r" age=(\d+) ", text_of(successor.call("CLIENT", "LIST", "TYPE", "master"))):
             return max(int(age[1]) - 1, 0)  # the difference of two whole seconds
     return 0
@@ -155,8 +157,9 @@ class Takeover:
         self.spare_s = session.options.wait_s  # what is left of the limit for delays
 
     def run(self) -> None:
-        # Redis keeps the votes of a won election for the first half of the delay. Asked then, it declares itself
-        # the primary without a new epoch, and the writes that it takes are lost. A forced attempt pauses no writes.
+        # Redis keeps the votes of a won election for the first half of the delay. Asked then, it declares
+        # itself the primary without a new epoch, and the writes that it accepts are lost. A forced attempt
+        # pauses no writes.
         delay_s = election_delay_s(self.successor) / (2 if self.is_forced else 1)
         if delay_s and self.wait_for_election(delay_s - replica_for_s(self.successor)):
             return
@@ -178,7 +181,7 @@ class Takeover:
                     return
 
     def wait_for_election(self, delay_s: float) -> bool:
-        """Wait until the heir can begin an election. Returns whether it has taken over by itself meanwhile."""
+        """Wait until the successor can begin an election. Returns whether it has taken over by itself meanwhile."""
         if delay_s <= 0:
             return False
         reason = f"its last election may be too recent for another {math.ceil(delay_s)} s"
@@ -189,7 +192,7 @@ class Takeover:
         return wait_for(self.is_done, delay_s)
 
     def ask(self) -> bool:
-        """Whether the heir has begun an attempt."""
+        """Whether the successor has begun an attempt."""
         try:
             self.successor.cluster("FAILOVER", *(["FORCE"] if self.is_forced else []))
         except Refused as error:  # a replica that has just restarted has no link yet
@@ -208,7 +211,7 @@ class Takeover:
         return successor.is_primary and (member is successor or not member.is_primary) and self.view.agrees()
 
     def is_pending(self) -> bool:
-        """Whether the heir is still a replica. False if it cannot say."""
+        """Whether the successor is still a replica. False if that cannot be determined."""
         try:
             self.successor.read()
         except Refused:

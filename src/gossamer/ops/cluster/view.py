@@ -177,7 +177,10 @@ def join_member(address: Address, access: Access, connect: Connect) -> Member:
 
 
 class ClusterView:
-    """The members: first the node that was asked first, the others in its order. `absent`: silent nodes."""
+    """The members: first the node that was asked first, the others in its order.
+
+    `absent`: nodes that do not answer.
+    """
 
     def __init__(self, members: Sequence[Member], access: Access, connect: Connect) -> None:
         self.members = list(members)
@@ -218,7 +221,7 @@ class ClusterView:
         for member in self.members:
             member.read()
 
-    # -- who is who -----------------------------------------------------------------------------------------
+    # -- finding members ------------------------------------------------------------------------------------
 
     def primaries(self) -> list[Member]:
         return [member for member in self.members if member.is_primary]

@@ -365,7 +365,7 @@ class Connection:
         return replies
 
     def receive_bytes(self, limit: int = READ_BYTES) -> bytes:
-        """The next raw bytes, for data that is no reply (a snapshot, the replication stream)."""
+        """The next raw bytes, for data that is not a reply (a snapshot, the replication stream)."""
         try:
             data = self.socket.recv(limit)
         except OSError as error:
@@ -425,8 +425,11 @@ def login_error(refused: Refused, password: str) -> Refused:
 
 
 def send_large(connection: Connection, words: Sequence[Word]) -> None:
-    """Everything up to the large word's length goes in one write. If a length above its limit arrives later than the
-    start of the request, Redis 8.8 neither replies nor closes the connection."""
+    """Everything up to the large argument's length goes in one write.
+
+    If a length above its limit arrives later than the start of the request, Redis 8.8 neither replies nor
+    closes the connection.
+    """
     connection.check_write(text_of(words[0]))
     pending = b"*%d\r\n" % len(words)
     for word in words:

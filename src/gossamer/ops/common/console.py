@@ -17,7 +17,7 @@ def printable(text: str, encoding: str = "utf-8") -> str:
 
 
 def escaped(character: str) -> str:
-    """Escape one character. A byte that is no text, which Python stores as a surrogate, shows its value."""
+    """Escape one character. A byte that is not valid text, which Python stores as a surrogate, shows its value."""
     code = ord(character)
     return (
         f"\\x{code - 0xDC00:02x}"

@@ -125,8 +125,8 @@ def read_cluster(connection: Connection) -> System:
 def managed_cluster(connection: Connection, server: dict[str, str]) -> System | None:
     """The cluster of a service that offers the cluster protocol, whatever mode its INFO reports.
 
-    Taken for a single server, it would be read in part. A server that names its executable in INFO is no proxy,
-    and is spared a command that would count as an error.
+    Mistaken for a single server, it would be read in part. A server that names its executable in INFO is not
+    a proxy, so it is not sent a command that would count as an error.
     """
     if server.get("executable", "").startswith("/"):
         return None
@@ -136,7 +136,7 @@ def managed_cluster(connection: Connection, server: dict[str, str]) -> System | 
         if error.is_denial() or error.code() in ("LOADING", "BUSY"):
             return None
         raise
-    with suppress(Unreachable):  # the text is no list of nodes
+    with suppress(Unreachable):  # the text is not a list of nodes
         system = System("cluster", shards_of(parse_nodes(nodes, connection.address)))
         if sum(bool(shard.primary.slots) for shard in system.shards) > 1:
             return system
@@ -151,7 +151,7 @@ def is_other_cluster(view: System, node: DiscoveredNode) -> bool:
 def parse_nodes(text: str, asked: Address) -> list[DiscoveredNode]:
     """Parse the reply to CLUSTER NODES. `asked` replaces the address of a node that does not know its own.
 
-    Raises Unreachable if the text makes no sense: the server is then no cluster node.
+    Raises Unreachable if the text is invalid: the server is then not a cluster node.
     """
     nodes = []
     for line in text.splitlines():
@@ -257,7 +257,7 @@ def replication_fields(connection: Connection) -> dict[str, str]:
 def is_unrelated(replica: dict[str, str], primary: dict[str, str]) -> bool:
     """Whether a supposed replica shares no replication ID with its primary, by the INFO of both.
 
-    A replica without a link may be waiting for its first snapshot, so it is not judged.
+    A replica without a link may be waiting for its first snapshot, so it is not checked.
     """
     ours, theirs = (
         {fields.get(name, NO_HISTORY) for name in ("master_replid", "master_replid2")} - {NO_HISTORY}

@@ -1,7 +1,8 @@
 """Classifies the error replies of servers.
 
-Managed services and proxies each have their own words for a command that they do not offer. So the errors that
-pass are listed here, and every other error counts as a denial, after which a tool may try another method.
+Managed services and proxies each have their own error text for a command that they do not offer. So the
+temporary errors are listed here, and every other error counts as a denial, after which a tool may try another
+method.
 """
 
 from __future__ import annotations

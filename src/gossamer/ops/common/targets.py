@@ -81,12 +81,15 @@ def without_passwords(text: str) -> str:
 
 
 def shown_name(name: str) -> str:
-    """A name that is no secret, for a message. Quotes keep `host:26379/mymaster` from being masked as a password."""
+    """A name that is not secret, for a message.
+
+    Quotes keep `host:26379/mymaster` from being masked as a password.
+    """
     return name if without_passwords(name) == name else f"'{name}'"
 
 
 class PlaceError(Exception):
-    """Something is wrong with a place that the user named; the text contains no password."""
+    """Something is wrong with a location that the user named; the text contains no password."""
 
     def __init__(self, text: str) -> None:
         super().__init__(without_passwords(text))
@@ -155,7 +158,7 @@ class Target:
     database: int = 0
     sentinel_name: str = ""  # the seeds are Sentinels, and this is the primary's name
     name: str = ""  # its entry in the targets file
-    names_database: bool = False  # tells redis://host/0 from redis://host
+    names_database: bool = False  # distinguishes redis://host/0 from redis://host
 
     @property
     def read_only(self) -> bool:
@@ -368,7 +371,8 @@ def check_entry(entry: dict[str, Any], where: str) -> None:
     for key, value in entry.items():
         if type(value) is not ENTRY_TYPES[key]:
             problem = f"{where}: {key} must be {TYPE_NAMES[ENTRY_TYPES[key]]}"
-            if key != "tls" or value not in ("true", "yes", 1, 0):  # these have always meant what they say
+            # These strings have always been accepted as booleans.
+            if key != "tls" or value not in ("true", "yes", 1, 0):
                 raise TargetError(problem)
             print_error(f"warning: {problem}")
     seeds = entry.get("seeds")

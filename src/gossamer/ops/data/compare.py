@@ -1,7 +1,8 @@
 """Compares two data sets by content.
 
-One pass over each side finds the suspects. A live side keeps changing, so suspects are read again, on both
-sides within a moment, until they are equal or the rounds are used up. Nothing is held in memory for each key.
+One skip each side finds the suspects: keys that may differ. A live side keeps changing, so suspects are read
+again, on both sides within a moment, until they are equal or the rounds are used up. Nothing is held in
+memory for each key.
 """
 
 from __future__ import annotations
@@ -72,7 +73,10 @@ class Suspect:
 
 
 def summary_of(entry: Entry) -> tuple[Any, ...]:
-    """The digest of an entry. A small value stands for itself: it is decoded only if the other side differs."""
+    """The digest of an entry.
+
+    A small value is kept as its own digest: it is decoded only if the other side differs.
+    """
     if len(entry.value) <= UNDECODED_BYTES:
         return (False, entry.value_type, entry.value, entry.expire_at_ms)
     return (True, *digest_of(entry))
@@ -101,7 +105,7 @@ class Comparison:
         self.shifts_ms: dict[int, int] = {}
         self.source_keys = 0
         self.target_keys = 0
-        self.expired = 0  # on one side only, because their time has come
+        self.expired = 0  # on one side only, because they have expired
         self.settled = 0  # equal when they were read again
 
     def moment_ms(self) -> int:

@@ -151,7 +151,7 @@ class Destination:
         self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
 
     def expect(self, entry: Entry) -> None:
-        """Note that the target must have this key."""
+        """Record that the target must have this key."""
         self.stored.add((entry.db_index, entry.key), ends_ms(entry))
         self.expected[entry.db_index] += 1
 

@@ -119,7 +119,7 @@ class Digester(ElementVisitor):
         if self.kind == KIND_ZSET:
             value = b"%r" % (
                 float(value) + 0.0
-            )  # servers spell scores differently, and may drop the sign of -0
+            )  # servers format scores differently, and may drop the sign of -0
         item = hash(b"%d %b%b" % (len(name), name, value))
         if expire_at_ms:
             self.fields[item] = expire_at_ms

@@ -25,7 +25,7 @@ REPLAY_SEQUEL: Final = "slots moved between the snapshots of this backup; `gossa
 
 
 def sequel_of(source: Input) -> str:
-    """Describe the data that follows a snapshot. Padding and the end mark of a diskless sync are no data."""
+    """Describe the data that follows a snapshot. Padding and the end mark of a diskless sync do not count."""
     first = b"" if source.at_end() else source.read_exactly(1)
     if first in (b"*", b"#"):
         return AOF_SEQUEL
@@ -65,7 +65,7 @@ class Extras:
         self.libraries: dict[bytes, bytes] = {}  # name -> code
         self.modules: dict[tuple[bytes, bool], ModuleRecord] = {}
         self.omitted: set[bytes] = set()
-        self.continued: set[bytes] = set()  # the names of files with a sequel
+        self.continued: set[bytes] = set()  # the names of files in which more data follows the snapshot
         self.conflicts: set[bytes] = set()
 
     def add_library(self, code: bytes) -> None:

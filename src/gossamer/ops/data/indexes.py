@@ -76,9 +76,9 @@ def run(link: RouterLink, argv: list[bytes], replaces: bool) -> bool:
 
 
 def is_defined_by(link: RouterLink, create: list[bytes]) -> bool:
-    """No command returns an index's definition, so a twin is created and both are described by the same server."""
+    """No command returns an index's definition, so a copy is created and both are described by the same server."""
     options = create[2:]
-    if b"TEMPORARY" in options[: options.index(b"SCHEMA")]:  # a twin left behind would delete the documents
+    if b"TEMPORARY" in options[: options.index(b"SCHEMA")]:  # a copy left behind would delete the documents
         at = options.index(b"TEMPORARY")
         del options[at : at + 2]
     drop_indexes({PROBE}, link)

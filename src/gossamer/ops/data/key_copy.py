@@ -14,7 +14,7 @@ from gossamer.ops.data.writer import KeyWriter
 def copy_keys(
     source: Connection, target: Connection, db_index: int, keys: Sequence[bytes], replaces: bool
 ) -> None:
-    """Copy keys to a node that owns or imports their slots. Raises DataError unless all arrive whole.
+    """Copy keys to a node that owns or imports their slots. Raises DataError unless all arrive intact.
 
     It uses connections of its own, so a WATCH on `source` stays in force. Nothing is deleted.
     """

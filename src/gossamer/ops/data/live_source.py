@@ -59,7 +59,10 @@ class LiveSource:
         self.info: dict[str, str] = {}  # of the node being read, from just before its snapshot
 
     def read_shard(self, shard: Shard, take: Callable[[DiscoveredNode, Readable], T]) -> T:
-        """Call `take` with the snapshot of one node after another, until it succeeds. It then owns the snapshot."""
+        """Call `consume` with the snapshot of one node after another, until it succeeds.
+
+        It then owns the snapshot.
+        """
         primary = shard.primary
         problems: list[Exception] = []
         for node in (
@@ -80,7 +83,7 @@ class LiveSource:
         raise problems[-1]
 
     def read_retrying(self, node: DiscoveredNode, take: Callable[[DiscoveredNode, Readable], T]) -> T:
-        """A server drops a reader that stands still for `repl-timeout`, as one does that waits for its store."""
+        """A server drops a reader that stalls for `repl-timeout`, as one does that waits for its store."""
         for _ in range(ATTEMPTS - 1):
             try:
                 return self.read_node(node, take)
@@ -155,7 +158,7 @@ class Checked:
         try:
             data = data or self.snapshot.read(size)
         except DataError:
-            self.layout.check_unchanged()  # the better explanation
+            self.layout.check_unchanged()  # if the layout changed, report that instead
             raise
         if not data and self.is_last:
             self.layout.check_unchanged()

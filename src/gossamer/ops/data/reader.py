@@ -78,7 +78,7 @@ def released_form(entry: Entry) -> Entry:
 
 
 class DataReader:
-    """One pass over a data set. Entries come with their database in the target.
+    """One skip a data set. Entries come with their database in the target.
 
     `index` is the part of the current entry. `extras` is complete when `entries` has ended.
     """

@@ -130,7 +130,7 @@ class Router:
         """Find out again which nodes there are."""
 
     def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
-        """Take note of a redirection. Returns whether the error is one to follow."""
+        """Record a redirection. Returns whether the error is one to follow."""
         return False
 
     def on_primaries(self, action: Callable[[RouterLink], T]) -> dict[Address, T]:
@@ -172,7 +172,8 @@ class Router:
                 is_begun = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
                 if request.drops >= DROPS_MAX or (is_begun and not is_repeatable):
                     raise Interrupted(f"key {key_text(request.key)}: {request.problem}")
-            if attempt >= DROPS_MAX and time.monotonic() > deadline_s:  # one slow attempt is no verdict
+            # One slow attempt is not enough to give up.
+            if attempt >= DROPS_MAX and time.monotonic() > deadline_s:
                 raise DataError(f"key {key_text(requests[0].key)}: {requests[0].problem}")
             if attempt:
                 time.sleep(PAUSE_S)

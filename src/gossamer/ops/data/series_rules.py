@@ -1,4 +1,7 @@
-"""Redis's DUMP leaves out the compaction rules of a time series. Whoever reads keys that way must recover them."""
+"""Redis's DUMP leaves out the compaction rules of a time series.
+
+Code that reads keys that way must recover them.
+"""
 
 from typing import Any, Final
 

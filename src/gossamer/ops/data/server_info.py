@@ -1,6 +1,6 @@
-"""What a server says about its data: key counts, function libraries, search indexes.
+"""What a server reports about its data: key counts, function libraries, search indexes.
 
-Invariant: an error reply is never taken for "there are none".
+Invariant: an error reply is never mistaken for "there are none".
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ def search_indexes_of(server: ServerInfo) -> list[bytes]:
 
 
 def search_data_of(server: ServerInfo) -> list[bytes]:
-    """Describes the search data that SCAN cannot read. Only Gossamer tells whether it has dictionaries."""
+    """Describes the search data that SCAN cannot read. Only Gossamer reports whether it has dictionaries."""
     found = [b"search index " + name for name in search_indexes_of(server)]
     if number_in(info_of(server, "modules"), "search_aux_types") > bool(found):
         found.append(b"search dictionaries or indexes that are not loaded")

@@ -54,7 +54,7 @@ def data_shards(system: System) -> list[Shard]:
 
 
 def candidates(shard: Shard) -> list[DiscoveredNode]:
-    """The nodes that can give the snapshot. Replicas come first, to spare the primary."""
+    """The nodes that can give the snapshot. Replicas come first, to keep load off the primary."""
     attached = [node for node in shard.replicas if node.is_connected and not node.is_failing()]
     return [*attached, shard.primary]
 
@@ -92,7 +92,7 @@ def own_view(node: DiscoveredNode, access: Access, connect: Connect) -> list[Dis
         with connect(node.address, access) as connection:
             view = read_cluster(connection)
     except Unreachable:
-        return []  # whoever needs the node reports that, or waits for its replica
+        return []  # code that needs the node reports that, or waits for its replica
     if is_other_cluster(view, node):
         raise DataError(f"{node.address}: {OTHER_SERVER}")
     return view.nodes()
@@ -155,7 +155,10 @@ class Layout:
         return sorted(filter(any, slots)), self.imported
 
     def epochs(self) -> dict[str, int]:
-        """Those that a slot raises when it comes back. Equal ones are left out: they are about to change anyway."""
+        """The config epochs, which reveal a slot that moved away and back.
+
+        Equal ones are left out: they are about to change.
+        """
         nodes = [shard.primary for shard in self.shards]
         counts = Counter(node.config_epoch for node in nodes)
         return {n.node_id: n.config_epoch for n in nodes if n.slots and counts[n.config_epoch] == 1}

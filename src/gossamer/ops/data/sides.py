@@ -1,4 +1,4 @@
-"""The two sides of a comparison, and which nodes of a live system stand for one."""
+"""The two sides of a comparison, and which nodes of a live system represent one."""
 
 from __future__ import annotations
 
@@ -69,8 +69,8 @@ def live_side(
 ) -> Iterator[Side]:
     """The primaries of a system, read by SCAN if possible: that makes no server fork.
 
-    A replica that is named directly is read itself, or comparing it with its primary would prove nothing. In a
-    cluster any node stands for all, unless its `shard` is given.
+    A replica that is named directly is read itself, or comparing it with its primary would prove nothing. In
+    a cluster any node represents all, unless its `shard` is given.
     """
     source = LiveSource(target, connect, print_line)
     source.scope = scope

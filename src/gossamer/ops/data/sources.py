@@ -1,4 +1,4 @@
-"""Finds and reads snapshots: one syntax for their places, and one way to read them, for all tools.
+"""Finds and reads snapshots: one syntax for their locations, and one way to read them, for all tools.
 
 Owns the syntax, the decompression, and which node of a live system is asked. Must not know what a snapshot
 holds.
@@ -66,7 +66,7 @@ class SourceError(PlaceError):
 
 
 class NothingThere(SourceError):
-    """The place could be examined, and has no snapshot."""
+    """The location is accessible, and has no snapshot."""
 
 
 class SourceStream:
@@ -202,7 +202,7 @@ class Source:
 def sources_of(
     words: Sequence[str], access: Access | None = None, connect: Connect = Connection
 ) -> list[Source]:
-    """The snapshots that the words name, in the same order. Raises SourceError."""
+    """The snapshots that the arguments name, in the same order. Raises SourceError."""
     sources: list[Source] = []
     for word in words:
         found = list(sources_of_word(word, access, connect))
@@ -276,7 +276,7 @@ def objects(url: str) -> Iterator[Source]:
     """The object at an address, or all objects that match its last part."""
     store, path = open_store(url)
     retries = Retries(url)
-    if is_signed(url):  # valid for one GET request, so there is no asking for its size
+    if is_signed(url):  # valid for one GET request, so its size cannot be requested
         yield Source(url.partition("?")[0], -1, lambda: ObjectReader(store, path, retries))
         return
     if path and url.endswith("/"):

@@ -1,4 +1,7 @@
-"""Parses a replication stream into writes, each with its database. A transaction comes whole or not at all."""
+"""Parses a replication stream into writes, each with its database.
+
+A transaction is delivered completely or not at all.
+"""
 
 from __future__ import annotations
 

@@ -296,7 +296,10 @@ class KeyWriter:
         self.ledger.losses.add(what, label(entry.db_index, entry.key))
 
     def write_pieces(self, entry: Entry, lacks_permission: bool = False) -> None:
-        """`lacks_permission`: for RESTORE. If it is lacking here too, the other keys would fare no better."""
+        """`lacks_permission` refers to RESTORE.
+
+        If these commands are denied too, they would be for all other keys.
+        """
         if entry.value_type == TYPE_MODULE_2:
             module = module_type_name(Input(entry.value).unsigned()).decode()
             self.reject(entry, f"module values ({module}) that the target does not accept")

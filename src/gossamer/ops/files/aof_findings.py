@@ -2,8 +2,8 @@
 
 Owns the counts, the offset up to which a file can be kept, and the search for commands after the damage. Must
 not know manifests, nor how findings are shown. `persistence/aof_format.py` decides which bytes are valid, so
-that a file is sound here exactly if a server can parse it. A nested MULTI and an EXEC without
-MULTI are damage here, as for redis-check-aof.
+that a file is valid here exactly if a server can parse it. A nested MULTI and an EXEC without MULTI are
+damage here, as for redis-check-aof.
 
 Where a damaged file is cut:
 
@@ -12,8 +12,7 @@ Where a damaged file is cut:
     checksum covers
     other damage        after the last complete unit before the damage
 
-Invariants: `keep_bytes` never ends inside an item or a unit. Bytes that a checksum proves wrong are not
-kept.
+Invariants: `keep_bytes` never ends inside an item or a unit. Bytes that a checksum proves wrong are not kept.
 """
 
 import re
@@ -56,9 +55,9 @@ _NAME: Final = re.compile(rb"[A-Za-z][A-Za-z0-9._|-]*\Z")
 class Fault:
     """What is wrong. A cut at `keep_bytes` keeps `keep_commands`, and loses `lost_commands` complete ones.
 
-    Everything up to `readable_bytes` can be read. This is more than `keep_bytes` if a checksum puts a part
-    of it in doubt. At least `found_commands` of the lost commands follow the damage, from `found_offset` on;
-    there may be more, since the search skips what it cannot read.
+    Everything up to `readable_bytes` can be read. This is more than `keep_bytes` if a part of it fails its
+    checksum. At least `found_commands` of the lost commands follow the damage, from `found_offset` on; there
+    may be more, since the search skips what it cannot read.
     """
 
     kind: str
@@ -104,7 +103,7 @@ class AofFindings:
 
 
 class AofScan:
-    """One pass over a file."""
+    """One skip a file."""
 
     def __init__(self, file: BinaryIO, name: str, size_bytes: int, progress: Progress) -> None:
         self.file = file
@@ -288,7 +287,7 @@ class AofScan:
         return text
 
 
-# -- behind the damage --------------------------------------------------------------------------------------
+# -- after the damage ---------------------------------------------------------------------------------------
 
 
 @dataclass

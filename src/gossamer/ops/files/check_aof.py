@@ -1,7 +1,7 @@
 """`gossamer check-aof`: reports what an append only data set holds or what is wrong, and cuts off a torn end.
 
-Owns what a path stands for (a file, a manifest, a directory), what the manifest requires, the texts, and the
-exit status. `aof_findings.py` examines a single file, and `aof_repair.py` changes it.
+Owns resolving a path (a file, a manifest, a directory), what the manifest requires, the texts, and the exit
+status. `aof_findings.py` examines a single file, and `aof_repair.py` changes it.
 
 Invariant: only the last file of a data set is ever cut. Files after a cut would apply to the wrong data.
 """
@@ -45,7 +45,7 @@ class Member:
 
 @dataclass
 class DataSet:
-    """The files that a path stands for, in loading order."""
+    """The files that a path refers to, in loading order."""
 
     manifest_path: str = ""
     members: list[Member] = field(default_factory=list)
@@ -62,11 +62,11 @@ class CheckAofOptions:
     keep_unverified: bool = False
 
 
-# -- what a path stands for ---------------------------------------------------------------------------------
+# -- resolving a path ---------------------------------------------------------------------------------------
 
 
 def find_data_set(path: str) -> DataSet:
-    """The data set that a path stands for. Raises CheckError and ManifestError."""
+    """The data set that a path refers to. Raises CheckError and ManifestError."""
     if os.path.isdir(path):
         return read_data_set(manifest_in(path))
     file, _ = open_file(path)
@@ -151,7 +151,7 @@ def check(
     ask: Callable[[str], str],
     now_ms: int = -1,
 ) -> bool:
-    """Check a data set, and cut it if the user wants and confirms that. Returns whether it is sound then.
+    """Check a data set, and cut it if the user wants and confirms that. Returns whether it is valid then.
 
     Raises CheckError, ManifestError and OSError.
     """
@@ -209,7 +209,7 @@ def advice(data_set: DataSet, faulty: list[Member]) -> str:
     )
 
 
-# -- the words ----------------------------------------------------------------------------------------------
+# -- output -------------------------------------------------------------------------------------------------
 
 
 def member_lines(member: Member) -> list[str]:
@@ -347,7 +347,7 @@ def fix(
     findings = faulty[0].findings
     assert findings is not None and findings.fault is not None
     fault = findings.fault
-    # No server would load a torn end anyway. To lose more than that, the user must type a whole word.
+    # No server would load a torn end anyway. To lose more than that, the user must type "yes" in full.
     careful = fault.kind == DAMAGED or fault.found_commands > 0
     keep_bytes = fault.readable_bytes if options.keep_unverified else fault.keep_bytes
     request = CutRequest(faulty[0].path, findings.size_bytes, keep_bytes, options.backup, careful)
@@ -402,7 +402,7 @@ def agree_and_cut(
     print_line: Callable[[str], None],
     ask: Callable[[str], str],
 ) -> bool:
-    """Ask the user, cut, and check the file again. Returns whether the data set is sound then."""
+    """Ask the user, cut, and check the file again. Returns whether the data set is valid then."""
     lost_bytes = request.size_bytes - request.keep_bytes
     print_line(
         f"This will shrink {request.path} from {request.size_bytes} bytes, with {lost_bytes} bytes, to "
@@ -428,7 +428,7 @@ def agree_and_cut(
 
 
 def run(path: str, options: CheckAofOptions, show_progress: bool | None = None) -> int:
-    """Returns 0 if the data set is sound or was repaired, 1 otherwise."""
+    """Returns 0 if the data set is valid or was repaired, 1 otherwise."""
     try:
         return 0 if check(path, options, Progress(sys.stderr, show_progress), print_line, ask) else 1
     except ManifestError as fault:

@@ -56,7 +56,7 @@ def number_of(count: int, one: str, many: str = "") -> str:
     return f"{count:,} {one if count == 1 else many or one + 's'}"
 
 
-# -- the words ----------------------------------------------------------------------------------------------
+# -- output -------------------------------------------------------------------------------------------------
 
 
 def content_lines(findings: RdbFindings) -> list[str]:
@@ -157,7 +157,7 @@ def not_rdb_hint(head: bytes) -> list[str]:
 def check_rdb(
     path: str, progress: Progress, print_line: Callable[[str], None], salvage: str = "", now_ms: int = -1
 ) -> bool:
-    """Check a file and print the result. Returns whether it is sound. Raises CheckError and OSError."""
+    """Check a file and print the result. Returns whether it is valid. Raises CheckError and OSError."""
     file, size_bytes = open_file(path)
     with file:
         progress.begin(os.path.basename(path), size_bytes)

@@ -59,14 +59,14 @@ TARGETS: Final = {
     "valkey-9.2": 81,
 }
 KEPT_AUX: Final = ("redis-ver", "valkey-ver", "redis-bits", "ctime")
-BOOKKEEPING: Final = "streams without"  # losses of counters and times, which leave entries and groups whole
+BOOKKEEPING: Final = "streams without"  # losses of counters and times, which leave entries and groups intact
 # Scripts rely on convert and merge to list these losses and succeed.
 DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE, LOST_PROTECTION)
 ANY_LOSS: Final = ("",)
 DUPLICATES: Final = ("refuse", "first", "last")
 
 Ranges = Sequence[tuple[int, int]]
-Accepted = tuple[str, ...]  # the losses that are no error, by the beginning of their descriptions
+Accepted = tuple[str, ...]  # the losses that are not errors, by the beginning of their descriptions
 
 
 def target_version(name: str) -> int:
@@ -191,7 +191,7 @@ def form_like(source: Source) -> int:
             reader = EntryReader(stream.read, False, Discarding())
             reader.batch(1)
         except CorruptError:
-            return UNKNOWN  # the pass over the file reports it
+            return UNKNOWN  # the skip the file reports it
         return int(form_of_file(reader.version(), dict(reader.aux())))
 
 

@@ -1,7 +1,7 @@
 """Finds what an RDB file holds, and where it is damaged: in one pass, with one key in memory at a time.
 
 Owns the counts, and the description of the damage. Must not know how the file was opened, nor how the
-findings are shown. `rdb/reader.py` reads the file, so a file is sound here exactly if a server loads it. One
+findings are shown. `rdb/reader.py` reads the file, so a file is valid here exactly if a server loads it. One
 exception: keys that occur twice in a database are not found, since that would need memory for each key.
 """
 

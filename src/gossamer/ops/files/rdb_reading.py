@@ -54,13 +54,13 @@ class Selection:
 
 
 class FormatAwareHandler(Protocol):
-    """A passer that must know whether Valkey wrote the file."""
+    """A RawValueHandler that must know whether Valkey wrote the file."""
 
     is_valkey_file: bool
 
 
 class Head(Visitor):
-    """Collects what stands before the keys in a snapshot."""
+    """Collects what precedes the keys in a snapshot."""
 
     def __init__(self, forms: FormatAwareHandler, on_writer: Callable[[bool], None] | None = None) -> None:
         self.forms = forms
@@ -113,7 +113,10 @@ class OneDatabase(RawValueHandler):
 
 
 def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progress: Progress) -> None:
-    """Pass a whole snapshot through a passer. Raises ToolError for damage, SourceError if reading fails."""
+    """Pass a whole snapshot through a RawValueHandler.
+
+    Raises ToolError for damage, SourceError if reading fails.
+    """
     if source.database >= 0:
         raw_handler = OneDatabase(raw_handler, head, source.database)
     progress.begin(os.path.basename(source.name), source.size_bytes)
@@ -153,7 +156,7 @@ def measure_source(
     in_detail: bool = False,
     server: str = "auto",
 ) -> Head:
-    """Call a visitor for every key of a snapshot. Returns what stood before the keys."""
+    """Call a visitor for every key of a snapshot. Returns what preceded the keys."""
     measurer = Measurer(visitor, server == "valkey", in_detail, keys)
 
     def on_writer(is_valkey: bool) -> None:

@@ -241,7 +241,7 @@ def row_object(row: Row) -> dict[str, int]:
 
 
 def report_object(report: Report) -> dict[str, object]:
-    """The whole report as values for JSON. Bytes that are no text are written as \\xNN."""
+    """The whole report as values for JSON. Bytes that are not valid text are written as \\xNN."""
     rows = report.rows
     return {
         "sources": report.sources,

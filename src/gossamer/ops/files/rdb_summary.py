@@ -1,7 +1,7 @@
 """Summarises snapshots on all cores: a process for each file; several for a large one, which share its keys.
 
-Owns the division of the work. Must not know what the totals are for. Sources that are no local files are read
-in this process, one after the other: a live system should not get requests from all cores at once.
+Owns the division of the work. Must not know what the totals are for. Sources that are not local files are
+read in this process, one after the other: a live system should not get requests from all cores at once.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ HANDOVER_STEP_S: Final = 15.0  # Sentinels read a replica's priority every 10 s
 
 
 class GroupPod(ReplicatedPod):
-    """A primary or a replica, as the Sentinels say."""
+    """A primary or a replica, as the Sentinels decide."""
 
     def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
         super().__init__(release, pod, stop)

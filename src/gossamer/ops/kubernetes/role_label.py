@@ -86,7 +86,7 @@ class RoleLabel:
             self.become_primary()
         if self.disconnect_s and now_s > self.disconnect_s:
             self.disconnect_s = 0.0
-            if role == "slave":  # clients that came through the primary's Service would get READONLY for ever
+            if role == "slave":  # clients that came through the primary's Service would get READONLY forever
                 self.call("CLIENT", "KILL", "TYPE", "normal")
 
     def set(self, value: str) -> None:

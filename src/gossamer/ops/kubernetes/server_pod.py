@@ -83,7 +83,7 @@ class ServerPod(Supervisor):
         log("loaded the renewed certificate")
 
     def drain(self, end_s: float) -> None:
-        """There is nobody to hand over to."""
+        """There is no peer to hand over to."""
 
 
 class ReplicatedPod(ServerPod):
@@ -190,7 +190,7 @@ class ClusterPod(ReplicatedPod):
             log(f"handed over to {successor.hostname}")
 
     def stop_primary(self) -> None:
-        """The node's own shutdown would promote a replica that is stopping too, which then takes writes alone."""
+        """The node's own shutdown would promote a replica that is stopping too, which then accepts writes alone."""
         self.call("CLIENT", "PAUSE", int(1000 * self.pod.stop_within_s), "WRITE")
         replicas = self.replicas()
 

@@ -1,4 +1,5 @@
-"""The life of a pod with a server or a Sentinel: wait until it is safe to start, start, watch, prepare the stop.
+"""The lifecycle of a pod with a server or a Sentinel: wait until it is safe to start, start, watch, prepare
+the stop.
 
 Owns the child process, the connection to it, and its users. Subclasses decide.
 """
@@ -74,7 +75,7 @@ class Supervisor:
         raise NotImplementedError
 
     def check(self) -> str:
-        """Look after the running child. Returns why the pod is not ready."""
+        """Check the running child. Returns why the pod is not ready."""
         raise NotImplementedError
 
     def use_password(self, password: str) -> None:
@@ -146,7 +147,7 @@ class Supervisor:
         return [address for address in everybody if address.host != self.pod.name]
 
     def check_address(self) -> None:
-        """While DNS has this address cached for a deleted peer, the others would take this pod for that one."""
+        """While DNS has this address cached for a deleted peer, the others would mistake this pod for that one."""
         siblings = [peer for peer in self.peers() if peer.port == self.local.port]
         for peer, found in zip(siblings, in_parallel(lambda a: addresses_of(a.host), siblings), strict=True):
             if self.pod.ip in found:

@@ -1,4 +1,4 @@
-"""Alerts: sentences that say what is wrong, why, and what helps.
+"""Alerts: sentences that say what is wrong, why, and how to fix it.
 
 Owns the thresholds, and what has to be remembered from earlier samples: roles, lags, and lost links to
 primaries. Time is taken from the samples, so a recording gives the same alerts as the live system did. Must
@@ -29,7 +29,7 @@ REMEMBER_S: Final = 600.0  # how long a failover or a lost link is shown
 
 @dataclass(frozen=True)
 class Alert:
-    """`kind` is a word for programs. `text` says what is wrong; `why` gives the numbers and what helps."""
+    """`kind` is an identifier for programs. `text` says what is wrong; `why` gives the numbers and the remedy."""
 
     severity: str
     kind: str

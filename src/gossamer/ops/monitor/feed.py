@@ -89,7 +89,8 @@ def live(
 def replayed(path: Path, start: str, speed: float, stopped: threading.Event) -> Iterator[Sample]:
     """Replay a recording from `start` on (see `recording.moment`), `speed` times as fast; 0: without pauses.
 
-    Raises RecordingError, and ValueError if `start` is no time."""
+    Raises RecordingError, and ValueError if `start` is not a time.
+    """
     former = 0.0
     begin: float | None = None
     has_begun = False  # then everything is shown, even if the clock was set back

@@ -1,9 +1,9 @@
 """Finds the biggest and the hottest keys, by scanning the keyspace slowly.
 
-Owns the scan and the findings. Sizes come from replicas (MEMORY USAGE), to spare the primaries; a primary is
-asked only if its shard has no replica. Only primaries know which keys are hot: with an LFU policy, by OBJECT
-FREQ; else the hottest slots are found by processor time, if the server counts it (CLUSTER SLOT-STATS). Must
-not know who uses the findings.
+Owns the scan and the findings. Sizes come from replicas (MEMORY USAGE), to keep load off the primaries; a
+primary is asked only if its shard has no replica. Only primaries know which keys are hot: with an LFU policy,
+by OBJECT FREQ; else the hottest slots are found by processor time, if the server counts it (CLUSTER
+SLOT-STATS). Must not know who uses the findings.
 
 Invariants: at most `keys_per_second` keys are examined in the whole system. Names are printable text. The
 sampler's own requests are counted, so that the rates of commands and hits leave them out.
@@ -47,7 +47,8 @@ class Walk:
     """One scan through all keys of one server."""
 
     address: str
-    measure: Callable[[bytes], tuple[bytes | str, ...]]  # makes the request for a key's size or heat
+    # Builds the request for a key's size or access frequency.
+    measure: Callable[[bytes], tuple[bytes | str, ...]]
     databases: list[int] = field(default_factory=list)  # not yet finished
     cursor: bytes = b"0"
     selected: int = 0

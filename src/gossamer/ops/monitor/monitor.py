@@ -69,7 +69,7 @@ class MonitorLink:
         self.own: Counter[str] = Counter()  # what key sampling added to the counters of INFO
 
     def settle(self, now: float) -> None:
-        """Take the result of an attempt to connect, if there is one."""
+        """Collect the result of an attempt to connect, if there is one."""
         if self.attempt is None or not self.attempt.done():
             return
         attempt, self.attempt = self.attempt, None

@@ -36,6 +36,6 @@ class Row:
     blocked: float = 0.0
     keys: float = 0.0
     lag_bytes: Number = None  # the part of the primary's stream that a replica lacks
-    lag_s: Number = None  # since a replica last heard from its primary
+    lag_s: Number = None  # since a replica last received data from its primary
     answer_ms: float = 0.0
     problem: str = ""

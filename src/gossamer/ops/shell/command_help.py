@@ -77,7 +77,7 @@ def words_of(argument: Record) -> list[str]:
 
 
 def arguments_left(name: str, given: Sequence[str]) -> list[Record]:
-    """The arguments that can still follow the given ones; the next one stands first."""
+    """The arguments that can still follow the given ones; the next one comes first."""
     left = list(records()[name].get("arguments") or [])
     for word in given:
         chosen = next((each for each in left if word.upper() in words_of(each)), None)
@@ -89,7 +89,7 @@ def arguments_left(name: str, given: Sequence[str]) -> list[Record]:
 
 
 def next_arguments(name: str, given: Sequence[str]) -> str:
-    """The syntax of what can follow the given arguments. An option that needs its value stands first."""
+    """The syntax of what can follow the given arguments. An option that needs its value comes first."""
     wanted = tokens(name).get(given[-1].upper(), "") if given else ""
     value = wanted.partition(" ")[2]
     return " ".join([*([value] if value else []), *map(argument_text, arguments_left(name, given))])

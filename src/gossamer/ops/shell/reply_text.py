@@ -137,7 +137,7 @@ def csv(reply: KindReply) -> bytes:
 
 
 def json_string(data: bytes, quoted: bool) -> bytes:
-    """A text in JSON. Bytes that are no UTF-8 stay as they are or, if `quoted`, are escaped as by quote()."""
+    """A text in JSON. Bytes that are not UTF-8 stay as they are or, if `quoted`, are escaped as by quote()."""
     if quoted:
         return b'"' + quote(data)[1:-1].replace(b"\\", b"\\\\") + b'"'
     return b'"%b"' % data.decode("latin-1").translate(JSON_ESCAPES).encode("latin-1")

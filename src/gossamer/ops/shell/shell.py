@@ -119,7 +119,7 @@ class Shell:
             raise Failed(f"Could not get the primary from the Sentinels: {error}") from None
 
     def prepare(self, connection: Connection) -> None:
-        """Set login, database and protocol. A refusal is printed, and the session goes on."""
+        """Set login, database and protocol. A refusal is printed, and the session continues."""
         if password := self.access.password:
             user, sent = [self.access.user] if self.access.user else [], current(password)
             if not isinstance(password, RenewablePassword):

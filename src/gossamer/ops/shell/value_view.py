@@ -6,7 +6,7 @@ import json
 import zlib
 from typing import Final
 
-EXPLAINED_MAX_BYTES: Final = 4 << 20  # nobody reads more, and the shell must not block
+EXPLAINED_MAX_BYTES: Final = 4 << 20  # more is not worth showing, and the shell must not block
 UNPACKED_MAX_BYTES: Final = 1 << 20
 ZSTANDARD: Final = b"\x28\xb5\x2f\xfd"
 PICKLE_PROTOCOLS: Final = range(2, 6)

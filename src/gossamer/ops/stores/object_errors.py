@@ -1,7 +1,7 @@
-"""Explains the errors of the object store library, and tells the temporary ones from the others.
+"""Explains the errors of the object store library, and classifies them as temporary or permanent.
 
-The library has one exception class for most failures. Its text has the request, the status and the body of the
-reply, and after a blank line the chain of causes.
+The library has one exception class for most failures. Its text has the request, the status and the body of
+the reply, and after a blank line the chain of causes.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ PART_BYTES: Final = 32 << 20  # one part of an upload: object stores accept at m
 PARTS_AT_ONCE: Final = 2
 CHUNK_BYTES: Final = 1 << 18
 ABORT_WAIT_S: Final = 10.0
-# The library retries in silence, so it only gets to bridge a moment; `Retries` does the waiting.
+# The library retries silently, so it only covers brief failures; `Retries` handles longer ones.
 QUICK_RETRIES: Final = {"max_retries": 2, "retry_timeout": timedelta(seconds=2)}
 # The library's read timeout includes the time for sending a request, so large uploads cannot have one.
 TIMEOUTS: Final = {"timeout": "30d", "read_timeout": "60s"}

@@ -279,7 +279,7 @@ class SftpClient:
             self.ask(RENAME, text(old) + text(new))
 
     def remove(self, path: str, kind: int = REMOVE) -> None:
-        """Remove a file or, with RMDIR, an empty folder. It is no error if it is already gone."""
+        """Remove a file or, with RMDIR, an empty folder. It is not an error if it is already gone."""
         try:
             self.ask(kind, text(path))
         except SftpFailure as error:
@@ -311,7 +311,7 @@ class SftpClient:
         return True
 
     def entries(self, path: str) -> list[tuple[str, int, bool]]:
-        """The entries of a folder: name, size in bytes, whether it is a folder. No folder has no entries."""
+        """The entries of a folder: name, size in bytes, whether it is a folder. A missing folder has none."""
         return self.retrying(lambda channel: list_folder(channel, path))
 
 

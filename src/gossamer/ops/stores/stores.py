@@ -40,7 +40,7 @@ from gossamer.ops.stores.sftp import ABSENT, REMOVE, RMDIR, SftpClient, SftpFail
 from gossamer.ops.stores.sftp import text as sftp_text
 
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
-# Places as scp and restic write them, a URL that lost a slash, and a ~ that no shell has expanded.
+# Locations as scp and restic write them, a URL that lost a slash, and a ~ that no shell has expanded.
 NOT_LOCAL: Final = re.compile(r"[\w.-]+:(/(?!/)|~)|[\w.-]+@[\w.-]+:|(s3|gs|az|azure|sftp):|~/")
 CLAIMED: Final = "begun"
 
@@ -203,7 +203,7 @@ class Store:
         raise AssertionError
 
     def delete(self, names: list[str]) -> None:
-        """Delete files in this order. Missing files are no error."""
+        """Delete files in this order. Missing files are ignored."""
         check_change(f"delete {len(names)} files in {self.place}")
         with Failures(self.place):
             self.backend.delete(names)
@@ -331,7 +331,7 @@ class Objects:
         return ObjectReader(self.store, self.root + name, self.retries)
 
     def claim(self, folder: str) -> bool:
-        """Create an object that stands for the folder.
+        """Create an object that represents the folder.
 
         Some stores cannot refuse to overwrite an object: there, two runs may both succeed.
         """

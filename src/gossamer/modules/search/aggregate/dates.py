@@ -47,7 +47,7 @@ class Moment:
         self.hour = seconds // 3600 % 24
 
     def thursday(self) -> "Moment":
-        """Of the same ISO week, whose number and year it decides."""
+        """The Thursday of the same ISO week, which decides the week's number and year."""
         return Moment(self.seconds + (4 - (self.weekday or 7)) * DAY)
 
 

@@ -27,7 +27,7 @@ class Copies(Table):
         self.sorted_docs: dict[int, Array] = {}  # by group, until it changes
         self.recent: dict[
             int, tuple[int, ...]
-        ] = {}  # hash of a vector -> documents that took it to the graph
+        ] = {}  # hash of a vector -> documents that added it to the graph
 
     def memory_bytes(self) -> int:
         groups = len(self.groups) * (SET_BYTES + self.space.row_bytes)

@@ -91,7 +91,7 @@ class Graph(Table):
             self.release(row)
 
     def revive(self, doc: int, vectors: Array) -> bool:
-        """Undo the last removal if it took these vectors: a write to another field then leaves no tombstone."""
+        """Undo the last removal if it removed these vectors: a write to another field then leaves no tombstone."""
         rows, self.just_removed = self.just_removed, []
         if len(rows) != len(vectors) or sorted(map(bytes, self.matrix[rows])) != sorted(map(bytes, vectors)):
             return False

@@ -103,7 +103,8 @@ class VectorIndex:
         if not self.graph and waiting >= GRAPH_MINIMUM:
             self.start_graph()
             return True
-        # New vectors go first, since every query scans them, but steady writes must not hold up a rebuild for ever.
+        # New vectors go first, since every query scans them, but steady writes must not hold up a rebuild
+        # forever.
         urgent = self.graph and not worn and self.flat.live > GRAPH_MINIMUM // 8
         source = self.retired if self.retired and not urgent else self.flat
         tuning = self.options.tuning
