@@ -156,7 +156,7 @@ def double_of_bits(bits: i64) -> float:
     return value
 
 
-# -- hints to the processor's cache; what does not exist is ignored ---------------------------------------
+# -- CPU cache prefetch hints; invalid targets are ignored ------------------------------------------------
 
 
 def prefetch_object(held: object, size: i64) -> None:
@@ -175,7 +175,7 @@ def prefetch_span(data: bytes | bytearray, start: i64, end: i64) -> None:
     """Fetch a range."""
 
 
-# -- sockets that do not block; all raise OSError ---------------------------------------------------------
+# -- non-blocking sockets; all raise OSError --------------------------------------------------------------
 # The descriptor is -1 for an object that only behaves like a socket.
 
 

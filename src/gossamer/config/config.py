@@ -352,7 +352,7 @@ class Config:
             assert isinstance(value, int)
             setattr(self.limits, directive.limit, min(value, LONG_MAX))
 
-    # -- what the commands need ---------------------------------------------------------------------------
+    # -- helpers for commands -----------------------------------------------------------------------------
 
     def sensitive_positions(self, argv: list[bytes]) -> list[int]:
         """The positions of the arguments of a CONFIG SET that the slow log and MONITOR must not show."""

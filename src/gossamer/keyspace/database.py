@@ -648,7 +648,7 @@ class Database:
         if not is_expired and not table.cursor_is_at_gap_for(key):
             raise AssertionError(f"the last look-up was not a miss of {key!r}: look the key up again")
 
-    # -- the entry found last -----------------------------------------------------------------------------------
+    # -- the entry at the cursor --------------------------------------------------------------------------------
 
     def found_value(self, key: bytes) -> bytes | Value:
         """The value of the entry at the cursor."""
@@ -961,7 +961,7 @@ class Database:
                     with_keys.insert(0, first)
             prefetcher.finish(self.table, self.by_slot, with_keys)
 
-    # -- walking ------------------------------------------------------------------------------------------------
+    # -- iteration ----------------------------------------------------------------------------------------------
 
     def tables(self) -> list[PackedTable]:
         """All tables. Call enter() on one before changing it."""
@@ -1120,7 +1120,7 @@ class FieldExpiry:
     def __init__(self, database: Database) -> None:
         self.database: Database = database
 
-    # -- what is due --------------------------------------------------------------------------------------
+    # -- expired fields -----------------------------------------------------------------------------------
 
     def without_due_fields(self, key: bytes, value: Hash) -> Hash | None:
         """The hash as commands may see it, with expired fields removed or hidden; None if no field is left."""

@@ -123,7 +123,7 @@ class SlotTables:
         self.expires -= old.expires_count
         self.bytes -= old.bytes_used
 
-    # -- a slot -------------------------------------------------------------------------------------------
+    # -- single slots -------------------------------------------------------------------------------------
 
     def keys_in_slot(self, slot: i64, most: i64) -> list[bytes]:
         """Up to `most` keys of a slot; all if `most` is negative."""
@@ -161,7 +161,7 @@ class SlotTables:
                     found[key_slot(key)] += 1
         return found
 
-    # -- walking ------------------------------------------------------------------------------------------
+    # -- iteration ----------------------------------------------------------------------------------------
 
     def scan(self, cursor: i64, keys: list[bytes]) -> i64:
         """SCAN group by group: a cursor's low bits select the group, and the rest are the position in it.

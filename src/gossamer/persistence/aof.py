@@ -221,7 +221,7 @@ class AppendOnlyFile(WriteFeed):
             self.start_sync(file)
         return False
 
-    # -- what is fed --------------------------------------------------------------------------------------
+    # -- the write feed -----------------------------------------------------------------------------------
 
     def forget(self) -> None:
         """Drop the buffer: the upcoming base file will contain these writes."""

@@ -151,7 +151,7 @@ class Rewrites:
         """Whether a rewrite is in progress, including its initial wait for a sync."""
         return self.child_id != -1 or self.catching_up
 
-    # -- the start of a server ----------------------------------------------------------------------------
+    # -- startup ------------------------------------------------------------------------------------------
 
     def open_at_start(self, manifest: Manifest | None, loaded_bytes: i64, sums: ChecksumState | None) -> None:
         """Continue the loaded AOF, or create one if there is none. Raises OSError."""

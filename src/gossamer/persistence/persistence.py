@@ -461,7 +461,7 @@ class Persistence:
         write_error_text = self.aof.write_error_text()
         return MISCONF_AOF + write_error_text.encode("utf-8", "replace") if write_error_text else None
 
-    # -- the end ------------------------------------------------------------------------------------------
+    # -- shutdown -----------------------------------------------------------------------------------------
 
     def before_shutdown(self, save: bool | None, force: bool) -> bool:
         """Persist the data for a shutdown; False if that failed and the server must keep running."""

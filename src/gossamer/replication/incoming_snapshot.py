@@ -191,7 +191,7 @@ class IncomingSnapshot(LinkBackend):
         if self.engine.loop_state.now_us - self.link.last_received_us > timeout_us:
             self.link.abort_link("Timeout receiving bulk data from MASTER...")
 
-    # -- the snapshot arrives -----------------------------------------------------------------------------
+    # -- receiving the snapshot ---------------------------------------------------------------------------
 
     def begin_snapshot(self, size: i64) -> None:
         mode = self.config.settings.repl_diskless_load
@@ -319,7 +319,7 @@ class IncomingSnapshot(LinkBackend):
             file.close()
             self.persistence.disk.remove(self.path)
 
-    # -- and becomes the data set -------------------------------------------------------------------------
+    # -- loading the snapshot -----------------------------------------------------------------------------
 
     def begin_directly(self, size: i64, keeps_old: bool) -> None:
         """Load the snapshot as it arrives. With `keeps_old`, the old data set is kept in case this fails."""
@@ -477,7 +477,7 @@ class IncomingSnapshot(LinkBackend):
             self.end_loading("The synchronization was given up")
         self.close_file()
 
-    # -- the rest -----------------------------------------------------------------------------------------
+    # -- other --------------------------------------------------------------------------------------------
 
     def role_changed(self) -> None:
         self.environment.role_changed()

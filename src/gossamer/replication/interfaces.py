@@ -33,7 +33,7 @@ class ReplicationEnvironment:
         """Close the connection, if any, without notifying its handler."""
         raise NotImplementedError
 
-    # -- the rest -----------------------------------------------------------------------------------------
+    # -- other --------------------------------------------------------------------------------------------
 
     def connect_to_replica(
         self, host: bytes, port: i64, handler: OutgoingHandler

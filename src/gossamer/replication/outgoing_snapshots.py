@@ -348,7 +348,7 @@ class OutgoingSnapshots(TransferBackend):
             del self.files[client.client_id]
             self.replicas.transferred(replica, False)
 
-    # -- the end ------------------------------------------------------------------------------------------
+    # -- closing ------------------------------------------------------------------------------------------
 
     def drop_replicas(self) -> None:
         """Disconnect all replicas. They will reconnect and resync."""

@@ -115,7 +115,7 @@ class PrimaryLink:
         self.mark: bytes = b""
         self.header_seen: bool = False
 
-    # -- who is the primary -------------------------------------------------------------------------------
+    # -- choosing the primary -----------------------------------------------------------------------------
 
     def follow(self, host: bytes, port: i64) -> None:
         """Start following a server. Any previous link must have been closed."""
@@ -605,7 +605,7 @@ class PrimaryLink:
         stale: bool = is_replica and self.state != CONNECTED and not config.settings.replica_serve_stale_data
         engine.server_flags.set(SERVER_STALE, stale)
 
-    # -- what others see ----------------------------------------------------------------------------------
+    # -- INFO and status ----------------------------------------------------------------------------------
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
         """Add a replica's INFO replication fields."""

@@ -483,7 +483,7 @@ class Replicas(ReplicationBackend):
                 oldest = replica.position
         return oldest
 
-    # -- what others see ----------------------------------------------------------------------------------
+    # -- INFO and status ----------------------------------------------------------------------------------
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
         stream = self.stream

@@ -67,7 +67,7 @@ class Replication:
         engine.config.on_change("repl-backlog-size", self.resize_backlog)
         engine.config.on_change("safe-start-guard", self.follow_guard)
 
-    # -- where we stand -----------------------------------------------------------------------------------
+    # -- replication position -----------------------------------------------------------------------------
 
     def begin(self) -> None:
         """Start replication after loading, from the position that the loaded file may record."""
@@ -216,7 +216,7 @@ class Replication:
             self.log.warning(closing_text(replica.client, reason))
             replica.client.transport.close()
 
-    # -- the rest -----------------------------------------------------------------------------------------
+    # -- other --------------------------------------------------------------------------------------------
 
     def on_cron(self, now_ms: i64) -> None:
         """Reap children, and run both sides' periodic work once a second."""

@@ -220,7 +220,7 @@ class SafeStart:
                 "this server is made a replica, or REPLICAOF NO ONE says that its data set is the right one."
             )
 
-    # -- a node of a cluster ------------------------------------------------------------------------------
+    # -- cluster mode -------------------------------------------------------------------------------------
 
     def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
         """Without the directive: whether a former replica has a history that is not ours, or more of it."""
@@ -243,7 +243,7 @@ class SafeStart:
             self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
         return self.holding
 
-    # -- the end ------------------------------------------------------------------------------------------
+    # -- ending the guard ---------------------------------------------------------------------------------
 
     def confirm(self) -> None:
         """REPLICAOF NO ONE: treat this history as the continuation of the refused replicas' histories."""

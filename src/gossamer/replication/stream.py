@@ -129,7 +129,7 @@ class ReplicationStream(WriteFeed):
         """On a replica: forget the requirements recorded beyond the current offset, which will not be forwarded."""
         self.required = {name: min(end, self.offset()) for name, end in self.required.items()}
 
-    # -- what is told -------------------------------------------------------------------------------------
+    # -- the write feed -----------------------------------------------------------------------------------
 
     def target_mask(self) -> i64:
         return TARGET_REPLICAS

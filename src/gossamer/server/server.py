@@ -257,7 +257,7 @@ class Server:
         """Schedule `call` to run shortly, and again after the ms that it returns."""
         self.loop.add_timer(1, call)
 
-    # -- life ---------------------------------------------------------------------------------------------
+    # -- lifecycle ----------------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start cron and loading; the event loop drives both."""

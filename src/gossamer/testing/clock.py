@@ -54,7 +54,7 @@ class TestClock(Clock):
         self.lags = False  # stopped; its owner advances it towards system time, timer by timer
         self.on_shift: Callable[[int], None] = self.leap
 
-    # -- what servers ask ---------------------------------------------------------------------------------
+    # -- the Clock interface ------------------------------------------------------------------------------
 
     def now_us(self) -> i64:
         stands_at_us = self.stands_at_us
@@ -79,7 +79,7 @@ class TestClock(Clock):
         """The time that a lagging clock has to catch up with."""
         return self.system.now_us() + self.shifted_us
 
-    # -- what tests ask -----------------------------------------------------------------------------------
+    # -- test controls ------------------------------------------------------------------------------------
 
     def time(self) -> float:
         """The Unix time as the servers see it, in seconds."""

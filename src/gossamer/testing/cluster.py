@@ -122,7 +122,7 @@ class Cluster(Topology):
     def slots_of(self, shard: int) -> range:
         return range(SLOT_COUNT * shard // self.shards, SLOT_COUNT * (shard + 1) // self.shards)
 
-    # -- its nodes ----------------------------------------------------------------------------------------
+    # -- nodes --------------------------------------------------------------------------------------------
 
     @property
     def primaries(self) -> list[ClusterNode]:

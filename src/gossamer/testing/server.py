@@ -86,7 +86,7 @@ class Server(Startable):
         """Raise ValueError for options that this kind of server cannot honour."""
         options.refuse(NEED_A_PROCESS, "needs process=True")
 
-    # -- life ---------------------------------------------------------------------------------------------
+    # -- lifecycle ----------------------------------------------------------------------------------------
 
     def start(self) -> Self:
         """Start the server, empty unless `data` or `dir` was given."""
@@ -317,7 +317,7 @@ class Server(Startable):
                 raise CommandError(b" ".join([error.reply, *map(str.encode, self.log[-1:])])) from None
             self.world.serve()
 
-    # -- what a test does to it ---------------------------------------------------------------------------
+    # -- test controls ------------------------------------------------------------------------------------
 
     @property
     def clock(self) -> TestClock:

@@ -41,7 +41,7 @@ class Topology(Startable):
         del self.options["port"]
         self.nodes: list[Node] = []
 
-    # -- life ---------------------------------------------------------------------------------------------
+    # -- lifecycle ----------------------------------------------------------------------------------------
 
     def start(self) -> Self:
         raise NotImplementedError
@@ -53,7 +53,7 @@ class Topology(Startable):
         for node in self.nodes:
             node.forget()
 
-    # -- one clock, and what happens between servers ------------------------------------------------------
+    # -- clock and network faults -------------------------------------------------------------------------
 
     @property
     def clock(self) -> TestClock:
@@ -117,7 +117,7 @@ class Topology(Startable):
         for sock in self.world.ports.listen([LOCAL], node.port, 511):
             listening.add(sock, False)
 
-    # -- what is told of a test that failed ---------------------------------------------------------------
+    # -- failure reports ----------------------------------------------------------------------------------
 
     def record(self) -> None:
         for node in self.nodes:

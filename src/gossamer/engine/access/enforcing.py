@@ -135,7 +135,7 @@ def log_denial(acl: Acl, client: Client, reason: i64, context: bytes, denied: by
     acl.log.add(AclLogEntry(reason, context, denied, user, client.loop_state.unix_us() // 1000, line))
 
 
-# -- logging in ----------------------------------------------------------------------------------------------
+# -- authentication ------------------------------------------------------------------------------------------
 
 
 def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: bytes) -> bool:

@@ -27,7 +27,7 @@ class UsersRefused(ConfigError):
     """The configured users prevent startup. The message is logged line by line."""
 
 
-# -- users that change ---------------------------------------------------------------------------------------
+# -- changing users ------------------------------------------------------------------------------------------
 
 
 def change_user(engine: Engine, draft: User) -> None:
@@ -98,7 +98,7 @@ def disconnect_client(engine: Engine, client: Client) -> None:
         client.transport.close()
 
 
-# -- the start -----------------------------------------------------------------------------------------------
+# -- startup -------------------------------------------------------------------------------------------------
 
 
 def check_user_lines(engine: Engine, config: Config) -> None:

@@ -145,7 +145,7 @@ class Selector:
     def is_unrestricted(self) -> bool:
         return self.all_commands and self.all_keys and self.all_channels and self.databases is None
 
-    # -- what is allowed ----------------------------------------------------------------------------------
+    # -- permission checks --------------------------------------------------------------------------------
 
     def allows_command(self, command: Command, argv: list[bytes]) -> bool:
         """Whether the command is allowed, either entirely or with this first argument."""
@@ -205,7 +205,7 @@ class Selector:
                 return reference.position
         return -1
 
-    # -- words that change it -----------------------------------------------------------------------------
+    # -- applying rules -----------------------------------------------------------------------------------
 
     def apply(self, rule: bytes) -> None:
         """Apply one rule; raises RuleError."""
@@ -335,7 +335,7 @@ class Selector:
         if glob not in self.channels:
             self.channels.append(glob)
 
-    # -- its text -----------------------------------------------------------------------------------------
+    # -- text form ----------------------------------------------------------------------------------------
 
     def commands_text(self) -> bytes:
         """`+@all` or `-@all`, followed by the rules that produce the allowed commands."""
@@ -439,7 +439,7 @@ def has_blanks(text: bytes) -> bool:
     return False
 
 
-# -- the text of Redis 7.0 -------------------------------------------------------------------------------------
+# -- Redis 7.0's text form -------------------------------------------------------------------------------------
 
 
 def compacted(selector: Selector) -> list[bytes]:

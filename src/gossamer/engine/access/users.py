@@ -116,7 +116,7 @@ class User:
     def all_selectors(self) -> list[Selector]:
         return [self.root, *self.selectors]
 
-    # -- words --------------------------------------------------------------------------------------------
+    # -- applying rules -----------------------------------------------------------------------------------
 
     def apply(self, rule: bytes) -> None:
         """Apply one rule; raises RuleError. An empty one does nothing."""
@@ -174,7 +174,7 @@ class User:
             selector.apply(word)
         self.selectors.append(selector)
 
-    # -- decisions ----------------------------------------------------------------------------------------
+    # -- permission checks --------------------------------------------------------------------------------
 
     def accepts(self, password: bytes) -> bool:
         """Whether the password authenticates this user."""

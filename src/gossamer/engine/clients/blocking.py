@@ -213,7 +213,7 @@ class Blocking:
         self.acknowledgements: Acknowledgements = calls.acknowledgements
         self.slots_moved: bool = False  # since the last redirect()
 
-    # -- the beginning of a wait --------------------------------------------------------------------------
+    # -- blocking -----------------------------------------------------------------------------------------
 
     def begin(self, client: Client, command: Command, argv: list[bytes]) -> None:
         """Block the client: its command has called `block()`."""
@@ -229,7 +229,7 @@ class Blocking:
         client.commands_processed -= 1  # counted when it is unblocked
         self.blocked_keys.block(client, command, again or argv, keys, until_ms)
 
-    # -- service ------------------------------------------------------------------------------------------
+    # -- serving blocked clients --------------------------------------------------------------------------
 
     def may_serve(self) -> bool:
         """False while loading. Ready keys stay marked until the data set is complete."""
@@ -376,7 +376,7 @@ class Blocking:
             ran = ran or was_held
         return ran
 
-    # -- the end of a wait without service ----------------------------------------------------------------
+    # -- unblocking without serving -----------------------------------------------------------------------
 
     def end(self, client: Client, error: bytes | None) -> None:
         """Unblock a client without serving it: on timeout (`error` is None) or by CLIENT UNBLOCK ... ERROR."""

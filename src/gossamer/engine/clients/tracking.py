@@ -57,7 +57,7 @@ class Tracking:
     def update_active(self) -> None:
         self.active = bool(self.table) or bool(self.prefixes)
 
-    # -- who tracks ---------------------------------------------------------------------------------------
+    # -- enabling and disabling ---------------------------------------------------------------------------
 
     def enable(self, client: Client, state: TrackingState) -> None:
         """Turn tracking on or change its options; prefixes are added to the client's existing ones."""
@@ -99,7 +99,7 @@ class Tracking:
         self.tracking_clients -= 1
         self.update_active()
 
-    # -- what is tracked ----------------------------------------------------------------------------------
+    # -- tracking reads -----------------------------------------------------------------------------------
 
     def after_call(self, client: Client, command: Command, argv: list[bytes]) -> None:
         """Record the keys that a tracking client's command read."""
@@ -151,7 +151,7 @@ class Tracking:
             if key in self.table:
                 self.invalidate_readers(key, None)
 
-    # -- what changes -------------------------------------------------------------------------------------
+    # -- invalidation -------------------------------------------------------------------------------------
 
     def invalidate(self, key: bytes) -> None:
         """Send or queue invalidations for a modified or deleted key."""

@@ -80,7 +80,7 @@ class ScriptDebugger(LuaDebugger):
         self.pending_lines: list[bytes] = []  # not sent yet
         self.running_since_us: i64 = scripts.loop_state.clock.now_us()
 
-    # -- Lua's backends --------------------------------------------------------------------------------------
+    # -- callbacks from Lua ----------------------------------------------------------------------------------
 
     def lua_line(self, line: int, is_count: bool) -> object:
         return self.on_line(i64(int(line)), is_count)
@@ -91,7 +91,7 @@ class ScriptDebugger(LuaDebugger):
     def lua_source_line(self, line: int) -> bytes:
         return self.source_line(i64(int(line)))
 
-    # -- what the client reads ----------------------------------------------------------------------------
+    # -- output -------------------------------------------------------------------------------------------
 
     def log_line(self, line: bytes) -> None:
         self.pending_lines.append(line.translate(LINE_BREAKS))
@@ -248,7 +248,7 @@ class ScriptDebugger(LuaDebugger):
         else:
             self.log_line(b"<value> replies are unlimited.")
 
-    # -- what the script does -----------------------------------------------------------------------------
+    # -- script events ------------------------------------------------------------------------------------
 
     def record_text(self, text: bytes) -> None:
         """redis.debug()"""

@@ -468,7 +468,7 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
     return job.result;
 }
 
-/* -- making a bridge ---------------------------------------------------------------------------------------------- */
+/* -- creating a bridge -------------------------------------------------------------------------------------------- */
 
 /* Let the process's other threads run during a script. */
 static int breathe(lua_State *L)

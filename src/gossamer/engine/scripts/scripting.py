@@ -540,7 +540,7 @@ class Scripts:
         denied = refusal_in_script(self.acl, running.caller, command, argv, self.client.db.index, False)
         return b":1\r\n" if denied is None else b":0\r\n"
 
-    # -- scripts that take too long -----------------------------------------------------------------------
+    # -- slow scripts -------------------------------------------------------------------------------------
 
     def tick(self) -> i64:
         """Called while a script runs: serve other clients if it is slow. Returns 0, or the VERDICTS index that

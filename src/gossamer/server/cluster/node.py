@@ -191,7 +191,7 @@ class SystemClusterBackend(ClusterBackend):
         else:
             pubsub.publish(channel, message)
 
-    # -- the rest -----------------------------------------------------------------------------------------
+    # -- other --------------------------------------------------------------------------------------------
 
     def normal_address(self, text: bytes) -> bytes:
         name = text.decode("latin-1")
@@ -281,7 +281,7 @@ class ClusterNode:
                 raise ConfigError(str(error)) from error
             self.server_tls = accepting
 
-    # -- life ---------------------------------------------------------------------------------------------
+    # -- lifecycle ----------------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Open the bus port and start the timer. Raises ListenError and ConfigError."""

@@ -82,7 +82,7 @@ class OutgoingConnection(Endpoint):
         """Whether it was lost or closed. The event loop may still call once more in the same iteration."""
         return self.socket is None
 
-    # -- the loop's calls ---------------------------------------------------------------------------------
+    # -- event loop callbacks -----------------------------------------------------------------------------
 
     def on_writable(self) -> None:
         sock = self.socket
@@ -186,7 +186,7 @@ class OutgoingConnection(Endpoint):
             if self.watches_write:
                 self.loop.poller.set(self.descriptor, READ | WRITE, True)
 
-    # -- the end ------------------------------------------------------------------------------------------
+    # -- closing ------------------------------------------------------------------------------------------
 
     def lose(self, reason: str) -> None:
         handler = self.handler

@@ -57,7 +57,7 @@ class SystemSentinelBackend(SentinelBackend):
         self.log.warning(f"Failed to resolve hostname '{text}'")
         return None
 
-    # -- people -------------------------------------------------------------------------------------------
+    # -- notifications ------------------------------------------------------------------------------------
 
     def publish(self, channel: bytes, message: bytes) -> None:
         self.engine.pubsub.publish(channel, message)

@@ -289,7 +289,7 @@ class World:
                     member.logins = member.logins or ForeignLogins(member.server.engine)
                     member.logins.expected.add(printable_address(socket.AF_INET, sock.local, None))
 
-    # -- turning ------------------------------------------------------------------------------------------
+    # -- running the event loops --------------------------------------------------------------------------
 
     def iterate(self) -> None:
         """Run the servers that have input until none has any. The caller holds the lock."""
@@ -438,7 +438,7 @@ class World:
             sockets.append(self.network.listen((LOCAL, port), poller))
         return sockets
 
-    # -- the kernel's sockets -----------------------------------------------------------------------------
+    # -- real sockets -------------------------------------------------------------------------------------
 
     def find_kernel(self) -> Kernel:
         if self.kernel is None:

@@ -52,7 +52,7 @@ class MemorySocket(Socket):
         self.on_arrival: Callable[[], None] = nobody
         self.on_close: Callable[[], None] = nobody
 
-    # -- what a server asks of a socket -------------------------------------------------------------------
+    # -- the socket interface -----------------------------------------------------------------------------
 
     def recv(self, size: int, flags: int = 0) -> bytes:
         inbox = self.inbox

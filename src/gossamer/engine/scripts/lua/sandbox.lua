@@ -53,7 +53,7 @@ local function keep_reserve(more_bytes)
   end
 end
 
--- Tables that nobody can write to -----------------------------------------------------------------------------
+-- Read-only tables --------------------------------------------------------------------------------------------
 
 local behind = {} -- proxy -> the table behind it
 bounds.protected = behind
@@ -79,7 +79,7 @@ local function expect_table(value, name, count)
   end
 end
 
--- What is global ----------------------------------------------------------------------------------------------
+-- Globals -----------------------------------------------------------------------------------------------------
 
 local world = {} -- the globals of every script
 local globals_metatable = {
@@ -698,7 +698,7 @@ local function number_of(f)
   return functions_count
 end
 
--- Watching ----------------------------------------------------------------------------------------------------
+-- Watchdog ----------------------------------------------------------------------------------------------------
 
 local function on_watch()
   keep_reserve()
