@@ -65,12 +65,12 @@ def key_slot(key: bytes) -> i64:
             i += 1
         if may_have_brace(word):
             return i64(crc_hqx(hash_tag(key), 0)) & _SLOT_MASK
-        crc = checksum_behind(0, word)
+        crc = extend_checksum(0, word)
     while position < size:
         word = read_i64_le(key, position)
         if may_have_brace(word):
             return i64(crc_hqx(hash_tag(key), 0)) & _SLOT_MASK
-        crc = checksum_behind(crc, word)
+        crc = extend_checksum(crc, word)
         position += 8
     return crc & _SLOT_MASK
 
@@ -82,7 +82,7 @@ def may_have_brace(word: i64) -> bool:
     return (others - ones) & ~others & (ones << 7) != 0
 
 
-def checksum_behind(crc: i64, word: i64) -> i64:
+def extend_checksum(crc: i64, word: i64) -> i64:
     """Extend the checksum `crc` by eight bytes."""
     word ^= (crc >> 8) | ((crc & 0xFF) << 8)
     crc = i64(read_i16_le(_TABLE, 2 * (word & 0xFF)))

@@ -18,7 +18,7 @@ class Job:
         self.run: Callable[[], i64] = run
 
 
-CALLED_OFF: Final = -10  # Linux's SIGUSR1: an operator stopped the child, which is not an error
+CANCELLED_STATUS: Final = -10  # Linux's SIGUSR1: an operator stopped the child, which is not an error
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -33,7 +33,7 @@ class Processes:
         raise NotImplementedError
 
     def exit_status(self, process_id: i64) -> i64 | None:
-        """None while the child runs; then its status, or minus the signal that ended it; CALLED_OFF for SIGUSR1."""
+        """None while the child runs; then its status, or minus its fatal signal; CANCELLED_STATUS for SIGUSR1."""
         raise NotImplementedError
 
     def record_written(self, keys: i64) -> None:

@@ -110,7 +110,7 @@ class Router(ClusterRouting):
     def info_text(self) -> bytes:
         return info.info_text(self.core, len(self.slot_jobs.active()))
 
-    def run_arriving(self, client: Client, argv: list[bytes]) -> None:
+    def run_imported(self, client: Client, argv: list[bytes]) -> None:
         self.slot_jobs.run(client, argv)
 
     # -- slot statistics ----------------------------------------------------------------------------------
@@ -323,10 +323,10 @@ class Router(ClusterRouting):
         if direction != b"to" and node.inbound is not None:
             core.close_link(node.inbound)
 
-    def lose_packets(self, kind: i64) -> None:
+    def drop_packets(self, kind: i64) -> None:
         self.lost_kind = kind
 
-    def close_where_lost(self, on: bool) -> None:
+    def close_link_on_drop(self, on: bool) -> None:
         self.closes_where_lost = on
 
     def loses(self, link: Link, kind: i64) -> bool:
@@ -379,7 +379,7 @@ class Router(ClusterRouting):
                 return b"ERR Script attempted to access a slot not served"
         return SCRIPT_ELSEWHERE
 
-    def refusal_of_waiting(self, client: Client) -> bytes | None:
+    def refusal_of_blocked(self, client: Client) -> bytes | None:
         state = self.core.state
         if not client.blocked_on:
             return None

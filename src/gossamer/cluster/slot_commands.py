@@ -230,7 +230,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     timeout_ms: i64 = timeout_option(client, argv, words)
     if client.limits.compat.replicates_setslot and not obeys:
         acknowledgements = client.engine.acknowledgements
-        replicas: i64 = client.engine.backends.replication.count_followers_of_slots(VERSION_THAT_FOLLOWS)
+        replicas: i64 = client.engine.backends.replication.count_slot_aware_replicas(VERSION_THAT_FOLLOWS)
         if replicas >= 0 and acknowledgements.confirmed is not client:
             if replicas and not client.deny_blocking:
                 acknowledgements.hold(client, argv, replicas, timeout_ms)

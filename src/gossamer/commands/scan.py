@@ -174,7 +174,7 @@ def scan(session: Session, argv: list[bytes]) -> None:
 def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat: Compat) -> list[bytes]:
     """The keys among `names` that a scan with these options shows."""
     type_name = options.type_name
-    if len(type_name) == 0 and not db.may_have_due_keys():
+    if len(type_name) == 0 and not db.may_have_expired_keys():
         return [name for name in db.shown(names) if options.accepts(name)]
     live: list[bytes] = []
     for name in db.shown(names):

@@ -138,7 +138,7 @@ def lookup_by_pattern(db: Database, request: SortRequest, pattern: bytes, elemen
         value = db.lookup_read(key)
         if not isinstance(value, Hash):
             return None
-        fields = value if value.scheduled_ms == 0 else db.field_expiry.without_due_fields(key, value)
+        fields = value if value.scheduled_ms == 0 else db.field_expiry.without_expired_fields(key, value)
         if fields is None:
             return None
         field = pattern[arrow + 2 :]

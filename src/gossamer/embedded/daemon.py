@@ -24,7 +24,7 @@ from gossamer.server.log import LINE_MAX_BYTES
 from gossamer.server.main import run
 from gossamer.server.process.file_lock import FileLock
 
-LOOKS_FOR_USERS_MS = 50
+USERS_CHECK_MS = 50
 LOG_MAX_BYTES = 1 << 20  # a larger log is rotated at the next start
 HERE = EmbeddedDirectory(".")  # the working directory, even after it is renamed or deleted
 LOG = Path(HERE.place("server.log"))
@@ -55,9 +55,9 @@ class EmbeddedHost(Host):
         with LOG.open("ab") as log:
             os.dup2(log.fileno(), 1)
             os.dup2(log.fileno(), 2)
-        add_timer(LOOKS_FOR_USERS_MS, lambda: self.look_for_users(stop))
+        add_timer(USERS_CHECK_MS, lambda: self.stop_if_unused(stop))
 
-    def look_for_users(self, stop: Callable[[], None]) -> int:
+    def stop_if_unused(self, stop: Callable[[], None]) -> int:
         """Stop once no opener is left. While we hold the lock, new openers wait until this process has exited."""
         if self.is_ending or not HERE.exists():  # the shutdown has failed, or the directory was deleted
             stop()
@@ -65,10 +65,10 @@ class EmbeddedHost(Host):
         self.space.measure()
         if not (RESTART.exists() and is_replaced()):
             if not self.users.try_acquire():
-                return LOOKS_FOR_USERS_MS
+                return USERS_CHECK_MS
             if self.is_saving():
                 self.users.release()  # a new opener can still use this server
-                return LOOKS_FOR_USERS_MS
+                return USERS_CHECK_MS
         self.is_ending = True
         signal.raise_signal(signal.SIGTERM)
         return int(ENDS_WITHIN_S * 1000)

@@ -219,7 +219,7 @@ class Client(Session):
         self.queued_database: i64 = 0  # database of the next queued command, for ACL checks
         self.queued_bytes: i64 = 0
         self.queued_flags: i64 = 0  # union of the queued commands' flags
-        self.queued_lacks: i64 = 0  # flags that at least one queued command lacks
+        self.queued_missing_flags: i64 = 0  # flags that at least one queued command lacks
         self.queue_broken: bool = False
         self.executing: i64 = 0  # number of commands in the transaction that EXEC is running
         self.watches: list[Watch] = []
@@ -250,9 +250,9 @@ class Client(Session):
         """
         if self.flags & CLIENT_REPLY_SUPPRESSED == 0 and (not is_message or not self.limits.compat.since_72):
             return self.reply
-        return self.later_writer() if self.loop_state.served() is self else self.reply
+        return self.after_reply_writer() if self.loop_state.served() is self else self.reply
 
-    def later_writer(self) -> ReplyWriter:
+    def after_reply_writer(self) -> ReplyWriter:
         """The writer for output that must follow the running command's reply."""
         writer = self.kept_pushes
         if writer is None:
@@ -271,7 +271,7 @@ class Client(Session):
                 self.drop()
             self.reply.raw(writer.out.getvalue())
 
-    def give_up_queue(self) -> None:
+    def free_queued_commands(self) -> None:
         """Free the queued commands of a transaction that is bound to fail, as Valkey does."""
         if self.queued and self.limits.compat.frees_aborted_transaction:
             self.queued = []

@@ -386,7 +386,7 @@ class Engine:
         """Run a request and discard its reply, for CLIENT REPLY OFF or SKIP and for replicas."""
         mark: i64 = len(client.reply.out)
         if client.brings_own_data and self.backends.cluster is not None:
-            self.backends.cluster.run_arriving(client, argv)
+            self.backends.cluster.run_imported(client, argv)
             return
         if client.is_replica:
             self.process(client, argv)
@@ -403,7 +403,7 @@ class Engine:
         """Look up, admit and run a command, then serve the blocked clients that it made ready."""
         command = self.commands.find(argv)
         if command is None:
-            self.answer_unknown(client, argv)
+            self.reject_unknown(client, argv)
             return
         n: i64 = len(argv)
         arity: i64 = command.arity
@@ -419,7 +419,7 @@ class Engine:
                 self.client_memory.before_eviction(client)
             answer = self.admission.answer(client, command, argv)
             if answer is not None:
-                self.act_on(answer, client, command, argv)
+                self.apply_verdict(answer, client, command, argv)
                 return
             self.follow_client_modes(client)
         elif self.backends.cluster is not None:
@@ -453,7 +453,7 @@ class Engine:
         self.memory_checked = stamp if is_met else i64(-1)
         return is_met
 
-    def answer_unknown(self, client: Client, argv: list[bytes]) -> None:
+    def reject_unknown(self, client: Client, argv: list[bytes]) -> None:
         """Handle a request for an unknown command."""
         if argv[0].lower() in HTTP_WORDS:
             client.transport.close()  # an HTTP request: possible cross-protocol scripting attack
@@ -462,7 +462,7 @@ class Engine:
             text = unknown_command(self.commands, argv, self.limits.compat)
             self.reject(client, None, text)
 
-    def act_on(self, answer: bytes, client: Client, command: Command, argv: list[bytes]) -> None:
+    def apply_verdict(self, answer: bytes, client: Client, command: Command, argv: list[bytes]) -> None:
         """Queue, hold, ignore or reject a request, according to admission's verdict."""
         if answer == QUEUED:
             self.queue(client, command, argv)
@@ -479,7 +479,7 @@ class Engine:
             flags: i64 = request_flags(self.functions, client, command, argv)
             client.queued.append(argv)
             client.queued_flags |= flags
-            client.queued_lacks |= ~flags
+            client.queued_missing_flags |= ~flags
             client.queued_bytes += request_bytes(argv)
         if client.flags & CLIENT_LARGE_REQUEST:
             self.logs.record_in(self.logs.large_requests, client, command, argv, wire_bytes(argv))
@@ -508,7 +508,7 @@ class Engine:
         """Reply with an error, also for an unknown command. Inside MULTI, this makes EXEC fail."""
         if client.queued is not None:
             client.queue_broken = True
-            client.give_up_queue()
+            client.free_queued_commands()
         if command is not None:
             command.rejected_calls += 1
         mark: i64 = len(client.reply.out)
@@ -520,7 +520,7 @@ class Engine:
         client.queued = None
         client.queued_bytes = 0
         client.queued_flags = 0
-        client.queued_lacks = 0
+        client.queued_missing_flags = 0
         client.queue_broken = False
         client.set_flag(CLIENT_MULTI, False)
         self.watches.forget(client)

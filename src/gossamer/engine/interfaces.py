@@ -142,16 +142,16 @@ class ClusterRouting:
         """
         return None
 
-    def refusal_of_waiting(self, client: Client) -> bytes | None:
+    def refusal_of_blocked(self, client: Client) -> bytes | None:
         """The redirection or error for a blocked client whose keys this node no longer serves."""
         return None
 
     def refusal_of_woken(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """Like refusal_of_waiting(), after one of its keys changed: the key may have been migrated ahead of its
+        """Like refusal_of_blocked(), after one of its keys changed: the key may have been migrated ahead of its
         slot."""
         return None
 
-    def run_arriving(self, client: Client, argv: list[bytes]) -> None:
+    def run_imported(self, client: Client, argv: list[bytes]) -> None:
         """Run a command from the source node of a slot import."""
 
     def record_cost(
@@ -183,10 +183,10 @@ class ClusterRouting:
     def close_links(self, direction: bytes, node_id: bytes) -> None:
         """DEBUG CLUSTERLINK KILL: close the links to a node, from it, or all. Raises CommandError."""
 
-    def lose_packets(self, kind: i64) -> None:
+    def drop_packets(self, kind: i64) -> None:
         """DEBUG DROP-CLUSTER-PACKET-FILTER: ignore packets of a type; -1: none, -2: all."""
 
-    def close_where_lost(self, on: bool) -> None:
+    def close_link_on_drop(self, on: bool) -> None:
         """DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: close the link as well."""
 
     def on_key_count(self, slot: i64) -> None:
@@ -259,7 +259,7 @@ class ReplicationBackend:
         """How many replicas there are."""
         return 0
 
-    def count_followers_of_slots(self, version: i64) -> i64:
+    def count_slot_aware_replicas(self, version: i64) -> i64:
         """The number of up-to-date replicas, or -1 if any replica cannot apply slot migration commands from the stream.
 
         Valkey can from `version` on; Redis rejects them and logs an error.

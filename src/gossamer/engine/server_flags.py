@@ -25,8 +25,10 @@ SERVER_SLOT_STATS: Final = 1 << 18  # cluster-slot-stats-enabled: requests are c
 GATE_OUTDATED: Final = 1 << 24  # with SERVER_GUARDED: a replica has newer data, so PING fails too
 GATE_NO_QUORUM: Final = 1 << 28  # durability quorum: data commands wait or are refused
 
-AGAINST_WRITES: Final = SERVER_DISK_ERROR | SERVER_GUARDED | SERVER_TOO_FEW_REPLICAS | SERVER_READ_ONLY
-AGAINST_REQUESTS: Final = AGAINST_WRITES | SERVER_STALE | SERVER_ASYNC_LOADING | SERVER_LOADING | SERVER_BUSY
+REJECTING_WRITES: Final = SERVER_DISK_ERROR | SERVER_GUARDED | SERVER_TOO_FEW_REPLICAS | SERVER_READ_ONLY
+REJECTING_REQUESTS: Final = (
+    REJECTING_WRITES | SERVER_STALE | SERVER_ASYNC_LOADING | SERVER_LOADING | SERVER_BUSY
+)
 
 
 @final
@@ -48,11 +50,11 @@ class ServerFlags:
 
         Memory is not included: only an eviction attempt shows whether there is enough.
         """
-        against: i64 = self.bits & AGAINST_REQUESTS
+        against: i64 = self.bits & REJECTING_REQUESTS
         if against == 0:
             return 0
         if flags & WRITE == 0:
-            against &= ~AGAINST_WRITES
+            against &= ~REJECTING_WRITES
         if flags & STALE:
             against &= ~SERVER_STALE
         if flags & NO_ASYNC_LOADING == 0:

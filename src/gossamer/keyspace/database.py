@@ -332,7 +332,7 @@ class Database:
         if value is None:
             return None
         if isinstance(value, Hash):
-            return value if value.scheduled_ms == 0 else self.field_expiry.without_due_fields(key, value)
+            return value if value.scheduled_ms == 0 else self.field_expiry.without_expired_fields(key, value)
         raise CommandError(WRONGTYPE)
 
     def lookup_set(self, key: bytes, for_write: bool) -> Set | None:
@@ -762,7 +762,7 @@ class Database:
         else:
             self.table.insert(key, kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED:
-                self.schedule_anew(key, value)
+                self.reschedule_fields(key, value)
             elif kind == KIND_ARRAY_PACKED:
                 self.packed_arrays += 1
 
@@ -789,7 +789,7 @@ class Database:
                 # No look-up unless a field expires earlier than before.
                 self.timed_hashes.schedule(key, value)
             elif kind == KIND_HASH_TIMED:
-                self.schedule_anew(key, value)
+                self.reschedule_fields(key, value)
             elif kind == KIND_ARRAY_PACKED:
                 self.packed_arrays += 1
 
@@ -807,7 +807,7 @@ class Database:
             at += len(block)
         return True
 
-    def schedule_anew(self, key: bytes, value: Value) -> None:
+    def reschedule_fields(self, key: bytes, value: Value) -> None:
         if isinstance(value, Hash):
             value.scheduled_ms = 0
             self.timed_hashes.schedule(key, value)
@@ -829,7 +829,7 @@ class Database:
         if isinstance(value, ModuleValue):
             self.held_module_values += 1
             value.settle()
-        self.schedule_anew(key, value)
+        self.reschedule_fields(key, value)
 
     def forget_found_value(self) -> Value:
         """Stop accounting for the held Value at the cursor; the caller drops or moves the entry."""
@@ -986,7 +986,7 @@ class Database:
             return self.by_slot.expires
         return self.table.expires_count
 
-    def may_have_due_keys(self) -> bool:
+    def may_have_expired_keys(self) -> bool:
         if self.by_slot is not None:
             return self.expiring() > 0
         return self.table.sweep_at != 0 or self.table.earliest_of_all < self.state.now_ms
@@ -1122,7 +1122,7 @@ class FieldExpiry:
 
     # -- expired fields -----------------------------------------------------------------------------------
 
-    def without_due_fields(self, key: bytes, value: Hash) -> Hash | None:
+    def without_expired_fields(self, key: bytes, value: Hash) -> Hash | None:
         """The hash as commands may see it, with expired fields removed or hidden; None if no field is left."""
         state = self.database.state
         value.hidden_before_ms = 0

@@ -29,7 +29,7 @@ from gossamer.keyspace.events import NOTIFY_EVICTED
 from gossamer.keyspace.keyspace import Keyspace
 
 POOL_SIZE: Final = 16
-KEYS_PER_LOOK: Final = 16  # keys evicted between clock checks
+KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
 SAMPLES_MAX: Final = 100  # consecutive samples that find only keys of importing slots
 BUCKET_BYTES: Final = 512  # typical
 _TENACITY_STEP: Final = 1.15
@@ -82,7 +82,7 @@ class Evictor:
             if not self.evict_one():
                 return False
             evicted += 1
-            if limit_us >= 0 and evicted % KEYS_PER_LOOK == 0 and clock.now_us() >= until_us:
+            if limit_us >= 0 and evicted % KEYS_PER_CLOCK_CHECK == 0 and clock.now_us() >= until_us:
                 self.unfinished = self.freed_bytes < excess
                 return True
         return True

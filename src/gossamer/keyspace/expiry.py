@@ -42,7 +42,9 @@ class ExpireCycle:
         self.more: bool = False  # the last slice ended before its sweep did
         self.last_fast_us: i64 = 0
         self.due: list[bytes] = []
-        self.spared: set[tuple[int, bytes]] = set()  # (database, key): expired, but still being imported
+        self.skipped_keys: set[tuple[int, bytes]] = (
+            set()
+        )  # (database, key): expired, but still being imported
         self.skipped_slots: frozenset[int] = frozenset()  # the hidden slots at the last sweep
 
     def configure(self, effort: i64, hz: i64) -> None:
@@ -91,21 +93,21 @@ class ExpireCycle:
     def rescan_skipped(self) -> None:
         """An import may have finished: reschedule the skipped keys, because a table reports each key only once."""
         self.skipped_slots = self.keyspace.state.hidden_slots
-        for index, key in self.spared:
+        for index, key in self.skipped_keys:
             database = self.keyspace.databases[index]
             if database.locate(key) and database.table.at_expire != 0:
                 database.table.record_expire(database.table.at_bucket, database.table.at_expire)
             hashes = database.timed_hashes.hashes
             if hashes is not None and hashes.find(key):
                 hashes.record_expire(hashes.at_bucket, hashes.at_expire)
-        self.spared.clear()
+        self.skipped_keys.clear()
 
     def is_importing(self, database: Database, key: bytes) -> bool:
         """Whether a key is still being imported, so that its source node controls expiry. If so, it is recorded for
         later."""
         if not database.is_hidden(key):
             return False
-        self.spared.add((int(database.index), key))
+        self.skipped_keys.add((int(database.index), key))
         return True
 
     def sweep_database(self, database: Database, until_us: i64) -> bool:

@@ -87,7 +87,7 @@ class ModuleStates:
         self.changes_db: i64 = 0
         self.queue: list[tuple[i64, bytes]] = []  # earlier changes
         self.has_work: bool = False  # step() has work to do
-        self.builds_at_once: bool = False  # in the test kit, whose loop runs only for requests
+        self.builds_synchronously: bool = False  # in the test kit, whose loop runs only for requests
         self.measured_bytes: i64 = -1  # -1: must be measured again
         self.opaque_aux: list[bytes] = []  # records that need an uninstalled extra; saved unchanged
 
@@ -104,7 +104,7 @@ class ModuleStates:
     def get(self, state_class: Any) -> ModuleHooks:
         """The state of a class, up to date with the keys. The caller may change it."""
         self.deliver()
-        if self.builds_at_once:
+        if self.builds_synchronously:
             self.finish_builds()
         return self.create(state_class)
 

@@ -148,13 +148,13 @@ class AofScanner:
         self.sums: ChecksumState = ChecksumState(start_offset)
         self.item_sums: ChecksumState | None = None  # checksum at the item's start, once `sums` has passed it
         self.checksum_lines: i64 = 0
-        self.hopeless: bool = False  # the item would end beyond the end of the file
-        self.line_behind: i64 = -1  # offset of a checksum line that was not parsed
+        self.is_past_end: bool = False  # the item would end beyond the end of the file
+        self.unparsed_line_at: i64 = -1  # offset of a checksum line that was not parsed
 
     def feed(self, data: bytes) -> None:
         """Add the next bytes of the file."""
-        if self.hopeless:
-            self._look_behind(data)
+        if self.is_past_end:
+            self._search_unparsed(data)
             return
         self.waiting.append(data)
         self.waiting_bytes += i64(len(data))
@@ -173,7 +173,7 @@ class AofScanner:
             if self.needed > self.origin + i64(len(self.buffer)) + self.waiting_bytes:
                 return NEED_MORE
             self._join_pending()
-        if self.hopeless:
+        if self.is_past_end:
             return NEED_MORE
         if self.remaining == 0:
             position: i64 = self.position
@@ -207,7 +207,7 @@ class AofScanner:
     def finish(self) -> None:
         """Signal the end of the file. Raises CorruptError if an incomplete item turns out to be corrupt rather than
         torn."""
-        if not self.hopeless:
+        if not self.is_past_end:
             if self.waiting:
                 self._join_pending()
                 if self.remaining > 0:
@@ -215,8 +215,10 @@ class AofScanner:
             start: i64 = self.sums.covered_from - self.origin
             self._look_for_line(self.buffer, self.origin, start if start > 0 else 0)
             self._check_torn_annotation()
-        if self.line_behind >= 0:
-            reason = f"Checksum line at offset {self.line_behind} is inside an item: damage since offset "
+        if self.unparsed_line_at >= 0:
+            reason = (
+                f"Checksum line at offset {self.unparsed_line_at} is inside an item: damage since offset "
+            )
             raise CorruptError(f"{reason}{self.sums.covered_from}, in the item", int(self.offset))
 
     def complete_sums(self) -> ChecksumState:
@@ -383,10 +385,10 @@ class AofScanner:
     def _look_for_line(self, data: bytes, origin: i64, start: i64) -> None:
         """Search for a checksum line that states its own offset; `origin` is the file offset of `data`."""
         at: i64 = data.find(CHECKSUM_MARK, start)
-        while at >= 0 and self.line_behind < 0:
+        while at >= 0 and self.unparsed_line_at < 0:
             line = data[at : at + CHECKSUM_LINE_BYTES]
             if has_checksum_shape(line, 0) and line[7:23] == b"%016x" % int(origin + at):
-                self.line_behind = origin + at
+                self.unparsed_line_at = origin + at
             at = data.find(CHECKSUM_MARK, at + 1)
 
     # -- memory -------------------------------------------------------------------------------------------
@@ -398,11 +400,11 @@ class AofScanner:
             self._give_up_item()
 
     def _give_up_item(self) -> None:
-        self.hopeless = True
+        self.is_past_end = True
         self._sum_item_begin()
-        self._look_behind(b"")
+        self._search_unparsed(b"")
 
-    def _look_behind(self, data: bytes) -> None:
+    def _search_unparsed(self, data: bytes) -> None:
         """Search unparsable data for checksum lines, keeping only a tail that could start one."""
         whole = self.buffer + data
         start: i64 = self.sums.covered_from - self.origin

@@ -135,8 +135,8 @@ class AofClient:
             )
         return command
 
-    def run(self, command: Command, argv: list[bytes], offset: i64, told_as: bytes) -> None:
-        """Run a command. `told_as` is the name to log for a command that runs inside another."""
+    def run(self, command: Command, argv: list[bytes], offset: i64, logged_name: bytes) -> None:
+        """Run a command. `logged_name` is the name to log for a command that runs inside another."""
         client = self.client
         out = client.reply.out
         function = command.function
@@ -159,7 +159,7 @@ class AofClient:
         if size == 0:
             return
         if out[0] == 45:
-            self.log_error(out.getvalue(), told_as or command.full_name)
+            self.log_error(out.getvalue(), logged_name or command.full_name)
             if loses_data(argv):
                 self.refuse_or_skip(command, offset)
         if size > REPLY_KEPT_BYTES:
@@ -268,8 +268,8 @@ class AofLoading:
             self.begin()
         engine = self.engine
         feeds = engine.effects.feeds
-        nobody: list[WriteFeed] = []
-        engine.effects.feeds = nobody
+        no_feeds: list[WriteFeed] = []
+        engine.effects.feeds = no_feeds
         snapshots = engine.backends.snapshots
         engine.backends.snapshots = SnapshotBackend()  # a replayed FLUSHALL must not save
         running = engine.loop_state.running

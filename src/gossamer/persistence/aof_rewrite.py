@@ -24,7 +24,7 @@ from gossamer.base.disk import Disk
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.base.processes import (
-    CALLED_OFF,
+    CANCELLED_STATUS,
     Background,
     BackgroundTask,
     Job,
@@ -46,7 +46,7 @@ ALREADY_RUNNING: Final = b"ERR Background append only file rewriting already in 
 CANNOT_START: Final = (
     b"ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
 )
-FAILURES_FREE: Final = 3  # consecutive failures before retries are delayed
+FAILURES_BEFORE_BACKOFF: Final = 3  # consecutive failures before retries are delayed
 FIRST_RETRY_DELAY_S: Final = 5  # short, because there is no AOF until the first rewrite succeeds
 FIRST_DELAY_MINUTES: Final = 1
 LONGEST_DELAY_MINUTES: Final = 60
@@ -213,13 +213,13 @@ class Rewrites:
             store_manifest(self.disk, self.directory, self.prefix, listed)
         except OSError:
             file.close()
-            self.list_again()
+            self.restore_manifest()
             raise
         self.listed_bytes += self.aof.written_bytes
         self.aof.hand_over(file)
         self.manifest = listed
 
-    def list_again(self) -> None:
+    def restore_manifest(self) -> None:
         """After a failed manifest update, the new one may be in place anyway: restore the one that we use."""
         if not self.manifest.files():
             return
@@ -333,7 +333,7 @@ class Rewrites:
             if self.state == ON:
                 self.begin_increment(self.manifest.copy(), "on background rewrite")
             else:
-                self.begin_outside_the_list()
+                self.begin_unlisted()
             self.base_is_rdb = self.base_is_rdb or self.content.has_opaque_data()
             self.child_id = self.processes.fork(Job(b"aof-rewrite", self.run_child))
         except OSError as error:
@@ -347,7 +347,7 @@ class Rewrites:
         """The child's job."""
         return 0 if self.write_base(temporary_base(self.processes.own_id())) else 1
 
-    def begin_outside_the_list(self) -> None:
+    def begin_unlisted(self) -> None:
         """Prepare a rewrite while the AOF is off or being turned on: the base plus later writes will form the data
         set."""
         self.disk.make_directory(self.directory)
@@ -372,11 +372,11 @@ class Rewrites:
             self.aof.detach()
             self.next_try_s = self.now_s() + FIRST_RETRY_DELAY_S
             return
-        if self.failures < FAILURES_FREE:
+        if self.failures < FAILURES_BEFORE_BACKOFF:
             self.next_try_s = 0
             return
         minutes: i64 = FIRST_DELAY_MINUTES
-        for _ in range(self.failures - FAILURES_FREE):
+        for _ in range(self.failures - FAILURES_BEFORE_BACKOFF):
             minutes *= 2
             if minutes >= LONGEST_DELAY_MINUTES:
                 minutes = LONGEST_DELAY_MINUTES
@@ -438,7 +438,7 @@ class Rewrites:
         else:
             self.log.warning(f"Background AOF rewrite terminated by signal {-status}")
         self.remove_quietly(temporary)
-        if status != CALLED_OFF or self.state == FIRST_REWRITE:
+        if status != CANCELLED_STATUS or self.state == FIRST_REWRITE:
             self.record_failure()
 
     def install_base(self, temporary: str) -> None:

@@ -24,7 +24,7 @@ from gossamer.rdb.reader import Reader
 from gossamer.rdb.values import needs_newer_rdb
 
 STEP_BYTES: Final = 2 << 20
-AT_ONCE: Final = 32  # keys stored per batch, so that their buckets are prefetched together
+BATCH_KEYS: Final = 32  # keys stored per batch, so that their buckets are prefetched together
 NUMBERS: Final = 4  # per key: database, expire time, access field, offset
 KEY_MIN_BYTES: Final = 3  # type, key length, value length
 
@@ -44,7 +44,7 @@ class KeyspaceTarget(LoadTarget):
         self.functions: list[bytes] = []
         self.keys: list[bytes] = []  # the current batch
         self.values: list[bytes | Value] = []
-        self.numbers: vec[i64] = vec[i64]([0] * (NUMBERS * AT_ONCE))
+        self.numbers: vec[i64] = vec[i64]([0] * (NUMBERS * BATCH_KEYS))
 
     def add(
         self,
@@ -77,7 +77,7 @@ class KeyspaceTarget(LoadTarget):
         numbers[at + 3] = offset
         self.keys.append(key)
         self.values.append(value)
-        if len(self.keys) >= AT_ONCE:
+        if len(self.keys) >= BATCH_KEYS:
             self.complete()
         if state.limits.key_load_delay_us != 0:
             state.delay(state.limits.key_load_delay_us)

@@ -34,7 +34,7 @@ MISCONF_AOF = b"MISCONF Errors writing to the AOF file: "
 AOF_DIRECTIVES = ("appendfsync", "aof-timestamp-enabled", "aof-checksum-enabled", "no-appendfsync-on-rewrite")
 RELOAD_FAILED = b"ERR Error trying to load the RDB dump, check server logs."
 RELOAD_FAILED_70 = b"ERR Error trying to load the RDB dump"
-LOOK_AGAIN_MS = 1  # polling interval for a running sync
+SYNC_POLL_MS = 1  # polling interval for a running sync
 START_REWRITE_MIN_US = 5_000_000
 
 
@@ -169,7 +169,7 @@ class Persistence:
     def begin_loading_snapshot(self) -> None:
         name = self.snapshots.file_name()
         try:
-            self.know_manifest()
+            self.read_unused_manifest()
             check_unused_aof = self.check_unused_aof
             if check_unused_aof is not None and not self.config.settings.appendonly:
                 check_unused_aof()
@@ -183,7 +183,7 @@ class Persistence:
                 file, self.engine.keyspace, not self.starts_as_replica, self.config.settings.rdbchecksum
             )
 
-    def know_manifest(self) -> None:
+    def read_unused_manifest(self) -> None:
         """Read the manifest although the AOF is off, so that turning it on continues from there."""
         directory = decode_name(self.config.settings.appenddirname)
         if self.disk.is_directory(directory):
@@ -235,7 +235,7 @@ class Persistence:
         if self.rewrites.in_progress() and self.engine.clock.now_us() < self.start_deadline_us:
             self.aof.flush()
             self.rewrites.cron()
-            return LOOK_AGAIN_MS
+            return SYNC_POLL_MS
         if self.start_deadline_us:
             self.start_deadline_us = 0
             self.aof.annotate_history = None
@@ -413,7 +413,7 @@ class Persistence:
             return -1
         self.rewrites.advance()
         self.watch_children()
-        return LOOK_AGAIN_MS if self.rewrites.catching_up else -1
+        return SYNC_POLL_MS if self.rewrites.catching_up else -1
 
     def watch_children(self) -> None:
         """Update the snapshots' and rewrites' `other_child_active`."""

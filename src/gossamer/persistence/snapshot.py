@@ -18,7 +18,7 @@ from gossamer.base.disk import Disk, OutputFile
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.base.limits import POLICY_LFU, POLICY_LRU
-from gossamer.base.processes import CALLED_OFF, Job, Processes
+from gossamer.base.processes import CANCELLED_STATUS, Job, Processes
 from gossamer.config.config import Config
 from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.datatypes.streams import Stream
@@ -304,7 +304,7 @@ class Snapshots(SnapshotBackend):
         self.log.notice("DB saved on disk")
         return True
 
-    def remove_left(self, temporary: str) -> None:
+    def remove_child_output(self, temporary: str) -> None:
         """Remove a killed child's temporary file, which is slow if it is large."""
         since_us: i64 = self.clock.now_us()
         self.remove_temporary(temporary)
@@ -386,8 +386,8 @@ class Snapshots(SnapshotBackend):
             self.consecutive_failures += 1
         else:
             self.log.warning(f"Background saving terminated by signal {-status}")
-            self.remove_left(temporary_name(self.child_id))
-            if status != CALLED_OFF:
+            self.remove_child_output(temporary_name(self.child_id))
+            if status != CANCELLED_STATUS:
                 self.last_background_ok = False
                 self.consecutive_failures += 1
         self.last_copied_bytes = self.processes.copied_bytes()
@@ -407,7 +407,7 @@ class Snapshots(SnapshotBackend):
         if not self.in_background():
             return
         self.processes.kill(self.child_id)
-        self.remove_left(temporary_name(self.child_id))
+        self.remove_child_output(temporary_name(self.child_id))
         self.background_since_s = -1
         self.child_id = -1
 

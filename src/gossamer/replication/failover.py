@@ -141,11 +141,11 @@ class Failover:
         self.link.asks_to_take_over = True
         self.follow(self.host, self.port)
 
-    def answered(self, well: bool) -> None:
+    def answered(self, succeeded: bool) -> None:
         """Handle the target's reply to PSYNC ... FAILOVER."""
         if self.state != IN_PROGRESS:
             return
-        if well:
+        if succeeded:
             self.clear()
             self.replicas.engine.finish_failover()
         else:

@@ -40,7 +40,7 @@ WAIT_S: Final = 0.05
 APPENDING_ATTEMPTS: Final = 10
 
 
-def pass_over(fields: dict[bytes, bytes]) -> None:
+def ignore_moves(fields: dict[bytes, bytes]) -> None:
     """The default handler for a snapshot's slot migration fields: outside a cluster they are ignored."""
 
 
@@ -133,12 +133,12 @@ class IncomingSnapshot(LinkBackend):
         self.arriving: ArrivingFile | None = None
         self.loading: SnapshotLoading | None = None
         self.check: SnapshotCheck | None = None
-        self.beside: Keyspace | None = None  # the new data set while the old one is kept
+        self.new_keyspace: Keyspace | None = None  # the new data set while the old one is kept
         self.replaced: bool = False  # the old data set is gone
         self.stepping: bool = False  # a piece is being loaded, perhaps waiting for bytes
         self.kept: list[bytes] = []  # bytes received from the primary while a command ran
         self.lost_because: str = ""  # set if the connection was lost after those
-        self.inherit_moves: Callable[[dict[bytes, bytes]], None] = pass_over
+        self.inherit_moves: Callable[[dict[bytes, bytes]], None] = ignore_moves
 
     # -- the connection -----------------------------------------------------------------------------------
 
@@ -261,7 +261,7 @@ class IncomingSnapshot(LinkBackend):
                 return 0
             link = self.link
             if link.is_guarded() and link.guard.refuses_snapshot(
-                check.target.keys, link.coming_id, link.coming_offset
+                check.target.keys, link.incoming_id, link.incoming_offset
             ):
                 link.health.back_off(self.engine.loop_state.now_us)
                 self.close_file()
@@ -327,13 +327,13 @@ class IncomingSnapshot(LinkBackend):
         self.arriving = arriving
         if keeps_old:
             link = self.link
-            same = link.coming_id == link.replicas.stream.replication_id
-            self.beside = Keyspace(self.engine.state, len(self.engine.keyspace.databases))
+            same = link.incoming_id == link.replicas.stream.replication_id
+            self.new_keyspace = Keyspace(self.engine.state, len(self.engine.keyspace.databases))
             if self.engine.keyspace.is_by_slot():
-                self.beside.keep_by_slot()
+                self.new_keyspace.keep_by_slot()
             self.persistence.replacing = True
             self.engine.server_flags.set(SERVER_ASYNC_LOADING if same else SERVER_LOADING, True)
-            self.load_from(arriving, self.beside)
+            self.load_from(arriving, self.new_keyspace)
         else:
             self.load_from(arriving, self.engine.keyspace)
 
@@ -369,7 +369,7 @@ class IncomingSnapshot(LinkBackend):
             return 1
         self.stepping = True
         try:
-            if self.beside is None and not self.replaced and not loading.is_read:
+            if self.new_keyspace is None and not self.replaced and not loading.is_read:
                 loading.step(0)  # read the header first, so that an unsupported version loses no data
                 if arriving is not None and arriving.broken:
                     raise OSError(104, "the link to the primary was lost")
@@ -399,15 +399,15 @@ class IncomingSnapshot(LinkBackend):
     def adopt(self, loading: SnapshotLoading) -> bool:
         """Replace the old data set with the complete new one. False until it is indexed."""
         engine = self.engine
-        beside = self.beside
+        new_keyspace = self.new_keyspace
         engine.functions.load_all(loading.target.functions)  # may fail, so the old data set must still exist
-        if beside is not None:
+        if new_keyspace is not None:
             self.link.drop_history()
             self.persistence.suspend_appending()
             self.persistence.empty_databases()
-            engine.keyspace.exchange(beside)
+            engine.keyspace.exchange(new_keyspace)
             loading.install_modules(engine.keyspace)
-            self.beside = None
+            self.new_keyspace = None
             if not loading.step():
                 engine.server_flags.set(SERVER_ASYNC_LOADING, False)
                 engine.server_flags.set(SERVER_LOADING, True)
@@ -439,10 +439,10 @@ class IncomingSnapshot(LinkBackend):
         if loading is not None:
             loading.close()
         self.arriving = None
-        beside = self.beside
-        self.beside = None
-        if beside is not None:
-            for database in beside.databases:
+        new_keyspace = self.new_keyspace
+        self.new_keyspace = None
+        if new_keyspace is not None:
+            for database in new_keyspace.databases:
                 database.clear()
         if problem:
             self.log.notice(problem)

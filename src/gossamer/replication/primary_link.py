@@ -38,7 +38,7 @@ STATE_NAMES: Final = (b"none", b"connect", b"connecting", b"handshake", b"sync",
 
 # The version that we announce, whatever we emulate: Valkey 9 does not send hashes with expiring fields to older
 # replicas.
-READS_LIKE: Final = b"9.0.0"
+ANNOUNCED_VERSION: Final = b"9.0.0"
 
 # The handshake requests, in the order sent, for matching replies.
 ASKED_PING: Final = 0
@@ -75,7 +75,7 @@ class LinkClientTransport(ClientTransport):
             self.close()
 
 
-def no_failover_handler(well: bool) -> None:
+def no_failover_handler(succeeded: bool) -> None:
     """The default callback: no failover is in progress."""
 
 
@@ -107,9 +107,9 @@ class PrimaryLink:
         self.asks_to_take_over: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
         self.take_over_answered: Callable[[bool], None] = no_failover_handler
-        self.coming_id: bytes = b""  # replication ID of the incoming snapshot
-        self.coming_offset: i64 = 0
-        self.coming_bytes: i64 = 0  # snapshot bytes still to come; -1: until the EOF mark
+        self.incoming_id: bytes = b""  # replication ID of the incoming snapshot
+        self.incoming_offset: i64 = 0
+        self.remaining_bytes: i64 = 0  # snapshot bytes still to come; -1: until the EOF mark
         self.snapshot_bytes: i64 = -1  # the snapshot's total size; -1: unknown
         self.taken_bytes: i64 = 0
         self.mark: bytes = b""
@@ -211,7 +211,7 @@ class PrimaryLink:
         else:
             self.log.notice(f"Error condition on socket for SYNC: {reason}")
             if by_peer and before in (TRANSFER, LOADING):
-                self.connect()  # immediately, as in Redis; local failures back off instead
+                self.connect()  # immediately, as in Redis; after a local failure, cron retries later
 
     def abort_link(self, reason: str) -> None:
         """Close the connection from this side, and retry."""
@@ -328,7 +328,7 @@ class PrimaryLink:
         self.send_request(
             ASKED_CAPABILITIES, [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", STOPS_AT_ERRORS]
         )
-        self.send_request(ASKED_VERSION, [b"REPLCONF", b"version", READS_LIKE])
+        self.send_request(ASKED_VERSION, [b"REPLCONF", b"version", ANNOUNCED_VERSION])
         if self.replicas.quorum.is_on():
             self.send_request(ASKED_QUORUM, self.replicas.quorum.introduction())
         request = self.guard.begin_handshake()
@@ -385,13 +385,13 @@ class PrimaryLink:
             and offset_of(words[2]) != NO_OFFSET
         ):
             self.log.notice(f"Full resync from master: {text[12:]}")
-            self.coming_id = words[1]
-            self.coming_offset = offset_of(words[2])
+            self.incoming_id = words[1]
+            self.incoming_offset = offset_of(words[2])
             self.header_seen = False
             self.taken_bytes = 0
             self.snapshot_bytes = -1
             self.enter(TRANSFER)
-        elif kind == b"+CONTINUE" and self.knows_history and self.is_sound_continuation(words):
+        elif kind == b"+CONTINUE" and self.knows_history and self.is_valid_continue_reply(words):
             self.continue_stream(words[1] if len(words) > 1 and len(words[1]) == ID_BYTES else b"")
         elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
             self.guard.record_postponed(line)
@@ -401,7 +401,7 @@ class PrimaryLink:
             self.log.notice(f"Unexpected reply to PSYNC from master: {text}")
             self.abort_link("PSYNC was refused")
 
-    def is_sound_continuation(self, words: list[bytes]) -> bool:
+    def is_valid_continue_reply(self, words: list[bytes]) -> bool:
         """Whether the id in the reply, if there is one, is valid. Redis ignores a word of another length."""
         return len(words) < 2 or len(words[1]) != ID_BYTES or is_replication_id(words[1])
 
@@ -423,21 +423,23 @@ class PrimaryLink:
         """`$EOF:mark` or `$bytes`, or an error."""
         if line.startswith(b"$EOF:") and len(line) == 5 + MARK_BYTES:
             self.mark = line[5:]
-            self.coming_bytes = -1
+            self.remaining_bytes = -1
         elif line.startswith(b"$") and offset_of(line[1:]) != NO_OFFSET:
             self.mark = b""
-            self.coming_bytes = offset_of(line[1:])
+            self.remaining_bytes = offset_of(line[1:])
         else:
             text = line.decode("utf-8", "replace")
             self.log.notice(f"MASTER aborted replication with an error or spoke nonsense: {text[:200]}")
             self.abort_link("no snapshot came")
             return
         self.header_seen = True
-        self.snapshot_bytes = self.coming_bytes
-        size = "streaming from master with EOF" if self.mark else f"receiving {int(self.coming_bytes)} bytes"
+        self.snapshot_bytes = self.remaining_bytes
+        size = (
+            "streaming from master with EOF" if self.mark else f"receiving {int(self.remaining_bytes)} bytes"
+        )
         self.log.notice(f"MASTER <-> REPLICA sync: {size}")
-        self.backend.begin_snapshot(self.coming_bytes)
-        if self.coming_bytes == 0 and self.state == TRANSFER:
+        self.backend.begin_snapshot(self.remaining_bytes)
+        if self.remaining_bytes == 0 and self.state == TRANSFER:
             self.complete_snapshot()
 
     def receive_snapshot(self) -> bool:
@@ -452,11 +454,11 @@ class PrimaryLink:
             if at < 0:
                 return False
         else:
-            part_end = min(size, self.coming_bytes)
+            part_end = min(size, self.remaining_bytes)
             self.buffer = data[part_end:]
-            self.coming_bytes -= part_end
+            self.remaining_bytes -= part_end
             self.pass_snapshot_on(data[:part_end])
-            if self.coming_bytes > 0:
+            if self.remaining_bytes > 0:
                 return False
         if self.state == TRANSFER:
             self.complete_snapshot()
@@ -487,24 +489,24 @@ class PrimaryLink:
         self.replicas.abandon_stream()
         self.engine.own_expiring.forget()
 
-    def snapshot_loaded(self, well: bool, database: i64) -> None:
-        """Loading has finished: successfully (`well`), with `database` selected in the stream, or with a failure.
+    def snapshot_loaded(self, succeeded: bool, database: i64) -> None:
+        """Loading has finished: successfully (`succeeded`), with `database` selected in the stream, or with a failure.
 
         With diskless loading, it may fail before the whole snapshot has arrived.
         """
-        if self.state != LOADING and (well or self.state != TRANSFER):
+        if self.state != LOADING and (succeeded or self.state != TRANSFER):
             return
-        if not well:
+        if not succeeded:
             self.enter(CONNECTING)
             self.backend.hold(False)
             self.abort_link("the snapshot cannot be loaded")
             return
         stream = self.replicas.stream
-        stream.restart(self.coming_id, self.coming_offset)
+        stream.restart(self.incoming_id, self.incoming_offset)
         self.guard.inherit_past()
         self.replicas.keep_stream()
         self.knows_history = True
-        self.incoming.start_over(database, self.coming_offset)
+        self.incoming.start_over(database, self.incoming_offset)
         self.log.notice("MASTER <-> REPLICA sync: Finished with success")
         uses_mark: bool = len(self.mark) > 0
         self.begin_stream()

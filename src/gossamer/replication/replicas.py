@@ -112,10 +112,10 @@ class Replicas(ReplicationBackend):
         self.keep_stream()
         self.refuse_or_allow_writes()
 
-    def become_primary(self, goes_on: bool) -> None:
-        """Start this server's own stream under a new replication ID. With `goes_on`, replicas may partially resync."""
+    def become_primary(self, continues_history: bool) -> None:
+        """Start our own stream under a new ID. With `continues_history`, replicas may partially resync."""
         stream = self.stream
-        if goes_on:
+        if continues_history:
             stream.promote(self.new_id())
         else:
             past = stream.as_ancestor()
@@ -361,7 +361,7 @@ class Replicas(ReplicationBackend):
     def offset(self) -> i64:
         return self.stream.offset()
 
-    def count_followers_of_slots(self, version: i64) -> i64:
+    def count_slot_aware_replicas(self, version: i64) -> i64:
         replicas = [each for each in self.by_client.values() if each.state != HANDSHAKE and each.is_server]
         if not replicas or not all([replica.valkey_version >= version for replica in replicas]):
             return -1

@@ -54,7 +54,7 @@ class Replication:
         self.link.incoming.on_marker = self.quorum.on_marker
         self.last_second: i64 = 0
         self.find_primary: Callable[[], tuple[bytes, i64] | None] = (
-            nobody  # in cluster mode: the node that this one replicates
+            no_cluster_primary  # in cluster mode: the node that this one replicates
         )
         engine.backends.replication = self.replicas
         engine.backends.info_sources.append(self.add_info_fields)
@@ -71,17 +71,17 @@ class Replication:
 
     def begin(self) -> None:
         """Start replication after loading, from the position that the loaded file may record."""
-        stood = position_of(self.persistence.loaded_aux, len(self.engine.keyspace.databases))
+        file_position = position_of(self.persistence.loaded_aux, len(self.engine.keyspace.databases))
         wanted = self.engine.config.primary() or self.find_primary()
         self.link.health.load(self.persistence.disk)
         if wanted is not None:
             self.engine.state.primary_compat = primary_compat_of(self.persistence.loaded_aux)
-            self.role.begin_as_replica(wanted[0], wanted[1], stood)
+            self.role.begin_as_replica(wanted[0], wanted[1], file_position)
         else:
             if not (self.quorum.is_wanted() and self.persistence.loaded_position):
                 self.link.health.recover()  # a quorum member first fetches a complete data set
-            if stood.replication_id:
-                self.replicas.restore_history(stood.replication_id, stood.offset)
+            if file_position.replication_id:
+                self.replicas.restore_history(file_position.replication_id, file_position.offset)
         self.follow_guard()
         if self.engine.config.settings.safe_start_guard:
             self.replicas.safe_start.begin(self.persistence.loaded_aux)
@@ -255,6 +255,6 @@ class Replication:
             add_loading_info_fields(info_fields, sync.loading, self.persistence)
 
 
-def nobody() -> tuple[bytes, i64] | None:
+def no_cluster_primary() -> tuple[bytes, i64] | None:
     """The default outside a cluster: no primary is assigned."""
     return None

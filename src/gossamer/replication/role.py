@@ -75,11 +75,11 @@ class Role(RoleBackend):
         link = self.link
         if link.health.is_unfit():
             link.log.warning("Promoting a replica that lacks writes of its former primary")
-        goes_on: bool = link.knows_history
+        continues_history: bool = link.knows_history
         link.clear_primary()
         self.engine.become_primary()
         former_id = self.replicas.stream.replication_id
-        self.replicas.become_primary(goes_on)
+        self.replicas.become_primary(continues_history)
         link.guard.record_promotion(former_id)
         link.set_server_flags()
         link.backend.role_changed()
@@ -101,21 +101,21 @@ class Role(RoleBackend):
         self.link.leave()
         self.link.await_election()
 
-    def resume_history(self, stood: Position) -> None:
+    def resume_history(self, file_position: Position) -> None:
         """Set the replication position of a server that is not writing yet."""
         link = self.link
-        self.replicas.stream.restart(stood.replication_id, stood.offset)
+        self.replicas.stream.restart(file_position.replication_id, file_position.offset)
         self.replicas.keep_stream()
         link.knows_history = not link.health.divergence
-        link.incoming.database = stood.database
+        link.incoming.database = file_position.database
 
-    def begin_as_replica(self, host: bytes, port: i64, stood: Position) -> None:
-        """Start up as a replica. `stood` is the position in the loaded file, if that has an ID."""
+    def begin_as_replica(self, host: bytes, port: i64, file_position: Position) -> None:
+        """Start up as a replica. `file_position` is the position in the loaded file, if that has an ID."""
         link = self.link
-        if stood.replication_id and not link.health.divergence:
-            self.replicas.stream.restart(stood.replication_id, stood.offset)
+        if file_position.replication_id and not link.health.divergence:
+            self.replicas.stream.restart(file_position.replication_id, file_position.offset)
             link.knows_history = True
-            link.incoming.database = stood.database
+            link.incoming.database = file_position.database
         self.become_replica()
         link.follow(host, port)
         link.backend.role_changed()

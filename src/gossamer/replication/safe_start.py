@@ -122,10 +122,10 @@ class SafeStart:
         offered = self.history.offered()
         if not self.engine.is_replica and not self.engine.server_flags.bits & SERVER_LOADING:
             reason = sync_objection(offered, copy, text.endswith(REASSIGNED))
-            self.assess(replica, copy, reason or self.doubt(copy))
+            self.assess(replica, copy, reason or self.unrelated_objection(copy))
         return encode(offered)
 
-    def doubt(self, copy: Copy) -> str:
+    def unrelated_objection(self, copy: Copy) -> str:
         """Before its first write, a primary also yields to an unrelated replica with a higher offset or more keys."""
         if self.decided or self.history.unchanged is None or copy.keys == 0:
             return ""
@@ -205,9 +205,9 @@ class SafeStart:
         if own.offset > 0 and relation(own, copy) != BEHIND:
             self.history.add_rival(copy.replication_id)  # so a failover does not discard its writes either
         if not self.decided and self.history.unchanged is not None and self.is_outranked_by(copy):
-            self.give_way(endpoint, copy.offset + 1)
+            self.yield_to_replica(endpoint, copy.offset + 1)
 
-    def give_way(self, endpoint: bytes, offset: i64) -> None:
+    def yield_to_replica(self, endpoint: bytes, offset: i64) -> None:
         self.asked_us = self.engine.loop_state.now_us
         if endpoint in self.expected or len(self.asked) < REPLICAS_MAX:
             self.asked[endpoint] = offset
@@ -233,7 +233,7 @@ class SafeStart:
         if stream.shares_history(replication_id, offset) and offset <= stream.offset() + 1:
             self.decide()
             return False
-        self.give_way(endpoint, offset)
+        self.yield_to_replica(endpoint, offset)
         return True
 
     def holds_for_cluster(self) -> bool:

@@ -29,7 +29,7 @@ HANDING_OVER_MS: Final = 3000
 
 @final
 class Shutdown:
-    """One server's shutdown. `end` closes the server; the `when_called_off` callbacks run if it keeps running."""
+    """One server's shutdown. `end` closes the server; the `when_cancelled` callbacks run if it keeps running."""
 
     def __init__(self, engine: Engine, config: Config, persistence: Persistence, role: Role) -> None:
         self.engine: Engine = engine
@@ -39,7 +39,7 @@ class Shutdown:
         self.replicas: Replicas = role.replicas
         self.log: EventLog = engine.backends.log
         self.end: Callable[[], None] = nothing
-        self.when_called_off: list[Callable[[], None]] = []
+        self.when_cancelled: list[Callable[[], None]] = []
         self.hand_over: Callable[[], bool] = no_replica  # in cluster mode: asks a replica to take over
         self.has_handed_over: Callable[[], bool] = no_replica
         self.hands_over_until_ms: i64 = 0
@@ -112,10 +112,10 @@ class Shutdown:
         self.is_scheduled = False
         self.engine.pausing.release_writes(BY_SHUTDOWN)
         for client in list(self.engine.clients.values()):
-            if asked_for_it(client):
+            if is_blocked_in_shutdown(client):
                 self.engine.blocking.end(client, SHUTDOWN_REFUSED)
-        for told in self.when_called_off:
-            told()
+        for callback in self.when_cancelled:
+            callback()
 
     def counted(self) -> list[Replica]:
         """The replicas that acknowledge the stream."""
@@ -153,7 +153,7 @@ class Shutdown:
             )
 
 
-def asked_for_it(client: Client) -> bool:
+def is_blocked_in_shutdown(client: Client) -> bool:
     """Whether a client is blocked in SHUTDOWN."""
     command = client.blocked_command
     return command is not None and command.name == b"shutdown" and not client.paused

@@ -30,7 +30,7 @@ class SnapshotVersions:
     def __init__(self) -> None:
         self.learned: dict[bytes, int] = {}  # the version to offer
         self.cuts: dict[bytes, int] = {}  # consecutive mid-transfer disconnects
-        self.hopeless: dict[bytes, int] = {}  # replicas that rejected the oldest version; already logged
+        self.exhausted: dict[bytes, int] = {}  # replicas that rejected the oldest version; already logged
 
     def choose(self, endpoint: bytes, reports_valkey: bool, configured: int) -> int:
         """The version for a replica that asks for a snapshot."""
@@ -42,7 +42,7 @@ class SnapshotVersions:
     def accept(self, endpoint: bytes) -> None:
         """The replica has loaded the snapshot that it was sent."""
         self.cuts.pop(endpoint, None)
-        self.hopeless.pop(endpoint, None)
+        self.exhausted.pop(endpoint, None)
 
     def refuse(self, endpoint: bytes, version: int, was_whole: bool) -> int:
         """The replica disconnected without an ACK, after all or part of its snapshot; returns the consequence."""
@@ -55,9 +55,9 @@ class SnapshotVersions:
         if version > VERSION_OLDEST_WRITTEN:
             self.remember(self.learned, endpoint, version - 1)
             return OLDER_NEXT
-        if endpoint in self.hopeless:
+        if endpoint in self.exhausted:
             return NOTHING
-        self.remember(self.hopeless, endpoint, version)
+        self.remember(self.exhausted, endpoint, version)
         return NONE_OLDER
 
     def remember(self, table: dict[bytes, int], endpoint: bytes, value: int) -> None:

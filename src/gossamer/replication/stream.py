@@ -38,7 +38,7 @@ class ReplicationStream(WriteFeed):
         self.backlog: Backlog | None = None
         self.writer: ReplyWriter = ReplyWriter()
         self.database: i64 = -1
-        self.told: i64 = 0  # the offset of the last byte while there is no backlog
+        self.last_offset: i64 = 0  # the offset of the last byte while there is no backlog
         self.required: dict[bytes, i64] = {}  # for each requirement, the end of the last write that has it
         self.names: dict[bytes, bytes] = {}  # name as sent -> lower case, or empty if it has no requirements
         self.last_spelling: bytes = b""
@@ -46,16 +46,16 @@ class ReplicationStream(WriteFeed):
     def offset(self) -> i64:
         """The offset of the last byte."""
         backlog = self.backlog
-        return self.told if backlog is None else backlog.end + i64(len(self.writer.out))
+        return self.last_offset if backlog is None else backlog.end + i64(len(self.writer.out))
 
     def open(self, size_bytes: i64) -> None:
         """Create the backlog."""
-        self.backlog = Backlog(size_bytes, self.told)
+        self.backlog = Backlog(size_bytes, self.last_offset)
         self.database = -1
 
     def close(self) -> None:
         """Free the backlog. Later writes go unrecorded, so the ID must change to prevent a partial resync."""
-        self.told = self.offset()
+        self.last_offset = self.offset()
         self.writer.out.truncate(0)
         self.backlog = None
 
@@ -63,7 +63,7 @@ class ReplicationStream(WriteFeed):
         """Continue another history from this offset on."""
         self.writer.out.truncate(0)
         self.backlog = None
-        self.told = offset
+        self.last_offset = offset
         self.required = {}
         self.change_id(replication_id)
 

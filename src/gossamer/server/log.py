@@ -74,7 +74,7 @@ def format_line(
     )
 
 
-def way_to(error: BaseException) -> list[str]:
+def traceback_lines(error: BaseException) -> list[str]:
     """An exception's traceback; empty if no more files can be opened."""
     try:
         import traceback
@@ -118,7 +118,7 @@ class Log(EventLog):
 
     def bug(self, what: str, error: BaseException) -> None:
         """Log an unexpected exception with its traceback; the same one at most once a minute."""
-        lines = way_to(error)
+        lines = traceback_lines(error)
         now_s = self.wall_clock_s()
         if lines == self.last_bug and 0 <= now_s - self.last_bug_s < SAME_BUG_S:
             return

@@ -181,7 +181,7 @@ class Loop:
         try:
             self.hooks.before_wait()
         except Exception as error:
-            self.survive("the work between two turns", error, None)
+            self.survive("the work between two iterations", error, None)
 
     def survive(self, what: str, bug: Exception, endpoint: Endpoint | None) -> None:
         """After an unexpected exception, close the connection that triggered it and continue."""

@@ -80,7 +80,7 @@ def run(argv: list[str], compat: Compat = REDIS_72, host: Host | None = None) ->
     config = read_configuration(argv, compat, log)
     if config is None:
         return 1
-    supervisor = become_process(config, log)
+    supervisor = set_up_process(config, log)
     return serve(config, log, supervisor, launch, host or Host())
 
 
@@ -97,7 +97,7 @@ def read_configuration(
     return None
 
 
-def become_process(config: Config, log: Log) -> str:
+def set_up_process(config: Config, log: Log) -> str:
     """Set up the process and its log as configured; returns the kind of supervisor."""
     supervisor = supervisor_of(config.settings.supervised)
     background = config.settings.daemonize and not supervisor
@@ -151,7 +151,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         log,
         lambda name: stop_for_signal(server, log, name),
     )
-    server.shutdown.when_called_off.append(lifecycle.signals.stop_failed)
+    server.shutdown.when_cancelled.append(lifecycle.signals.stop_failed)
     server.shutdown.before_save = lambda: lifecycle.signals.remove_on_interrupt(temporary_name(os.getpid()))
     server.notify_supervisor = functools.partial(notify_supervisor, supervisor)
     log_start(log, config)

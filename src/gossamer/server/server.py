@@ -136,7 +136,7 @@ class ServerEngineHooks(EngineHooks):
         return not self.server.loop.stopped
 
 
-def nobody(message: str) -> bool:
+def no_supervisor(message: str) -> bool:
     """The default supervisor notification: there is no supervisor."""
     return False
 
@@ -180,7 +180,7 @@ class Server:
         self.listening: Listening = Listening(config, self.loop, log, self.acceptor.accept_connection)
         self.info_fields: ProcessInfo | None = None  # set by listen()
         self.launch: Launch | None = None  # set if the server has its own process
-        self.notify_supervisor: Callable[[str], bool] = nobody
+        self.notify_supervisor: Callable[[str], bool] = no_supervisor
         self.when_closed: list[Callable[[], None]] = []
         self.cron.tasks.append(self.persistence.on_cron)
         self.allocator: Allocator = Allocator(self.memory, config.settings)

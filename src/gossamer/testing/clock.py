@@ -49,7 +49,7 @@ class TestClock(Clock):
         self.skipped_us: i64 = 0  # applied to the wall clock only
         self.lagged = False  # `lags` before stop()
         self.travelled_us: i64 = 0  # by freezegun or time-machine
-        self.stands_at_us: i64 | None = start_us
+        self.stopped_at_us: i64 | None = start_us
         self.leaps = start_us is not None  # waiting advances the clock instantly
         self.lags = False  # stopped; its owner advances it towards system time, timer by timer
         self.on_shift: Callable[[int], None] = self.leap
@@ -57,21 +57,21 @@ class TestClock(Clock):
     # -- the Clock interface ------------------------------------------------------------------------------
 
     def now_us(self) -> i64:
-        stands_at_us = self.stands_at_us
-        return self.system.now_us() + self.shifted_us if stands_at_us is None else stands_at_us
+        stopped_at_us = self.stopped_at_us
+        return self.system.now_us() + self.shifted_us if stopped_at_us is None else stopped_at_us
 
     def wake_us(self) -> i64:
-        if self.stands_at_us is not None and not self.lags:
-            return self.stands_at_us
+        if self.stopped_at_us is not None and not self.lags:
+            return self.stopped_at_us
         now_us = self.system.wake_us()
         seen_us = wall_us()
         travelled_us = 0 if seen_us is None else seen_us - int(now_us + self.system.steps_us)
         self.travelled_us = travelled_us if abs(travelled_us) > FOLLOWED_FROM_US else 0
         self.steps_us = self.system.steps_us + self.travelled_us + self.skipped_us
-        return now_us + self.shifted_us if self.stands_at_us is None else self.stands_at_us
+        return now_us + self.shifted_us if self.stopped_at_us is None else self.stopped_at_us
 
     def unix_us(self) -> i64:
-        if self.travelled_us and self.stands_at_us is None and (seen_us := wall_us()) is not None:
+        if self.travelled_us and self.stopped_at_us is None and (seen_us := wall_us()) is not None:
             return seen_us + self.shifted_us + self.skipped_us  # exactly freezegun's time
         return self.now_us() + self.steps_us
 
@@ -96,14 +96,14 @@ class TestClock(Clock):
     def stop(self) -> None:
         """Stop the clock. shift() still moves it."""
         self.lagged, self.lags = self.lagged or self.lags, False
-        if self.stands_at_us is None:
-            self.stands_at_us = self.now_us()
+        if self.stopped_at_us is None:
+            self.stopped_at_us = self.now_us()
 
     def resume(self) -> None:
         """Restart the clock from its current value."""
-        if self.stands_at_us is not None and not self.lags:
-            self.shifted_us = self.stands_at_us - self.system.now_us()
-            self.stands_at_us = None
+        if self.stopped_at_us is not None and not self.lags:
+            self.shifted_us = self.stopped_at_us - self.system.now_us()
+            self.stopped_at_us = None
             self.leaps = False
             if self.lagged:
                 self.lag()
@@ -113,7 +113,7 @@ class TestClock(Clock):
         self.system = SystemClock()
         self.shifted_us = self.skipped_us = self.travelled_us = self.steps_us = 0
         self.lags = self.lagged = False
-        self.stands_at_us = self.start_us
+        self.stopped_at_us = self.start_us
 
     def skip(self, by_us: int) -> None:
         """Advance only the wall clock: keys expire, but timers are unaffected."""
@@ -123,11 +123,11 @@ class TestClock(Clock):
     def lag(self) -> None:
         """Stop, and let the owner of several servers advance the clock, so that their timers run in order."""
         self.lags = True
-        self.stands_at_us = self.goal_us()
+        self.stopped_at_us = self.goal_us()
 
     def leap(self, by_us: int) -> None:
         """Move the clock forward in one step."""
-        if self.stands_at_us is None:
+        if self.stopped_at_us is None:
             self.shifted_us += by_us
         else:
-            self.stands_at_us += by_us
+            self.stopped_at_us += by_us

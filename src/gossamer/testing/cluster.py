@@ -156,10 +156,10 @@ class Cluster(Topology):
 
     def has_failed_over(self) -> bool:
         """Whether all responsive nodes agree on every slot's owner, and that owner is running."""
-        judges = self.answering(self.nodes)
-        judges = [node for node in judges if not self.is_cut_off(node)] or judges
-        names = {node.node_id.encode() for node in judges if node.is_primary}
-        for node in judges:
+        responsive = self.answering(self.nodes)
+        responsive = [node for node in responsive if not self.is_cut_off(node)] or responsive
+        names = {node.node_id.encode() for node in responsive if node.is_primary}
+        for node in responsive:
             cluster = node.running().server.cluster
             if cluster is None or not cluster.state.is_ok:
                 return False

@@ -121,10 +121,10 @@ class Options:
         if self.dir is not None:
             os.makedirs(self.dir, exist_ok=True)
         if self.data is not None:
-            self.bring_data(self.data, directory.place(""))
+            self.copy_data(self.data, directory.place(""))
         return directory
 
-    def bring_data(self, data: Path, place: str) -> None:
+    def copy_data(self, data: Path, place: str) -> None:
         """Copy the data files to where the server will load them."""
         snapshot = self.text("dbfilename", "dump.rdb")
         aof = self.text("appenddirname", "appendonlydir"), self.text("appendfilename", "appendonly.aof")

@@ -61,7 +61,7 @@ class Fault:
         for command in commands:
             command.function = Faulty(self, command.function)
 
-    def strikes(self, client: Client) -> bool:
+    def inject(self, client: Client) -> bool:
         """Count a call and return whether its connection was closed. Raises CommandError if it should fail."""
         # A blocked command's retry is no new call.
         if not self.commands or client.blocked_command is not None:
@@ -103,7 +103,7 @@ class Faulty:
         self.function = function
 
     def __call__(self, client: Client, argv: list[bytes]) -> None:
-        if not self.fault.strikes(client) and self.function is not None:
+        if not self.fault.inject(client) and self.function is not None:
             self.function(client, argv)
 
 

@@ -299,7 +299,7 @@ def pytest_enter_pdb(config: pytest.Config) -> None:
     session = session_of(config)
     for server in session.running():
         world = vars(server).get("world")
-        if world is not None and (world.clock.lags or world.clock.stands_at_us is None):
+        if world is not None and (world.clock.lags or world.clock.stopped_at_us is None):
             world.clock.stop()
             session.stopped_clocks.append(world.clock)
 

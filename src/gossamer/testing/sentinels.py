@@ -147,8 +147,8 @@ class SentinelGroup(Topology):
             if link.state != CONNECTED or link.port != primary.port:
                 return False
         for sentinel in running:
-            told = sentinel.execute("SENTINEL", "MASTER", self.service)
-            info_fields = dict(zip(told[::2], told[1::2], strict=True))
+            reply = sentinel.execute("SENTINEL", "MASTER", self.service)
+            info_fields = dict(zip(reply[::2], reply[1::2], strict=True))
             if int(info_fields[b"num-other-sentinels"]) < len(running) - 1:
                 return False
             if int(info_fields[b"num-slaves"]) < len(servers) - 1:

@@ -11,7 +11,7 @@ from gossamer.base.rng import Random64
 from gossamer.config.config import Config, ConfigBackend
 from gossamer.config.file import rewritten
 from gossamer.engine.access.managing import UsersRefused, start_users
-from gossamer.engine.access.users import Acl, OpenParenthesis, WordRefused, merged_selectors
+from gossamer.engine.access.users import Acl, OpenParenthesis, RuleRefused, merged_selectors
 from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client, ClientTransport
 from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.engine import Engine
@@ -118,7 +118,7 @@ def test_a_change_with_one_bad_rule_changes_nothing():
     client = world.client()
     world.line(client, "ACL SETUSER u on >pw +get ~a*")
     before = world.engine.acl.users[b"u"].text()
-    with pytest.raises(WordRefused):
+    with pytest.raises(RuleRefused):
         world.engine.acl.changed(b"u", [b"+@all", b"+nosuch"])
     assert world.line(client, "ACL SETUSER u +@all +nosuch").startswith(
         b"-ERR Error in ACL SETUSER modifier '+nosuch'"

@@ -49,7 +49,7 @@ class Replicas(ReplicationBackend):
     def __init__(self, process: Process) -> None:
         self.process = process
 
-    def count_followers_of_slots(self, version: int) -> int:
+    def count_slot_aware_replicas(self, version: int) -> int:
         return 0
 
     def offset(self) -> int:

@@ -395,7 +395,7 @@ class SlotJobs:
 
     def notify_replicas(self, words: list[bytes]) -> None:
         """Forward a SYNCSLOTS command, so that replicas hide the keys too, and drop them if promoted."""
-        if self.engine.backends.replication.count_followers_of_slots(VERSION_WITH_JOBS) >= 0:
+        if self.engine.backends.replication.count_slot_aware_replicas(VERSION_WITH_JOBS) >= 0:
             self.engine.effects.add_message(0, words)
             if self.engine.loop_state.running is None:
                 self.engine.effects.flush(False)

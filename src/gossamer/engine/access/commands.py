@@ -23,7 +23,7 @@ from gossamer.engine.access.users import (
     DENIED_DATABASE,
     DENIED_KEY,
     OpenParenthesis,
-    WordRefused,
+    RuleRefused,
 )
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import NOT_INTEGER, quoted, wrong_arity, wrong_shape
@@ -127,7 +127,7 @@ def acl_setuser(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(
             b"ERR Unmatched parenthesis in acl selector starting at '" + error.word + b"'."
         ) from None
-    except WordRefused as refused:
+    except RuleRefused as refused:
         word = refused.word.partition(b"\0")[0].replace(b"\r", b" ").replace(b"\n", b" ")
         raise CommandError(b"ERR Error in ACL SETUSER modifier '" + word + b"': " + refused.reason) from None
     change_user(engine, draft)

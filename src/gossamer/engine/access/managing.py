@@ -12,7 +12,7 @@ from gossamer.base.text_files import plain_text
 from gossamer.config.config import Config
 from gossamer.config.file import FileError
 from gossamer.engine.access.rules import SYNTAX, has_blanks
-from gossamer.engine.access.users import DEFAULT_USER, OpenParenthesis, User, WordRefused, check_declaration
+from gossamer.engine.access.users import DEFAULT_USER, OpenParenthesis, RuleRefused, User, check_declaration
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 
@@ -150,7 +150,7 @@ def declare_user(engine: Engine, name: bytes, rules: list[bytes]) -> None:
         acl.default.apply(b"reset")
     try:
         draft = acl.changed(name, rules)
-    except WordRefused as error:
+    except RuleRefused as error:
         rule = error.word.decode("utf-8", "replace")
         user = name.decode("utf-8", "replace")
         raise UsersRefused(

@@ -479,13 +479,13 @@ def compacted(selector: Selector) -> list[bytes]:
         left.set_category(categories[best], not adds)
         words.append((b"+@" if adds else b"-@") + best)
     for command in selector.catalogue.commands.values():
-        mend(selector, made, command, words)
+        add_command_rule(selector, made, command, words)
         for subcommand in command.subcommands.values():
-            mend(selector, made, subcommand, words)
+            add_command_rule(selector, made, subcommand, words)
     return words
 
 
-def mend(selector: Selector, made: Selector, command: Command, words: list[bytes]) -> None:
+def add_command_rule(selector: Selector, made: Selector, command: Command, words: list[bytes]) -> None:
     """Add the rule for a command on which the two selectors differ, and the rules for its first arguments."""
     allow = command in selector.allowed
     if allow != (command in made.allowed):

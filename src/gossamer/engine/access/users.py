@@ -72,7 +72,7 @@ class OpenParenthesis(GossamerError):
 
 
 @final
-class WordRefused(GossamerError):
+class RuleRefused(GossamerError):
     """One rule in a list is invalid."""
 
     def __init__(self, word: bytes, reason: bytes) -> None:
@@ -88,7 +88,7 @@ class User:
     def __init__(self, name: bytes, catalogue: Catalogue, all_channels: bool) -> None:
         self.name: bytes = name
         self.catalogue: Catalogue = catalogue
-        self.all_channels_at_first: bool = all_channels  # acl-pubsub-default
+        self.all_channels_by_default: bool = all_channels  # acl-pubsub-default
         self.enabled: bool = False
         self.needs_no_password: bool = False
         self.sanitize: i64 = SANITIZE if catalogue.remembers_words else SANITIZE_UNSET
@@ -160,7 +160,7 @@ class User:
         self.needs_no_password = False
         self.passwords = []
         self.sanitize = SANITIZE
-        self.root = Selector(self.catalogue, self.all_channels_at_first)
+        self.root = Selector(self.catalogue, self.all_channels_by_default)
         self.selectors = []
 
     def add_password(self, digest: bytes) -> None:
@@ -169,7 +169,7 @@ class User:
         self.needs_no_password = False
 
     def add_selector(self, text: bytes) -> None:
-        selector = Selector(self.catalogue, self.all_channels_at_first)
+        selector = Selector(self.catalogue, self.all_channels_by_default)
         for word in text.split():
             selector.apply(word)
         self.selectors.append(selector)
@@ -329,14 +329,14 @@ class Acl:
     def __init__(self, compat: Compat) -> None:
         self.compat: Compat = compat
         self.catalogue: Catalogue = Catalogue(compat)
-        self.all_channels_at_first: bool = False
-        self.default: User = self.open_user()
+        self.all_channels_by_default: bool = False
+        self.default: User = self.initial_default_user()
         self.users: dict[bytes, User] = {DEFAULT_USER: self.default}
         self.log: AclLog = AclLog()
 
-    def open_user(self) -> User:
+    def initial_default_user(self) -> User:
         """The initial default user: no password, everything allowed."""
-        user = User(DEFAULT_USER, self.catalogue, self.all_channels_at_first)
+        user = User(DEFAULT_USER, self.catalogue, self.all_channels_by_default)
         for rule in (b"+@all", b"~*", b"&*", b"on", b"nopass"):
             user.apply(rule)
         return user
@@ -364,10 +364,10 @@ class Acl:
         return user if user is not None and user.accepts(password) else None
 
     def new_user(self, name: bytes) -> User:
-        return User(name, self.catalogue, self.all_channels_at_first)
+        return User(name, self.catalogue, self.all_channels_by_default)
 
     def changed(self, name: bytes, rules: list[bytes]) -> User:
-        """A copy of the user (or a new one) with the rules applied; raises OpenParenthesis or WordRefused."""
+        """A copy of the user (or a new one) with the rules applied; raises OpenParenthesis or RuleRefused."""
         draft = self.new_user(name)
         known = self.users.get(name)
         if known is not None:
@@ -376,7 +376,7 @@ class Acl:
             try:
                 draft.apply(rule)
             except RuleError as error:
-                raise WordRefused(rule, error.reason) from None
+                raise RuleRefused(rule, error.reason) from None
         return draft
 
     def sorted_users(self) -> list[User]:
@@ -411,7 +411,7 @@ class Acl:
         if errors:
             errors.append(NOTHING_CHANGED)
         if DEFAULT_USER not in users:
-            users[DEFAULT_USER] = self.open_user()
+            users[DEFAULT_USER] = self.initial_default_user()
         return users, b"".join(errors)
 
     def declared(self, name: bytes, words: list[bytes], place: bytes, errors: list[bytes]) -> User:
@@ -422,7 +422,7 @@ class Acl:
         except OpenParenthesis:
             errors.append(place + b": Unmatched parenthesis in selector definition.")
             return user
-        told = False
+        has_reported = False
         for rule in rules:
             try:
                 user.apply(rule.strip(b"\t\r\n"))
@@ -431,10 +431,10 @@ class Acl:
                     errors.append(
                         place + b": Error in applying operation '" + rule + b"': " + error.reason + b". "
                     )
-                elif not told:
+                elif not has_reported:
                     # Report only the first error: later ones may follow from it, and could reveal a password.
                     errors.append(place + b": " + error.reason + b". ")
-                    told = True
+                    has_reported = True
         return user
 
 

@@ -99,16 +99,16 @@ class BlockedKeys:
         self, client: Client, command: Command, argv: list[bytes], keys: list[bytes], until_ms: i64
     ) -> None:
         """Block a client on keys of its selected database until `until_ms` on the monotonic clock (0: forever)."""
-        room = self.waiting[client.db.index]
+        by_key = self.waiting[client.db.index]
         unique = keys if len(keys) == 1 else list(dict.fromkeys(keys))
         for key in unique:
-            line = room.get(key)
-            if line is None:
-                line = KeyQueue()
-                room[key] = line
+            queue = by_key.get(key)
+            if queue is None:
+                queue = KeyQueue()
+                by_key[key] = queue
                 self.waiting_keys += 1
-            line.clients[client] = None
-            line.count(command, 1)
+            queue.clients[client] = None
+            queue.count(command, 1)
         client.blocked_argv = argv
         client.blocked_command = command
         client.blocked_on = unique
@@ -124,16 +124,16 @@ class BlockedKeys:
 
     def release(self, client: Client) -> None:
         """Remove a client from all queues. The caller must read its `blocked_argv` first."""
-        room = self.waiting[client.blocked_db]
+        by_key = self.waiting[client.blocked_db]
         command = client.blocked_command
         assert command is not None
         for key in client.blocked_on:
-            line = room.get(key)
-            if line is not None:
-                del line.clients[client]
-                line.count(command, -1)
-                if not line.clients:
-                    del room[key]
+            queue = by_key.get(key)
+            if queue is not None:
+                del queue.clients[client]
+                queue.count(command, -1)
+                if not queue.clients:
+                    del by_key[key]
                     self.waiting_keys -= 1
         if client.block_polls:
             client.block_polls = False
@@ -146,7 +146,7 @@ class BlockedKeys:
 
     def keys_blocked_on_deletion(self) -> int:
         """The number of keys with blocked clients that are also woken by deletion."""
-        return sum([1 for room in self.waiting for line in room.values() if line.group_readers > 0])
+        return sum([1 for by_key in self.waiting for queue in by_key.values() if queue.group_readers > 0])
 
     def record_modified(self, key: bytes, db_index: i64) -> None:
         """Mark a changed key as ready if a client is blocked on it; serve_ready() then reruns its command."""
@@ -159,8 +159,8 @@ class BlockedKeys:
 
     def record_overwritten(self, key: bytes, db_index: i64) -> None:
         """A key was overwritten: wake the clients blocked on a consumer group of the old stream."""
-        line = self.waiting[db_index].get(key)
-        if line is not None and line.group_readers > 0:
+        queue = self.waiting[db_index].get(key)
+        if queue is not None and queue.group_readers > 0:
             self.record_modified(key, db_index)
 
     def record_database_changed(self, db_index: i64) -> None:
@@ -243,9 +243,9 @@ class Blocking:
             blocked_keys.ready = []
             blocked_keys.ready_set = set()
             for db_index, key in ready:
-                line = blocked_keys.waiting[db_index].get(key)
-                if line is not None:
-                    self.serve_queue(line, db_index, key)
+                queue = blocked_keys.waiting[db_index].get(key)
+                if queue is not None:
+                    self.serve_queue(queue, db_index, key)
 
     def poll(self, writes_too: bool) -> None:
         """Rerun the blocked commands that can become ready with time alone, such as XREADGROUP with CLAIM (a write)."""
@@ -254,13 +254,13 @@ class Blocking:
             if command is not None and (writes_too or not command.flags & WRITE):
                 self.run_again(client)
 
-    def serve_queue(self, line: KeyQueue, db_index: i64, key: bytes) -> None:
+    def serve_queue(self, queue: KeyQueue, db_index: i64, key: bytes) -> None:
         """Serve the clients blocked on a key in order, until the key has nothing left for them."""
         found = self.type_of(db_index, key)
         stayed: i64 = 0
         count: i64 = 1
-        while line.wants(found):
-            clients = line.clients_from(stayed, count)
+        while queue.wants(found):
+            clients = queue.clients_from(stayed, count)
             if not clients:
                 return
             count *= 4
@@ -279,9 +279,9 @@ class Blocking:
                     self.end_group_read(client)
                 elif client.block_last_argv is not None:
                     self.end(client, None)
-                if client in line.clients:
+                if client in queue.clients:
                     stayed += 1
-                if not line.wants(found):
+                if not queue.wants(found):
                     return
 
     def type_of(self, db_index: i64, key: bytes) -> bytes:
@@ -355,7 +355,7 @@ class Blocking:
             command.failed_calls += 1
             client.block_keys = None
         except Exception as bug:
-            self.calls.answer_bug(client, command, mark, bug)
+            self.calls.reply_internal_error(client, command, mark, bug)
         self.loop_state.running = outer
 
     def refusal(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
@@ -424,7 +424,7 @@ class Blocking:
         if cluster is None:
             return
         for client in list(self.blocked_keys.clients.values()):
-            refusal = cluster.refusal_of_waiting(client)
+            refusal = cluster.refusal_of_blocked(client)
             if refusal is not None:
                 self.end(client, refusal)
 

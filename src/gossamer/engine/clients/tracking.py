@@ -263,4 +263,4 @@ class Tracking:
 
     def writer_to(self, receiver: Client) -> ReplyWriter:
         """The writer for a message to a client. For the running client, the message follows the command's reply."""
-        return receiver.later_writer() if receiver is self.loop_state.served() else receiver.reply
+        return receiver.after_reply_writer() if receiver is self.loop_state.served() else receiver.reply

@@ -1,6 +1,6 @@
 """WATCH: the keys that clients watch, and the clients whose next EXEC must fail.
 
-Invariant: `count` is the number of watches in `blocked_keys`; each is also in its client's `watches`.
+Invariant: `count` is the number of watches in `watched_keys`; each is also in its client's `watches`.
 """
 
 from typing import final
@@ -17,17 +17,17 @@ class Watches:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace: Keyspace = keyspace
-        self.blocked_keys: list[dict[bytes, dict[Client, Watch]]] = [{} for _ in keyspace.databases]
+        self.watched_keys: list[dict[bytes, dict[Client, Watch]]] = [{} for _ in keyspace.databases]
         self.count: i64 = 0
 
     def add(self, client: Client, key: bytes) -> None:
         """Watch a key: the client's next EXEC fails if the key changes first."""
         db_index: i64 = client.db.index
-        room = self.blocked_keys[db_index]
-        watching = room.get(key)
+        by_key = self.watched_keys[db_index]
+        watching = by_key.get(key)
         if watching is None:
             watching = {}
-            room[key] = watching
+            by_key[key] = watching
         elif client in watching:
             return
         watch = Watch(client, db_index, key, self.is_stale(db_index, key))
@@ -45,18 +45,18 @@ class Watches:
     def forget(self, client: Client) -> None:
         """Unwatch all of the client's keys."""
         for watch in client.watches:
-            room = self.blocked_keys[watch.db_index]
-            watching = room[watch.key]
+            by_key = self.watched_keys[watch.db_index]
+            watching = by_key[watch.key]
             del watching[client]
             if not watching:
-                del room[watch.key]
+                del by_key[watch.key]
             self.count -= 1
         if client.watches:
             client.watches = []
         client.watch_dirty = False
 
     def touch(self, key: bytes, db_index: i64) -> None:
-        watching = self.blocked_keys[db_index].get(key)
+        watching = self.watched_keys[db_index].get(key)
         if watching is None:
             return
         for watch in list(watching.values()):
@@ -70,7 +70,7 @@ class Watches:
         """A watched key has changed: the client's next EXEC fails, so its other watches are dropped."""
         self.forget(client)
         client.watch_dirty = True
-        client.give_up_queue()
+        client.free_queued_commands()
 
     def touch_all(self, db_index: i64, other: i64) -> None:
         """Touch the watched keys of a database that is about to be flushed (`other` < 0) or swapped.
@@ -78,7 +78,7 @@ class Watches:
         An expired key counts as absent: removing it does not fail a transaction.
         """
         databases = self.keyspace.databases
-        for key, watching in self.blocked_keys[db_index].items():
+        for key, watching in self.watched_keys[db_index].items():
             here: bool = databases[db_index].locate(key)
             comes: bool = other >= 0 and databases[other].locate(key)
             if not here and not comes:
@@ -93,4 +93,4 @@ class Watches:
                     watch.was_expired = True
                 else:
                     watch.client.watch_dirty = True
-                    watch.client.give_up_queue()
+                    watch.client.free_queued_commands()

@@ -214,8 +214,8 @@ class EngineSettings:
     def apply_acl(self) -> None:
         acl = self.engine.acl
         acl.log.set_max_len(self.config.settings.acllog_max_len)
-        acl.all_channels_at_first = self.config.settings.acl_pubsub_default == b"allchannels"
-        acl.default.all_channels_at_first = acl.all_channels_at_first
+        acl.all_channels_by_default = self.config.settings.acl_pubsub_default == b"allchannels"
+        acl.default.all_channels_by_default = acl.all_channels_by_default
 
 
 def connect_config(engine: Engine, config: Config) -> None:

@@ -109,7 +109,7 @@ class Transfer:
     def run(self) -> None:
         """Send every key and read every reply; raises TargetLost."""
         if any([is_ambiguous_stream(self.client.db.peek(key)) for key in self.migration.keys]):
-            self.ask_release()
+            self.detect_back_lengths()
             if self.back_lengths == UNKNOWN:
                 return
         self.send_requests()
@@ -118,7 +118,7 @@ class Transfer:
         if self.to_repeat:
             self.repeat_in_other_format()
 
-    def ask_release(self) -> None:
+    def detect_back_lengths(self) -> None:
         """Detect the target's listpack back-length encoding: it would accept the other one, and crash later."""
         timeout_ms = self.migration.timeout_ms
         login = self.migration.login

@@ -4,7 +4,7 @@ from typing import Final
 
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Command
-from gossamer.engine.dispatch.protected import check_open
+from gossamer.engine.dispatch.protected import check_enabled
 from gossamer.engine.engine import Caller
 
 HELP: Final = (
@@ -35,14 +35,14 @@ def module_list(client: Caller, argv: list[bytes]) -> None:
 
 def module_load(client: Caller, argv: list[bytes]) -> None:
     """MODULE LOAD and LOADEX"""
-    check_open(client.engine.config, client, b"module")
+    check_enabled(client.engine.config, client, b"module")
     path = argv[2].decode("utf-8", "replace")
     client.engine.backends.log.notice(f"Module {path} was not loaded: native modules are not available")
     raise CommandError(b"ERR Error loading the extension. Please check the server logs.")
 
 
 def module_unload(client: Caller, argv: list[bytes]) -> None:
-    check_open(client.engine.config, client, b"module")
+    check_enabled(client.engine.config, client, b"module")
     if argv[2] in client.engine.module_versions:
         raise CommandError(b"ERR Error unloading module: the module can't be unloaded")
     raise CommandError(b"ERR Error unloading module: no such module with that name")

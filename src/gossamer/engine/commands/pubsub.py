@@ -49,18 +49,20 @@ def ssubscribe(client: Caller, argv: list[bytes]) -> None:
 
 
 def unsubscribe(client: Caller, argv: list[bytes]) -> None:
-    give_up(client, b"unsubscribe", argv, client.channels, client.engine.pubsub.unsubscribe)
+    unsubscribe_each(client, b"unsubscribe", argv, client.channels, client.engine.pubsub.unsubscribe)
 
 
 def punsubscribe(client: Caller, argv: list[bytes]) -> None:
-    give_up(client, b"punsubscribe", argv, client.patterns, client.engine.pubsub.unsubscribe_pattern)
+    unsubscribe_each(client, b"punsubscribe", argv, client.patterns, client.engine.pubsub.unsubscribe_pattern)
 
 
 def sunsubscribe(client: Caller, argv: list[bytes]) -> None:
-    give_up(client, b"sunsubscribe", argv, client.shard_channels, client.engine.pubsub.unsubscribe_shard)
+    unsubscribe_each(
+        client, b"sunsubscribe", argv, client.shard_channels, client.engine.pubsub.unsubscribe_shard
+    )
 
 
-def give_up(
+def unsubscribe_each(
     client: Caller,
     kind: bytes,
     argv: list[bytes],

@@ -10,7 +10,9 @@ from gossamer.engine.client import TrackingState
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX
 
-_ANEW: Final = b" before disabling tracking for this client, and then re-enabling it with a different mode."
+_DISABLE_FIRST: Final = (
+    b" before disabling tracking for this client, and then re-enabling it with a different mode."
+)
 _MUST_NOT: Final = b"'. Prefixes for a single client must not overlap."
 
 
@@ -53,13 +55,13 @@ def check_modes(known: TrackingState | None, state: TrackingState) -> None:
     if state.prefixes and not state.broadcasting:
         raise CommandError(b"ERR PREFIX option requires BCAST mode to be enabled")
     if known is not None and known.broadcasting != state.broadcasting:
-        raise CommandError(b"ERR You can't switch BCAST mode on/off" + _ANEW)
+        raise CommandError(b"ERR You can't switch BCAST mode on/off" + _DISABLE_FIRST)
     if state.broadcasting and (state.opts_in or state.opts_out):
         raise CommandError(b"ERR OPTIN and OPTOUT are not compatible with BCAST")
     if state.opts_in and state.opts_out:
         raise CommandError(b"ERR You can't specify both OPTIN mode and OPTOUT mode")
     if known is not None and ((state.opts_in and known.opts_out) or (state.opts_out and known.opts_in)):
-        raise CommandError(b"ERR You can't switch OPTIN/OPTOUT mode" + _ANEW)
+        raise CommandError(b"ERR You can't switch OPTIN/OPTOUT mode" + _DISABLE_FIRST)
 
 
 def check_prefixes(known: TrackingState | None, prefixes: list[bytes]) -> None:

@@ -22,7 +22,7 @@ from gossamer.engine.debug.structures import (
     debug_sdslen,
     debug_structsize,
 )
-from gossamer.engine.dispatch.protected import check_open
+from gossamer.engine.dispatch.protected import check_enabled
 from gossamer.engine.engine import Caller
 from gossamer.keyspace.database import KEEP_EXPIRE
 from gossamer.resp.errors import quoted
@@ -33,7 +33,7 @@ MATCHES_TRIED: Final = 20_000
 
 
 def debug(client: Caller, argv: list[bytes]) -> None:
-    check_open(client.engine.config, client, b"debug")
+    check_enabled(client.engine.config, client, b"debug")
     known = SUBCOMMANDS.get(argv[1].lower())
     if (
         known is None
@@ -179,13 +179,13 @@ def debug_clusterlink(client: Caller, argv: list[bytes]) -> None:
 def debug_drop_cluster_packets(client: Caller, argv: list[bytes]) -> None:
     kind: i64 = integer_argument(argv[2])
     if client.engine.backends.cluster is not None:
-        client.engine.backends.cluster.lose_packets(kind)
+        client.engine.backends.cluster.drop_packets(kind)
     client.reply.ok()
 
 
 def debug_close_link_on_drop(client: Caller, argv: list[bytes]) -> None:
     if client.engine.backends.cluster is not None:
-        client.engine.backends.cluster.close_where_lost(leading_integer(argv[2]) != 0)
+        client.engine.backends.cluster.close_link_on_drop(leading_integer(argv[2]) != 0)
     client.reply.ok()
 
 

@@ -32,7 +32,7 @@ from gossamer.engine.client import (
 from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
 from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.dispatch.protected import disabled_reason
-from gossamer.engine.dispatch.replica_clients import NO_KEYSPACE, may_ask
+from gossamer.engine.dispatch.replica_clients import NO_KEYSPACE, is_allowed_for_replica
 from gossamer.engine.dispatch.request_flags import may_write, request_flags
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.reply_hold import ReplyHold, accesses_data
@@ -246,7 +246,7 @@ class Admission:
 
     def refusal_by_state(self, client: Client, command: Command, flags: i64) -> bytes | None:
         """The error if the server's state or the client's role prevents the request from running."""
-        if (client.is_replica or client.monitor) and not may_ask(command):
+        if (client.is_replica or client.monitor) and not is_allowed_for_replica(command):
             return NO_KEYSPACE
         if self.server_flags.bits & SERVER_MAXMEMORY and not self.has_memory(client, command, flags):
             return OUT_OF_MEMORY

@@ -81,7 +81,7 @@ class Calls:
             reply.error(error.message)
             client.block_keys = None
         except Exception as bug:
-            self.answer_bug(client, command, mark, bug)
+            self.reply_internal_error(client, command, mark, bug)
         loop_state.running = outer
         if self.server_flags.bits & SERVER_MONITORED and not command.flags & (SKIP_MONITOR | ADMIN):
             self.monitors.feed(loop_state.unix_us(), client, command, argv)
@@ -131,7 +131,7 @@ class Calls:
         if self.server_flags.bits & SERVER_HOT_KEYS and self.logs.hot_keys is not None:
             self.logs.hot_keys.record(client, command, argv, elapsed_us, replied)
 
-    def answer_bug(self, client: Client, command: Command, mark: i64, bug: Exception) -> None:
+    def reply_internal_error(self, client: Client, command: Command, mark: i64, bug: Exception) -> None:
         """Replace the reply of a command that raised an unexpected exception with an error, and log it."""
         client.reply.out.truncate(mark)
         client.reply.error(b"ERR internal error in '" + command.full_name + b"'")

@@ -44,9 +44,9 @@ class Effects:
         if self.feeds:
             self.add(~db_index, argv)
 
-    def restrict(self, mark: i64, hearers: i64) -> None:
+    def restrict(self, mark: i64, targets: i64) -> None:
         """Restrict the effects from index `mark` on to the feeds in a target mask (0: none), for redis.set_repl."""
-        if hearers == 0:
+        if targets == 0:
             del self.waiting[mark:]
             del self.databases[mark:]
             return
@@ -55,7 +55,7 @@ class Effects:
         for i in range(mark, n):
             db_index: i64 = databases[i]
             if db_index >= 0:
-                databases[i] = db_index | hearers << TARGETS_SHIFT
+                databases[i] = db_index | targets << TARGETS_SHIFT
                 self.differ = True
 
     def flush(self, as_unit: bool) -> None:
@@ -104,8 +104,8 @@ def effects_for(
     own_databases: list[i64] = []
     for i in range(len(effects)):
         db_index: i64 = databases[i]
-        hearers: i64 = db_index >> TARGETS_SHIFT if db_index >= 0 else 0
-        if hearers == 0 or hearers & feed:
+        targets: i64 = db_index >> TARGETS_SHIFT if db_index >= 0 else 0
+        if targets == 0 or targets & feed:
             own.append(effects[i])
             own_databases.append(db_index if db_index < 0 else db_index & DATABASE_MASK)
     return own, own_databases

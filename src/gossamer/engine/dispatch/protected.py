@@ -17,7 +17,7 @@ def disabled_reason(config: Config, client: Client, name: bytes) -> bytes | None
     )  # fmt: skip
 
 
-def check_open(config: Config, client: Client, name: bytes) -> None:
+def check_enabled(config: Config, client: Client, name: bytes) -> None:
     """Raise that error, for a command that admission did not check."""
     refusal = disabled_reason(config, client, name)
     if refusal is not None:

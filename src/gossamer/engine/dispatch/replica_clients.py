@@ -15,7 +15,7 @@ from gossamer.engine.dispatch.request_flags import MAY_REPLICATE
 NO_KEYSPACE = b"ERR Replica can't interact with the keyspace"
 
 
-def may_ask(command: Command) -> bool:
+def is_allowed_for_replica(command: Command) -> bool:
     """Whether a replica or monitor may run a command: it may not access keys, block or subscribe."""
     return command.flags & (READONLY | WRITE | BLOCKING | PUBSUB) == 0 and command.name not in MAY_REPLICATE
 

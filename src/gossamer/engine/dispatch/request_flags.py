@@ -16,8 +16,8 @@ from gossamer.engine.client import Client
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.scripts.run import COMPATIBLE, NO_WRITES, RUNNING_SCRIPTS, command_flags, read_first_line
 
-ONE_IS_ENOUGH: Final = WRITE | DENYOOM | NO_ASYNC_LOADING  # a transaction has these if any command does
-ALL_MUST: Final = STALE | LOADING
+ANY_COMMAND_FLAGS: Final = WRITE | DENYOOM | NO_ASYNC_LOADING  # a transaction has these if any command does
+ALL_COMMANDS_FLAGS: Final = STALE | LOADING
 MAY_REPLICATE: Final = frozenset((b"publish", b"spublish", b"pfcount", b"eval", b"evalsha", b"fcall"))
 
 
@@ -27,12 +27,12 @@ def request_flags(functions: Functions, client: Client, command: Command, argv: 
     if not flags & NOSCRIPT:  # scripts and EXEC have this flag
         return flags
     if command.name in RUNNING_SCRIPTS:
-        said: i64 = script_flags(functions, command, argv)
-        if said & COMPATIBLE == 0:
-            flags = flags & ~(STALE | DENYOOM | WRITE) | command_flags(said)
+        script_bits: i64 = script_flags(functions, command, argv)
+        if script_bits & COMPATIBLE == 0:
+            flags = flags & ~(STALE | DENYOOM | WRITE) | command_flags(script_bits)
     elif client.queued is not None and command.name == b"exec":
-        flags |= client.queued_flags & ONE_IS_ENOUGH
-        flags &= ~(client.queued_lacks & ALL_MUST)
+        flags |= client.queued_flags & ANY_COMMAND_FLAGS
+        flags &= ~(client.queued_missing_flags & ALL_COMMANDS_FLAGS)
     return flags
 
 

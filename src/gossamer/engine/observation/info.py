@@ -187,7 +187,7 @@ class EngineInfo:
             [1 for client in engine.clients.values() if client.is_subscribed()]
         )
         info_fields[b"watching_clients"] = sum([1 for client in engine.clients.values() if client.watches])
-        info_fields[b"total_watched_keys"] = sum([len(room) for room in engine.watches.blocked_keys])
+        info_fields[b"total_watched_keys"] = sum([len(by_key) for by_key in engine.watches.watched_keys])
         info_fields[b"total_blocking_keys"] = engine.blocking.blocked_keys.waiting_keys
         info_fields[b"total_blocking_keys_on_nokey"] = engine.blocking.blocked_keys.keys_blocked_on_deletion()
 

@@ -17,7 +17,7 @@ ERROR_KINDS_MAX: Final = 128
 LONGEST_ERROR_WORD: Final = 30
 OVERFLOW_OF_ERRORS: Final = b"ERRORSTATS_OVERFLOW"
 # The server's own error codes: always counted separately, however many codes scripts invent.
-OWN_WORDS: Final = frozenset(
+SERVER_ERROR_CODES: Final = frozenset(
     b"ERR WRONGTYPE NOAUTH NOPERM WRONGPASS NOPROTO LOADING BUSY BUSYKEY BUSYGROUP NOGROUP NOSCRIPT NOTBUSY UNKILLABLE "
     b"OOM MISCONF READONLY MASTERDOWN NOREPLICAS EXECABORT UNBLOCKED INPROG NOMASTERLINK NOSUB REDIRECT GUARDED IOERR "
     b"INVALIDOBJ DENIED UNKNOWN".split()
@@ -194,7 +194,7 @@ class Statistics:
         """
         self.error_replies += 1
         known = self.errors.get(word)
-        if known is None and len(self.errors) >= ERROR_KINDS_MAX and word not in OWN_WORDS:
+        if known is None and len(self.errors) >= ERROR_KINDS_MAX and word not in SERVER_ERROR_CODES:
             word = OVERFLOW_OF_ERRORS
             known = self.errors.get(word)
         self.errors[word] = 1 if known is None else known + 1

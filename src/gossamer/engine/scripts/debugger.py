@@ -23,7 +23,7 @@ from gossamer.engine.scripts.run import read_first_line
 from gossamer.engine.scripts.scripting import Script, Scripts
 
 DEBUG_OFF: Final = 0
-DEBUG_APART: Final = 1  # SCRIPT DEBUG YES: in a forked child
+DEBUG_FORKED: Final = 1  # SCRIPT DEBUG YES: in a forked child
 DEBUG_SYNC: Final = 2  # SCRIPT DEBUG SYNC: in this process, blocking other clients
 
 BREAKPOINTS_MAX: Final = 64
@@ -282,23 +282,23 @@ def shown_reply(reply: bytes, at: int) -> tuple[bytes, int]:
     end = reply.index(b"\r\n", at)
     mark = reply[at : at + 1]
     line = reply[at + 1 : end]
-    behind = end + 2
+    after = end + 2
     if mark in (b"+", b"-"):
-        return quote(mark + line), behind
+        return quote(mark + line), after
     if mark == b"$":
         size = int(line)
         if size < 0:
-            return b"NULL", behind
-        return quote(reply[behind : behind + size]), behind + size + 2
+            return b"NULL", after
+        return quote(reply[after : after + size]), after + size + 2
     if mark == b"_":
-        return b"(null)", behind
+        return b"(null)", after
     if mark == b"#":
-        return b"#true" if line == b"t" else b"#false", behind
+        return b"#true" if line == b"t" else b"#false", after
     if mark == b",":
-        return b"(double) " + line, behind
+        return b"(double) " + line, after
     if mark in (b"*", b"~", b"%"):
-        return shown_items(reply, mark, int(line), behind)
-    return line, behind
+        return shown_items(reply, mark, int(line), after)
+    return line, after
 
 
 def shown_items(reply: bytes, mark: bytes, count: int, at: int) -> tuple[bytes, int]:
@@ -321,7 +321,7 @@ def debug_script(
 ) -> None:
     """Scripts.run() under the debugger."""
     backend = scripts.backends.debugger
-    if not backend.begin(caller, caller.debug_mode == DEBUG_APART):
+    if not backend.begin(caller, caller.debug_mode == DEBUG_FORKED):
         caller.propagate_nothing()
         return
     out = caller.reply.out

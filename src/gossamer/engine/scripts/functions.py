@@ -76,8 +76,8 @@ class LibraryRegistrar(Registrar):
         for flag in names:
             if flag not in FLAG_NAMES:
                 return b"unknown flag given"
-        told = description if isinstance(description, bytes) else None
-        library.functions[name] = Function(name, LuaFunction(callback), told, names)
+        description_text = description if isinstance(description, bytes) else None
+        library.functions[name] = Function(name, LuaFunction(callback), description_text, names)
         return None
 
 

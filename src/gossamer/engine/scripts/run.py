@@ -67,14 +67,14 @@ class ScriptRun:
         return self.flags & (COMPATIBLE | ALLOW_CROSS_SLOT_KEYS) != 0
 
 
-def command_flags(said: i64) -> i64:
+def command_flags(script_bits: i64) -> i64:
     """Translate script flags into command flags; none for a script without a shebang line."""
     flags: i64 = 0
-    if said & ALLOW_STALE:
+    if script_bits & ALLOW_STALE:
         flags |= STALE
-    if said & (COMPATIBLE | NO_WRITES) == 0:
+    if script_bits & (COMPATIBLE | NO_WRITES) == 0:
         flags |= WRITE
-        if said & ALLOW_OOM == 0:
+        if script_bits & ALLOW_OOM == 0:
             flags |= DENYOOM
     return flags
 

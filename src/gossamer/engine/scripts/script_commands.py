@@ -8,13 +8,13 @@ from gossamer.base.errors import CommandError
 from gossamer.commands.table import Command, KeySpec
 from gossamer.engine.engine import Caller
 from gossamer.engine.observation.command_commands import container_help
-from gossamer.engine.scripts.debugger import DEBUG_APART, DEBUG_OFF, DEBUG_SYNC, debug_script
+from gossamer.engine.scripts.debugger import DEBUG_FORKED, DEBUG_OFF, DEBUG_SYNC, debug_script
 from gossamer.engine.scripts.scripting import keys_of
 from gossamer.resp.errors import quoted, wrong_shape
 
 NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
 SHA1_LENGTH: Final = 40
-DEBUG_MODES: Final = {b"no": DEBUG_OFF, b"yes": DEBUG_APART, b"sync": DEBUG_SYNC}
+DEBUG_MODES: Final = {b"no": DEBUG_OFF, b"yes": DEBUG_FORKED, b"sync": DEBUG_SYNC}
 
 
 def evaluate(client: Caller, argv: list[bytes], read_only: bool) -> None:

@@ -152,16 +152,16 @@ class EngineLuaHost(LuaHost):
                 return NO_ROOM
             return reply
         except Exception as bug:
-            return self.answer_bug(bug)
+            return self.reply_internal_error(bug)
 
     def command_of(self, arguments: tuple[object, ...]) -> bytes:
         try:
             argv = self.scripts.words_of(arguments)
         except Exception as bug:
-            return self.answer_bug(bug)
+            return self.reply_internal_error(bug)
         return argv if isinstance(argv, bytes) else self.command(argv)
 
-    def answer_bug(self, bug: Exception) -> bytes:
+    def reply_internal_error(self, bug: Exception) -> bytes:
         self.scripts.backends.log.bug("redis.call", bug)
         return b"-ERR internal error in a command called from script\r\n"
 
@@ -276,11 +276,11 @@ class Scripts:
 
     def syntax_checker(self) -> SyntaxChecker:
         """The Lua 5.1 syntax checker, shared by scripts and functions."""
-        judge = self.parser
-        if judge is None:
-            judge = SyntaxChecker(MEMORY_MAX_BYTES)
-            self.parser = judge
-        return judge
+        checker = self.parser
+        if checker is None:
+            checker = SyntaxChecker(MEMORY_MAX_BYTES)
+            self.parser = checker
+        return checker
 
     def memory_bytes(self) -> int:
         """The memory of the Lua runtime and of the syntax checker's."""
@@ -368,7 +368,7 @@ class Scripts:
         """Prepare to run a script; raises CommandError if it may not run now."""
         running = ScriptRun(caller, argv, name, flags, self.loop_state.now_us, is_function)
         if not caller.brings_own_data:  # a script from the primary must run, whatever this server's state
-            self.look_at_state(running)
+            self.check_server_state(running)
         client = self.client
         client.caller = caller
         client.caller_request = argv
@@ -381,7 +381,7 @@ class Scripts:
         self.first_tick_us = 0
         self.loop_state.enter_unit()
 
-    def look_at_state(self, running: ScriptRun) -> None:
+    def check_server_state(self, running: ScriptRun) -> None:
         """Raise CommandError if the server's state does not allow a script with these flags."""
         flags = running.flags
         if self.backends.cluster is not None and flags & NO_CLUSTER:

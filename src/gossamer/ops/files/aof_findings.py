@@ -230,7 +230,7 @@ class AofScan:
     def in_doubt(self) -> bool:
         """Whether a checksum covers the damage: any byte after the last correct line may then be wrong."""
         scanner = self.scanner
-        if scanner.line_behind >= 0:
+        if scanner.unparsed_line_at >= 0:
             return True
         if scanner.remaining == 0:
             self.file.seek(int(scanner.offset))
@@ -307,14 +307,14 @@ def find_commands(file: BinaryIO, start: int, size_bytes: int) -> Found:
         file.seek(place)
         scanner = AofScanner(place, size_bytes)
         try:
-            while not scanner.hopeless:
+            while not scanner.is_past_end:
                 kind = scanner.next()
                 if kind == COMMAND:
                     if _NAME.match(scanner.argv[0]):
                         found.commands += 1
                         if found.offset < 0:
                             found.offset = int(scanner.offset)
-                elif kind == NEED_MORE and not scanner.hopeless:
+                elif kind == NEED_MORE and not scanner.is_past_end:
                     data = file.read(READ_BYTES)
                     if not data:
                         break

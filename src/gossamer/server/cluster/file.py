@@ -19,7 +19,7 @@ from gossamer.server.process.system import IS_POSIX, OPEN_FLAGS, lock_file
 
 
 @final
-class FileOfNodes:
+class NodesFile:
     """nodes.conf: locked while the server runs, and replaced atomically."""
 
     def __init__(self, host: Host, name: str) -> None:

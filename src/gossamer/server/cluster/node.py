@@ -29,7 +29,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields, WriteFeed
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
-from gossamer.server.cluster.file import FileOfNodes
+from gossamer.server.cluster.file import NodesFile
 from gossamer.server.cluster.node_request import NodeRequest
 from gossamer.server.cluster.settings import CONFIG_NAMES, apply_settings, bus_port
 from gossamer.server.cluster.slot_export import FLUSHING, SystemExportLinks
@@ -230,13 +230,13 @@ class ClusterNode:
         self.log = log
         self.replication = replication
         self.listeners: list[Listener] = []
-        self.file = FileOfNodes(loop.host, os.fsdecode(config.settings.cluster_config_file))
+        self.file = NodesFile(loop.host, os.fsdecode(config.settings.cluster_config_file))
         self.client_tls: object | None = None
         self.server_tls: object | None = None
         self.arriving_file = self.file.name + ".arriving"
         state = self.file.load(self.now_ms())
         self.is_new = state is None
-        self.shown_us: i64 = 0  # when PINGs were last answered within a script
+        self.pings_answered_us: i64 = 0  # when PINGs were last answered within a script
         self.is_loaded = False  # the data set has been loaded at startup
         self.state: State = new_state(loop.host, self.now_ms()) if state is None else state
         self.machine = Cluster(self.state, SystemClusterBackend(self), log)
@@ -334,7 +334,7 @@ class ClusterNode:
     def data_loaded(self) -> None:
         """The data set was loaded: check which keys belong here, and whether a replica may have more data."""
         self.is_loaded = True
-        self.drop_half_arrived()
+        self.drop_partial_imports()
         self.router.slot_jobs.hide()
         self.check_data()
         myself = self.state.myself
@@ -355,7 +355,7 @@ class ClusterNode:
             self.loop.host.sync(file.fileno())
         self.loop.host.sync_directory(os.path.dirname(self.arriving_file) or ".")
 
-    def drop_half_arrived(self) -> None:
+    def drop_partial_imports(self) -> None:
         """Delete the keys of slots that were being imported when this server stopped: their owner has newer data."""
         try:
             with io.FileIO(self.arriving_file) as file:
@@ -410,9 +410,9 @@ class ClusterNode:
 
     def answer_cluster_pings(self, now_us: i64) -> None:
         """Answer PINGs ten times a second while a script runs. Packets are processed after it ends."""
-        if now_us - self.shown_us < MISSED_TICKS_MS * 1000:
+        if now_us - self.pings_answered_us < MISSED_TICKS_MS * 1000:
             return
-        self.shown_us = now_us
+        self.pings_answered_us = now_us
         self.machine.core.now_ms = now_us // 1000  # a node that answers does not count as stalled
         for connection in list(self.bus.connections.values()):
             if connection.link.is_open:

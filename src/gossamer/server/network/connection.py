@@ -164,15 +164,15 @@ class Connection(ClientEndpoint):
         reads: i64 = 1
         while self.parser.missing > 0 and self.read_was_full and reads < READS_PER_ITERATION:
             replies: i64 = i64(len(self.client.reply.out)) + self.gathered_bytes
-            if replies > self.loop.reply_watch_bytes // READS_PER_ITERATION or not self.read_on(False):
+            if replies > self.loop.reply_watch_bytes // READS_PER_ITERATION or not self.read_more(False):
                 return
             self.resume()
             reads += 1
 
     def read_input(self) -> bool:
-        return self.read_on(True)
+        return self.read_more(True)
 
-    def read_on(self, is_first: bool) -> bool:
+    def read_more(self, is_first: bool) -> bool:
         """Read more input. EOF closes the connection immediately only on an iteration's first read, when no reply
         is pending."""
         if is_closed(self):  # by on_writable() for the same event; the descriptor may have been reused

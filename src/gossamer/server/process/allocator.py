@@ -20,7 +20,7 @@ PAUSE_FACTOR: Final = 50  # trimming takes at most 1/50 of the server's time
 PAUSE_MAX_US: Final = 5_000_000
 SLICE_MAX_US: Final = 3000  # longest defragmentation slice
 IDLE_MS: Final = 100  # between checks of resident memory
-EVICTING_LOOK_US: Final = 2000  # the same while keys are being evicted
+EVICTING_CHECK_US: Final = 2000  # the same while keys are being evicted
 EVICTING_US: Final = 1_000_000  # the server counts as full for this long after an eviction
 FULL_FACTOR: Final = 3  # a full server defragments this many times faster
 FULL_MOVED_SHARE: Final = 20  # and moves 1/20 of its data per pass, which is then held twice
@@ -74,7 +74,7 @@ class Allocator:
         self.pass_us: i64 = 0  # duration of the running pass
         self.poor_passes: i64 = 0  # in a row
         self.slice_ended_us: i64 = 0
-        self.looked_us: i64 = 0  # when watch() last ended
+        self.checked_us: i64 = 0  # when watch() last ended
         self.seen_evictions: i64 = 0
         self.evicted_us: i64 = -EVICTING_US  # when an eviction was last seen
 
@@ -98,7 +98,7 @@ class Allocator:
         """Called every iteration, because values that do not fit the holes of evicted ones can outpace the timer."""
         engine = self.memory.engine
         if self.owns_process and engine.state.evicted_keys != self.seen_evictions:
-            if engine.loop_state.now_us >= self.looked_us + EVICTING_LOOK_US:
+            if engine.loop_state.now_us >= self.checked_us + EVICTING_CHECK_US:
                 self.watch()
 
     def watch(self) -> int:
@@ -108,7 +108,7 @@ class Allocator:
         if engine.state.has_child or engine.debug.cron_paused:
             return IDLE_MS
         self.reduce_excess(engine.clock.now_us())
-        self.looked_us = engine.clock.now_us()
+        self.checked_us = engine.clock.now_us()
         return 1 if engine.state.defrag_share > 0 else IDLE_MS
 
     def reduce_excess(self, now_us: i64) -> None:

@@ -9,7 +9,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.processes import (
-    CALLED_OFF,
+    CANCELLED_STATUS,
     Job,
     Processes,
 )
@@ -74,17 +74,17 @@ class SystemProcesses(Processes):
             return None
         self.read_copied_bytes()
         code = os.waitstatus_to_exitcode(status)
-        return CALLED_OFF if code == -signal.SIGUSR1 else code
+        return CANCELLED_STATUS if code == -signal.SIGUSR1 else code
 
     def read_copied_bytes(self) -> None:
         """Read the copy-on-write size that the exited child reported."""
         self.copied = 0
         try:
-            said = os.read(self.pipe, 32)
+            reported = os.read(self.pipe, 32)
         except OSError:
-            said = b""
-        if said.isdigit():
-            self.copied = int(said)
+            reported = b""
+        if reported.isdigit():
+            self.copied = int(reported)
         self.close_pipe()
 
     def close_pipe(self) -> None:

@@ -87,7 +87,7 @@ class CrashReport:
         self.log.warning(
             f"Gossamer {__version__} crashed by signal: {number} ({signal.Signals(number).name})"
         )
-        for line in self.what_ran():
+        for line in self.crash_context():
             self.log.warning(line)
         self.log.warning("Stack of the machine code (addr2line -f -e FILE OFFSET names a function):")
         with contextlib.suppress(Exception):
@@ -99,7 +99,7 @@ class CrashReport:
         )
         os.kill(os.getpid(), number)
 
-    def what_ran(self) -> list[str]:
+    def crash_context(self) -> list[str]:
         """Version, mode, and the running command and client. Arguments are omitted: they may be secret."""
         engine = self.engine
         lines = [

@@ -26,7 +26,7 @@ class FileLock:
         self.closer: weakref.finalize[[int], FileLock] | None = None
 
     def try_acquire(self) -> bool:
-        """Take the lock; False if somebody else has it. Raises OSError."""
+        """Take the lock; False if another holder has it. Raises OSError."""
         if self.closer is not None:
             return True
         try:

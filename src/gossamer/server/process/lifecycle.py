@@ -62,5 +62,5 @@ class Lifecycle:
         import traceback
 
         self.log.warning(f"{self.name} ends because of a bug:")
-        for line in [*traceback.format_exc().splitlines(), *self.report.what_ran()]:
+        for line in [*traceback.format_exc().splitlines(), *self.report.crash_context()]:
             self.log.warning(line)

@@ -15,7 +15,7 @@ from gossamer.engine.access.managing import UsersRefused
 from gossamer.sentinel.config import SentinelConfig
 from gossamer.sentinel.instances import SentinelState
 from gossamer.server.log import Log
-from gossamer.server.main import announce, become_process, read_configuration, refuse_start
+from gossamer.server.main import announce, read_configuration, refuse_start, set_up_process
 from gossamer.server.network.listener import ListenError
 from gossamer.server.process.lifecycle import Lifecycle
 from gossamer.server.process.process import notify_supervisor, release_parent
@@ -54,7 +54,7 @@ def run(argv: list[str], compat: Compat = REDIS_72) -> int:
     config = read_configuration(argv, compat, log, lines)
     if config is None:
         return 1
-    supervisor = become_process(config, log)
+    supervisor = set_up_process(config, log)
     announce(config, log)
     problem = file_problem(config)
     if problem:
@@ -111,10 +111,10 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
         notify_supervisor(supervisor, "STATUS=Ready to accept connections\nREADY=1\n")
         server.run()
 
-    return lifecycle.run(watch_servers, why_state_is_lost)
+    return lifecycle.run(watch_servers, save_failure_reason)
 
 
-def why_state_is_lost(error: Exception) -> str:
+def save_failure_reason(error: Exception) -> str:
     """Why the state could not be saved; empty for any other error."""
     return (
         f"Sentinel can't keep its state, it ends: {error.strerror or error}"

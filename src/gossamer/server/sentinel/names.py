@@ -55,12 +55,12 @@ class Names:
             if len(self.known) >= NAMES_MAX:
                 del self.known[next(iter(self.known))]
             entry = self.known[name] = Name()
-            self.look_again(name, entry, None)
+            self.refresh(name, entry, None)
         elif self.clock_s() - entry.asked_s >= FRESH_S:
-            self.look_again(name, entry, 0.0 if entry.address else WAIT_LIMIT_S)
+            self.refresh(name, entry, 0.0 if entry.address else WAIT_LIMIT_S)
         return entry.address
 
-    def look_again(self, name: str, entry: Name, wait_limit_s: float | None) -> None:
+    def refresh(self, name: str, entry: Name, wait_limit_s: float | None) -> None:
         """Start a look-up thread unless one is running, and wait up to `wait_limit_s` for it (None: no limit)."""
         thread = entry.thread
         if thread is None or not thread.is_alive():

@@ -52,7 +52,7 @@ class SentinelScripts:
             return
         now_ms = self.now_ms()
         for job in [job for job in self.jobs if job.running]:
-            self.look_after(job, now_ms)
+            self.reap_or_kill(job, now_ms)
         for job in self.jobs.copy():
             if len(self.children) >= RUNNING_MAX:
                 return
@@ -73,7 +73,7 @@ class SentinelScripts:
         self.children[child.pid] = child
         self.announce(LOG_DEBUG, b"+script-child", b"%d" % child.pid)
 
-    def look_after(self, job: ScriptJob, now_ms: int) -> None:
+    def reap_or_kill(self, job: ScriptJob, now_ms: int) -> None:
         """Reap a job that has exited, or kill it if it has timed out."""
         child = self.children[job.pid]
         status = child.poll()

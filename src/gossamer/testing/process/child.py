@@ -21,7 +21,7 @@ from gossamer.server.main import run
 from gossamer.testing.runtime.host import Directory
 from gossamer.testing.transport.ports import Ports
 
-LOOKS_FOR_PARENT_MS = 100
+PARENT_CHECK_MS = 100
 SEED_VARIABLE = "GOSSAMER_TEST_SERVER_SEED"
 LOG_FILE = "server.log"
 
@@ -31,9 +31,9 @@ class TestHost(Host):
 
     __test__ = False
 
-    def __init__(self, ports: Ports, told: dict[str, Any], as_json: bool, output: IO[str]) -> None:
+    def __init__(self, ports: Ports, has_printed: dict[str, Any], as_json: bool, output: IO[str]) -> None:
         self.ports = ports
-        self.told = told
+        self.has_printed = has_printed
         self.as_json = as_json
         self.output = output
         self.parent_id = os.getppid()
@@ -48,19 +48,23 @@ class TestHost(Host):
         return self.ports.listen(addresses, port, backlog)
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
-        print(json.dumps(self.told) if self.as_json else self.told["url"], file=self.output, flush=True)
+        print(
+            json.dumps(self.has_printed) if self.as_json else self.has_printed["url"],
+            file=self.output,
+            flush=True,
+        )
 
-        def look_for_parent() -> int:
+        def check_parent() -> int:
             if os.getppid() == self.parent_id:
-                return LOOKS_FOR_PARENT_MS
+                return PARENT_CHECK_MS
             if not self.is_orphan:  # first try a shutdown that saves
                 self.is_orphan = True
                 signal.raise_signal(signal.SIGTERM)
-                return 10 * LOOKS_FOR_PARENT_MS
+                return 10 * PARENT_CHECK_MS
             stop()
             return -1
 
-        add_timer(LOOKS_FOR_PARENT_MS, look_for_parent)
+        add_timer(PARENT_CHECK_MS, check_parent)
 
 
 def run_test_server(words: list[str]) -> int:
@@ -72,7 +76,7 @@ def run_test_server(words: list[str]) -> int:
     port = int(value_of(kind, words) or 0) or ports.reserve_port()
     directory = Directory(value_of("--dir", words))
     log_file = directory.place(value_of("--logfile", words) or LOG_FILE)
-    told = {
+    has_printed = {
         "url": f"{'redis' if kind == '--port' else 'rediss'}://127.0.0.1:{port}/0",
         "host": "127.0.0.1",
         "port": port,
@@ -82,7 +86,9 @@ def run_test_server(words: list[str]) -> int:
     }
     defaults = ["--bind", "127.0.0.1", "--save", "", "--dir", directory.path, "--logfile", log_file]
     try:
-        status = run([*defaults, *words, kind, str(port)], host=TestHost(ports, told, as_json, sys.stdout))
+        status = run(
+            [*defaults, *words, kind, str(port)], host=TestHost(ports, has_printed, as_json, sys.stdout)
+        )
         if status and os.path.exists(log_file):
             print(Path(log_file).read_text(encoding="utf-8", errors="replace"), end="", file=sys.stderr)
         return status

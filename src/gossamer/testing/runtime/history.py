@@ -25,9 +25,9 @@ class History(ClientTransport):
 
     def flush(self) -> None:
         out = self.client.reply.out
-        said = out.getvalue()
+        output = out.getvalue()
         out.truncate(0)
-        self.lines.extend(line.removeprefix("+") for line in said.decode("utf-8", "replace").splitlines())
+        self.lines.extend(line.removeprefix("+") for line in output.decode("utf-8", "replace").splitlines())
 
 
 def busy_clients(engine: Engine) -> list[str]:

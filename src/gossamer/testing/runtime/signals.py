@@ -63,8 +63,8 @@ class SignalDeferral:
                 raise raised
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
-        insists = number == signal.SIGINT and any(number == earlier for earlier, _ in self.deferred)
-        if insists or not self.is_up:  # a second Ctrl-C interrupts anything
+        is_repeated = number == signal.SIGINT and any(number == earlier for earlier, _ in self.deferred)
+        if is_repeated or not self.is_up:  # a second Ctrl-C interrupts anything
             self.handlers[number](number, frame)
             return
         self.deferred.append((number, frame))

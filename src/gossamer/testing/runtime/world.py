@@ -63,9 +63,9 @@ class Member:
         self.is_paused = False
         self.acts = False  # its event loop is running, possibly waiting for another server
         self.logins: ForeignLogins | None = None
-        self.shield = SignalDeferral(self.runs_script, self.abort_script)
+        self.signal_deferral = SignalDeferral(self.runs_script, self.abort_script)
         self.poller.while_busy = self.while_busy
-        self.host.is_interrupted = lambda: self.shield.deliver() or world.is_closing
+        self.host.is_interrupted = lambda: self.signal_deferral.deliver() or world.is_closing
 
     def is_free(self) -> bool:
         """Whether its loop may run now."""
@@ -75,7 +75,7 @@ class Member:
         """Run `call` inside the server, protected from signal handlers and client finalizers."""
         if self.acts:
             return call()
-        return self.shield.run(lambda: self.act(call))
+        return self.signal_deferral.run(lambda: self.act(call))
 
     def act(self, call: Callable[[], T]) -> T:
         self.acts = True
@@ -86,7 +86,7 @@ class Member:
 
     def iterate(self) -> None:
         """Run one iteration of its loop."""
-        self.shield.run(self.iterate_loop)
+        self.signal_deferral.run(self.iterate_loop)
 
     def iterate_loop(self) -> None:
         loop = self.server.loop
@@ -112,7 +112,7 @@ class Member:
         client = engine.new_client()
         client.address = b"127.0.0.1:0"
         if client.flags:
-            client.act_as(engine.acl.open_user(), True)
+            client.act_as(engine.acl.initial_default_user(), True)
         try:
             if is_alone:
                 engine.begin_iteration()
@@ -140,10 +140,10 @@ class Member:
 
     def while_busy(self) -> None:
         """A script has passed busy-reply-threshold: let other threads send their requests, such as SCRIPT KILL."""
-        if self.runs_script() and not self.shield.deliver():
+        if self.runs_script() and not self.signal_deferral.deliver():
             self.world.arrived.wait(0.0001)
             if self.world.kernel is not None:
-                self.world.kernel.share_out(self.world.kernel.poll(0))
+                self.world.kernel.dispatch_events(self.world.kernel.poll(0))
 
     def end(self) -> None:
         """Send the last replies, then close every connection."""
@@ -185,7 +185,7 @@ class DataMember(Member):
             raise
         self.log.configure(config.choice("loglevel"), config.text("logfile"))
         self.server = Server(config, self.log, world.clock, self.host)
-        self.server.engine.keyspace.modules.builds_at_once = True
+        self.server.engine.keyspace.modules.builds_synchronously = True
         self.server.engine.scripts.may_use_signals = False
         self.server.engine.scripts.real_clock = world.clock.system
         try:
@@ -298,7 +298,7 @@ class World:
         while busy:
             busy = False
             for member in self.members:
-                if not (member.is_paused or member.acts) and member.poller.has_news():
+                if not (member.is_paused or member.acts) and member.poller.has_events():
                     member.iterate()
                     busy = True
                     iterations += 1
@@ -469,7 +469,7 @@ class World:
                     ready = kernel.poll(timeout_s)
                 finally:
                     self.lock.acquire()
-                kernel.share_out(ready)
+                kernel.dispatch_events(ready)
         finally:
             self.lock.release()
             running.release()

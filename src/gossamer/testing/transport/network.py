@@ -29,7 +29,7 @@ else:
     Socket = object  # `socket.socket` may be patched (gevent, pytest-socket)
 
 
-def nobody() -> None:
+def no_callback() -> None:
     """The default callback: does nothing."""
 
 
@@ -49,8 +49,8 @@ class MemorySocket(Socket):
         self.is_connecting = False  # a partition delays both success and failure
         self.owner: MemoryPoller | None = None  # the poller of the server at this end; None for a client
         self.network: Network | None = None  # for partitions; set only between servers
-        self.on_arrival: Callable[[], None] = nobody
-        self.on_close: Callable[[], None] = nobody
+        self.on_arrival: Callable[[], None] = no_callback
+        self.on_close: Callable[[], None] = no_callback
 
     # -- the socket interface -----------------------------------------------------------------------------
 
@@ -103,7 +103,7 @@ class MemorySocket(Socket):
         self.inbox.clear()
         self.ended = True
         self.on_close()
-        self.on_arrival = self.on_close = nobody
+        self.on_arrival = self.on_close = no_callback
         if peer is not None:
             if self.network is not None and self.network.is_cut(self.owner, peer.owner):
                 self.network.late.append((peer, b""))
@@ -176,10 +176,10 @@ class Kernel:
         self.owners: dict[int, MemoryPoller] = {}
 
     def poll(self, timeout_s: float) -> list[tuple[int, int]]:
-        """Wait until a socket is ready. share_out() then dispatches the events to the servers."""
+        """Wait until a socket is ready. dispatch_events() then dispatches the events to the servers."""
         return self.poller.poll(timeout_s)
 
-    def share_out(self, ready: list[tuple[int, int]]) -> None:
+    def dispatch_events(self, ready: list[tuple[int, int]]) -> None:
         for descriptor, mask in ready:
             owner = self.owners.get(descriptor)
             if owner is not None:
@@ -197,7 +197,7 @@ class MemoryPoller(Poller):
         self.writers: dict[int, None] = {}  # sockets that want to write; they always can
         self.kernel_ready: dict[int, int] = {}  # events on this server's real sockets
         self.was_polled = False  # in this iteration of the loop
-        self.while_busy: Callable[[], None] = nobody  # called when a slow script polls again
+        self.while_busy: Callable[[], None] = no_callback  # called when a slow script polls again
         self.next_number = FIRST_NUMBER
         self.free_numbers: list[int] = []
 
@@ -253,7 +253,7 @@ class MemoryPoller(Poller):
             self.ready.pop(descriptor, None)
             self.writers.pop(descriptor, None)
 
-    def has_news(self) -> bool:
+    def has_events(self) -> bool:
         """Whether poll() would report an event."""
         if self.kernel_ready or (
             self.writers and any(not self.sockets[n].is_connecting for n in self.writers)

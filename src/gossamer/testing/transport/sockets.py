@@ -105,12 +105,12 @@ class ClientReader(asyncio.StreamReader):
         self.world = world
         self.timer: asyncio.TimerHandle | None = None
 
-    def move_here(self) -> None:
+    def use_current_loop(self) -> None:
         """Switch to the current event loop: some programs, such as web application tests, use one per request."""
         self.event_loop = self._loop = asyncio.get_running_loop()
 
     async def _wait_for_data(self, func_name: str) -> None:
-        self.move_here()
+        self.use_current_loop()
         self.begin_timer()
         try:
             await super()._wait_for_data(func_name)  # type: ignore[misc]
@@ -162,7 +162,7 @@ class ClientWriter:
         self.writelines((data,))
 
     def writelines(self, pieces: Iterable[bytes]) -> None:
-        self.reader.move_here()
+        self.reader.use_current_loop()
         self.thread_id = threading.get_ident()
         with self.world.lock:
             for piece in pieces:

@@ -97,7 +97,7 @@ local OWN = { "^malformed ", "^invalid ", "^too many captures", "^unfinished ", 
 
 -- Rethrow a library error. An error from the call itself has no position, so it gets the script's; others were
 -- thrown by a script's callback. Always tail-called, so that the script is the next stack level.
-local function told(ok, ...)
+local function rethrow(ok, ...)
   if ok then
     return ...
   end
@@ -168,7 +168,7 @@ function bounds.string.find(...)
   elseif is_cheap(pattern, #text) then
     return find(text, pattern, init)
   end
-  return told(pcall(search, text, pattern, beginning(init, #text), true))
+  return rethrow(pcall(search, text, pattern, beginning(init, #text), true))
 end
 
 function bounds.string.match(...)
@@ -184,7 +184,7 @@ function bounds.string.match(...)
   if is_cheap(pattern, #text) then
     return match(text, pattern, init)
   end
-  return told(pcall(search, text, pattern, beginning(init, #text), false))
+  return rethrow(pcall(search, text, pattern, beginning(init, #text), false))
 end
 
 function bounds.string.gmatch(...)
@@ -215,7 +215,7 @@ function bounds.string.gmatch(...)
     return nil
   end
   return function()
-    return told(pcall(following))
+    return rethrow(pcall(following))
   end
 end
 bounds.string.gfind = bounds.string.gmatch
@@ -291,11 +291,11 @@ function bounds.string.gsub(...)
   local most_bytes = #text * (kind == "string" and #replacement + 1 or 1)
   if most_bytes <= REPLACED_MAX and is_cheap(pattern, #text) then
     if kind == "string" or kind == "number" then
-      return told(pcall(gsub, text, pattern, replacement, most))
+      return rethrow(pcall(gsub, text, pattern, replacement, most))
     end
-    return told(nested_call(gsub, text, pattern, replacement, most))
+    return rethrow(nested_call(gsub, text, pattern, replacement, most))
   end
-  return told(pcall(substitute, text, pattern, replacement, most))
+  return rethrow(pcall(substitute, text, pattern, replacement, most))
 end
 
 function bounds.string.rep(...)
@@ -378,14 +378,14 @@ end
 
 function bounds.string.format(...)
   local pattern, first, second = ...
-  local told_by, kind = sound_formats[pattern], nil
-  if told_by == SECOND then
+  local checked, kind = sound_formats[pattern], nil
+  if checked == SECOND then
     kind = type(second)
-  elseif told_by == FIRST then
+  elseif checked == FIRST then
     kind = type(first)
-  elseif told_by == BOTH then
+  elseif checked == BOTH then
     kind = TEXTS[type(first)] and type(second)
-  elseif told_by == NONE or told_by and are_texts(told_by, select(2, ...)) then
+  elseif checked == NONE or checked and are_texts(checked, select(2, ...)) then
     return format(...)
   end
   if kind == "string" or kind == "number" then
@@ -395,14 +395,14 @@ function bounds.string.format(...)
   if not is_text(pattern) then
     wrong(1, "format", "string", count, pattern)
   end
-  told_by = check_format(pattern, count, ...)
+  checked = check_format(pattern, count, ...)
   if find(pattern, "%%[-+ #%d.]*q") then
     return format(conversions.quoted(...))
   elseif type(pattern) == "string" and #pattern < 200 then
     if sound_count >= 500 then
       sound_formats, sound_count = {}, 0
     end
-    sound_formats[pattern], sound_count = told_by, sound_count + 1
+    sound_formats[pattern], sound_count = checked, sound_count + 1
   end
   return format(...)
 end
@@ -412,7 +412,7 @@ function bounds.tostring(...)
   if type(value) ~= "table" then
     return tostring(...)
   end
-  return told(nested_call(tostring, value))
+  return rethrow(nested_call(tostring, value))
 end
 
 -- The C function counts in 32 bits, and mistakes a range that overflows for a small one.
@@ -522,7 +522,7 @@ function bounds.table.sort(...)
   if order == nil and #t > SORTED_MAX then
     order = less -- a Lua comparator, so that the time limit is checked
   end
-  return told(nested_call(sort, t, order))
+  return rethrow(nested_call(sort, t, order))
 end
 
 function bounds.table.setn()

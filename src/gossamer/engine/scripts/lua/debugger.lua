@@ -1,9 +1,9 @@
 -- The Lua half of the debugger: stops at lines, and shows variables, the call stack and evaluated code.
 --
 -- The host (debugger.py) decides where to stop and talks to the client. host_line(line, is_count) returns nil to
--- continue, or a request and its argument; host_told receives the response lines and returns the next request.
+-- continue, or a request and its argument; host_answer receives the response lines and returns the next request.
 
-local getinfo, getlocal, sethook, compile, world, ordered, host_line, host_told, host_source_line, host_note, host_break = ...
+local getinfo, getlocal, sethook, compile, world, ordered, host_line, host_answer, host_source_line, host_note, host_break = ...
 local byte, concat, find, format, gsub = string.byte, table.concat, string.find, string.format, string.gsub
 local error, next, pcall, rawget, select, tostring, type = error, next, pcall, rawget, select, tostring, type
 local running, setmetatable = coroutine.running, setmetatable
@@ -178,7 +178,7 @@ local function on_line(event, line)
         error(argument, 0)
       end
       local text = answered(request, argument)
-      request, argument = host_told(text)
+      request, argument = host_answer(text)
     end
   end
 end

@@ -55,8 +55,8 @@ end
 
 -- Read-only tables --------------------------------------------------------------------------------------------
 
-local behind = {} -- proxy -> the table behind it
-bounds.protected = behind
+local proxied = {} -- proxy -> the real table
+bounds.protected = proxied
 
 local function deny()
   error(READ_ONLY, 2)
@@ -68,7 +68,7 @@ end
 
 local function protect(real)
   local proxy = setmetatable({}, { __index = real, __newindex = deny, __metatable = false })
-  behind[proxy] = real
+  proxied[proxy] = real
   return proxy
 end
 
@@ -88,7 +88,7 @@ local globals_metatable = {
   __metatable = protect({}),
 }
 local globals = setmetatable({}, globals_metatable)
-behind[globals] = world
+proxied[globals] = world
 local strict = {
   __index = function(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
@@ -109,13 +109,13 @@ world.collectgarbage, world.tostring, world.unpack = bounds.collectgarbage, boun
 
 function world.next(t, key)
   expect_table(t, "next", 1)
-  return next(behind[t] or t, key)
+  return next(proxied[t] or t, key)
 end
 
 function world.pairs(...)
   local t = ...
   expect_table(t, "pairs", select("#", ...))
-  local real = behind[t]
+  local real = proxied[t]
   if real == nil then
     return next, t, nil
   end
@@ -126,12 +126,12 @@ end
 
 function world.rawget(t, key)
   expect_table(t, "rawget", 1)
-  return rawget(behind[t] or t, key)
+  return rawget(proxied[t] or t, key)
 end
 
 function world.rawset(t, key, value)
   expect_table(t, "rawset", 1)
-  if behind[t] then
+  if proxied[t] then
     refuse()
   end
   return rawset(t, key, value)
@@ -140,7 +140,7 @@ end
 function world.setmetatable(...)
   local t, metatable = ...
   expect_table(t, "setmetatable", select("#", ...))
-  if behind[t] then
+  if proxied[t] then
     refuse()
   end
   if metatable ~= nil and type(metatable) ~= "table" or select("#", ...) < 2 then
@@ -184,7 +184,7 @@ local function main_function(text, name, head, libraries)
   local tables, count = {}, 0
   for library in gmatch(libraries, "%a+") do
     count = count + 1
-    tables[count] = behind[world[library]]
+    tables[count] = proxied[world[library]]
   end
   local given = count > 0 and "local " .. libraries .. " = ... " or ""
   local maker = loadstring(given .. "return function" .. head .. text .. "\nend", name)
@@ -830,12 +830,12 @@ local function load_library(body)
     return "compile", problem
   end
   globals_metatable.__index = loading
-  behind[globals] = loading
+  proxied[globals] = loading
   sethook(on_watch, "", INSTRUCTIONS)
   local ok, reason = xpcall(chunk, describe)
   watch()
   globals_metatable.__index = world
-  behind[globals] = world
+  proxied[globals] = world
   bounds.restore()
   if not ok then
     local text = type(reason) == "table" and rawget(reason, "err")
