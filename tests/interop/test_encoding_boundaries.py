@@ -236,6 +236,21 @@ def test_restore_command_reaches_a_replica_in_a_form_that_it_reads(theirs, ours)
     empty(replica)
 
 
+@pytest.mark.parametrize(
+    ("kind", "full_syncs"), [("redis-server-7.2", 1), ("redis-server-8.8", 2), ("valkey-server-9", 2)]
+)
+def test_a_restore_command_from_further_up_a_chain_does_not_crash_the_last_replica(kind, full_syncs):
+    with start("redis-server-7.2") as primary, start("gossamer") as middle, start(kind) as last:
+        attach(middle, primary)
+        call(last, "REPLICAOF", "127.0.0.1", middle.port)
+        wait_until(lambda: b"master_link_status:up" in call(last, "INFO", "replication"))
+        call(primary, "XADD", "stream:0", "1-1", "f", b"v" * AMBIGUOUS, "g", "after")
+        call(primary, "RESTORE", "stream:copy", 0, call(primary, "DUMP", "stream:0"))
+        wait_until(lambda: call(last, "EXISTS", "stream:0", "stream:copy") == 2)
+        assert not differing(last, content(primary))
+        assert b"sync_full:%d" % full_syncs in call(middle, "INFO", "stats")
+
+
 def test_migrate_keeps_a_stream_if_the_release_of_the_target_is_hidden(ours):
     source = empty(ours[1])
     call(source, "XADD", "s", "1-1", "f", b"v" * AMBIGUOUS)

@@ -21,6 +21,7 @@ from gossamer.replication.replica import Replica
 from gossamer.replication.requirements import (
     ARRAYS,
     BACK_LENGTHS,
+    FORMS,
     MODULE_TYPES,
     REDIS_7,
     REDIS_812,
@@ -172,6 +173,8 @@ class ProbeAttempt:
             replica.back_lengths = SHORT if ARRAYS in commands and REDIS_812 not in commands else LONG
         if not failure or replica.reports_valkey:
             supported.add(BACK_LENGTHS)
+        if replica.back_lengths in FORMS:
+            supported.add(FORMS[replica.back_lengths])
         replica.supported = supported
         replica.is_identified = not failure
         replica.is_being_probed = False

@@ -10,7 +10,8 @@ from gossamer.base.compat import Compat
 from gossamer.base.errors import CorruptError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.field_requests import LAST_REDIS_EXPIRE_MS
-from gossamer.datatypes.back_lengths import DESCRIPTION
+from gossamer.datatypes.back_lengths import DESCRIPTION, LONG, SHORT
+from gossamer.rdb.ambiguous import form_of_payload
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_ARRAY, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import module_type_name
@@ -22,6 +23,10 @@ REDIS_82: Final = b"xdelex"
 VALKEY_9: Final = b"delifeq"
 REDIS_812: Final = b"spexpireat"
 BACK_LENGTHS: Final = b"back-lengths"  # the replica's back-length encoding is known
+FORMS: Final[dict[int, bytes]] = {
+    LONG: b"back-lengths-long",
+    SHORT: b"back-lengths-short",
+}  # it reads that one
 NONE: Final[list[bytes]] = []
 
 # The releases that have each command, as marks of base/compat.py.
@@ -98,7 +103,9 @@ def of_write(name: bytes, argv: list[bytes]) -> list[bytes]:
     if len(argv) < 4 or len(argv[3]) <= PAYLOAD_FOOTER_BYTES:
         return NONE
     version = argv[3][-PAYLOAD_FOOTER_BYTES]
-    return _of_payload(argv[3]) + ([rdb_version(version)] if version > VERSION_OLDEST_WRITTEN else NONE)
+    found = _of_payload(argv[3]) + ([rdb_version(version)] if version > VERSION_OLDEST_WRITTEN else NONE)
+    form: int = form_of_payload(argv[3])  # only a payload from further up a chain can have one
+    return [*found, FORMS[form]] if form in FORMS else found
 
 
 def may_be_refused(name: bytes, compat: Compat) -> bool:
@@ -181,6 +188,8 @@ def described(requirement: bytes) -> bytes:
         return b"hash field expiry"
     if requirement == BACK_LENGTHS:
         return b"this release's encoding of streams with " + DESCRIPTION.encode()
+    if requirement.startswith(BACK_LENGTHS):
+        return b"the primary's encoding of " + DESCRIPTION.encode()
     if requirement.startswith(b"rdb-"):
         return b"RDB version " + requirement[4:]
     if is_module_command(requirement):
