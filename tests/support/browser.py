@@ -38,7 +38,7 @@ class Browser:
             f"--window-size={width},{height}",
             "--remote-debugging-pipe",
         ]
-        # The browser speaks on descriptors 3 and 4.
+        # The browser uses descriptors 3 and 4 for its protocol.
         self.process = subprocess.Popen(
             [
                 "bash",
@@ -57,7 +57,7 @@ class Browser:
         self.buffer = b""
         self.number = 0
         self.session = ""
-        self.messages: list[str] = []  # what the page complained of
+        self.messages: list[str] = []  # the page's errors and warnings
         target = self.call("Target.createTarget", url="about:blank")["targetId"]
         self.session = self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
         self.call("Page.enable")

@@ -20,7 +20,7 @@ from support.wire import parse_one
 
 
 class Listener(KeyspaceListener):
-    """Remembers events and modified keys in their order, and the fields that went because their time was over."""
+    """Records events and modified keys in order, and the fields that expired."""
 
     def __init__(self) -> None:
         self.events: list[tuple[bytes, bytes]] = []

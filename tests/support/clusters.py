@@ -28,7 +28,7 @@ def tls_options(certificates: Path, port: int) -> list[str]:
 
 
 class ClusterOfProcesses:
-    """`shards` primaries with the slots dealt in equal ranges, and `replicas` replicas for each.
+    """`shards` primaries with the slots assigned in equal ranges, and `replicas` replicas for each.
 
     nodes[i] for i < shards is the primary of shard i; the replicas follow, round after round.
     """
@@ -45,7 +45,7 @@ class ClusterOfProcesses:
     ) -> None:
         self.shards = shards
         self.nodes: list[ServerProcess] = []
-        self.bus_ports: list[int] = []  # of their own: a free port + 10000 may be none
+        self.bus_ports: list[int] = []  # chosen separately: port + 10000 may not be free
         self.tls_ports: list[int] = []  # with `certificates` the bus and replication speak TLS
         options = ["--cluster-enabled", "yes", "--cluster-node-timeout", str(NODE_TIMEOUT_MS), *arguments]
         try:
@@ -66,7 +66,6 @@ class ClusterOfProcesses:
             raise
 
     def new_node(self, index: int, kind: str, options: Sequence[str]) -> ServerProcess:
-        """Start one."""
         return ServerProcess(kind, options)
 
     def host_of(self, index: int) -> str:
@@ -92,7 +91,7 @@ class ClusterOfProcesses:
         return self.call(index, "CLUSTER", "MYID").split(b"\r\n")[1].decode()
 
     def join(self) -> None:
-        """Deal the slots, introduce everybody to the first node, and attach the replicas."""
+        """Assign the slots, introduce every node to the first, and attach the replicas."""
         for shard in range(self.shards):
             first, last = SLOTS * shard // self.shards, SLOTS * (shard + 1) // self.shards - 1
             self.call(shard, "CLUSTER", "ADDSLOTSRANGE", first, last)
@@ -118,8 +117,11 @@ class ClusterOfProcesses:
         )
 
     def meet(self) -> None:
-        """Introduce everybody to the first node, once. Only with Redis or Valkey nodes it is repeated:
-        they drop a handshake that takes too long on a busy machine."""
+        """Introduce every node to the first.
+
+        Repeated only with Redis or Valkey nodes, which drop a handshake that takes too long on a busy
+        machine.
+        """
         meetings = 1 if all(node.kind == "gossamer" for node in self.nodes) else MEETINGS
 
         def is_over() -> bool:
@@ -168,5 +170,5 @@ class ClusterOfProcesses:
         return [index for index in self.indices() if index % self.shards == shard]
 
     def primary_of(self, shard: int) -> int:
-        """Which of them is the primary now, by its own word."""
+        """The one that now reports being the primary."""
         return next(i for i in self.members(shard) if b"role:master" in self.call(i, "INFO", "replication"))

@@ -27,7 +27,7 @@ class BugsKept(EventLog):
 
 
 class Ticking(Clock):
-    """A clock that a script cannot outrun: every look at it takes half a second."""
+    """A clock that advances half a second each time it is read."""
 
     def __init__(self) -> None:
         self.now = 1_700_000_000_000_000

@@ -50,7 +50,7 @@ class Link:
                 end.shutdown(socket.SHUT_RDWR)
 
     def cut_after(self, count: int) -> None:
-        """Cut behind so many more bytes, either way."""
+        """Cut after that many more bytes, in either direction."""
         self.left_bytes = count
 
     def stall(self, seconds: float) -> None:

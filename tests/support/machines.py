@@ -99,7 +99,7 @@ class Group:
     # -- what faults need ---------------------------------------------------------------------------------
 
     def primary(self) -> HostedServer:
-        """By its own word."""
+        """The server that reports being the primary."""
         return next(server for server in self.servers if role_of(server)[:1] == [b"master"])
 
     def machines_of(self, *but: Machine) -> list[Machine]:
@@ -116,7 +116,7 @@ class Group:
             process.resume()
 
     def mend(self) -> None:
-        """Everything works again."""
+        """End all faults."""
         self.network.heal()
         for process in list(self.paused):
             self.resume(process)

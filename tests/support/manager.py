@@ -60,8 +60,10 @@ CHANGES = re.compile(
 
 
 class Killer:
-    """Gives out connections; the run ends at the `at`-th moment that counts: a request that changes something was
-    sent, or its reply has come. What only asks changes nothing whenever it is cut off."""
+    """Opens the tool's connections, and kills the run at the `at`-th step.
+
+    A step is a write request being sent, or its reply arriving; reads do not count.
+    """
 
     def __init__(self, at: int) -> None:
         self.left = at
@@ -89,7 +91,7 @@ class Killer:
 
 
 def run_until(words: Sequence[str], at: int) -> bool:
-    """Run the tool and kill it at the `at`-th moment. Whether it lived to its end, and well."""
+    """Run the tool and kill it at the `at`-th step. Returns whether it finished successfully before that."""
     killer = Killer(at)
     try:
         with mock.patch.object(

@@ -101,7 +101,7 @@ def end_with_parent() -> None:
 
 
 def run_tool(*command: str, text: str | None = None) -> None:
-    """Run a command of the system; what it complains about is the error."""
+    """Run a system command; its error output becomes the exception."""
     done = subprocess.run(command, input=text, capture_output=True, text=True)
     if done.returncode:
         raise OSError(f"{' '.join(command)}: {done.stderr.strip()}")
@@ -171,7 +171,7 @@ class Network:
         run_tool("ip", "link", "set", self.bridge, "up")
 
     def machine(self, name: str) -> Machine:
-        """One more."""
+        """Add a machine."""
         count = len(self.machines) + 1
         machine = Machine(name, f"10.0.0.{count}")
         self.machines.append(machine)
@@ -199,7 +199,7 @@ class Network:
         self.change(sources, list(targets), 1)
 
     def mend(self, sources: Iterable[Machine], targets: Iterable[Machine]) -> None:
-        """The end of one `cut`."""
+        """Undo one `cut`."""
         self.change(sources, list(targets), -1)
 
     def separate(self, some: Sequence[Machine], others: Sequence[Machine]) -> None:
@@ -208,7 +208,7 @@ class Network:
         self.cut(others, some)
 
     def join(self, some: Sequence[Machine], others: Sequence[Machine]) -> None:
-        """The end of one `separate`."""
+        """Undo one `separate`."""
         self.mend(some, others)
         self.mend(others, some)
 
@@ -232,7 +232,7 @@ class Network:
         target.run("nft", "-f", "-", text="\n".join(lines) + "\n")
 
     def heal(self) -> None:
-        """Everybody reaches everybody."""
+        """Remove all cuts."""
         with self.lock:
             self.cuts.clear()
             for machine in self.machines:

@@ -149,7 +149,7 @@ class Worker(threading.Thread):
         return b"".join(map(encode, commands))
 
     def wait_for_end(self, client: WireClient) -> None:
-        """Until all is answered; a client that waits (or is silenced) is left behind."""
+        """Wait for all replies; a client that is blocked, or has replies turned off, is abandoned."""
         token = b"%d" % self.rng.getrandbits(60)
         client.send_raw(encode(["RESET"]) + encode(["ECHO", token]))
         deadline = time.monotonic() + ANSWER_WITHIN_S

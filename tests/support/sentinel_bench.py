@@ -128,7 +128,7 @@ class Bench:
                 self.machine.on_reply(connection, request, b"PONG", self.now)
 
     def take(self, kind: int) -> list[tuple[Connection, list[bytes], Request]]:
-        """What was sent of a kind and is not answered; it is then."""
+        """Remove and return the unanswered requests of a kind."""
         found = [each for each in self.backend.sent if each[2].kind == kind]
         self.backend.sent = [each for each in self.backend.sent if each[2].kind != kind]
         return found

@@ -14,12 +14,12 @@ from support.servers import ServerProcess, program_of, wait_until
 from support.wire import Argument, Reply, WireClient
 
 NAME = "mymaster"
-# Real ones wait for seconds here and there; tests need not.
+# The defaults are seconds long, which tests need not wait for.
 QUICK_TIMINGS = ("info-period", "500", "publish-period", "300", "ping-period", "200", "ask-period", "300")
 
 
 def read_from(server: ServerProcess, *words: Argument) -> Reply:
-    """The reply to a read, asked again if need be: each Sentinel that changes a role has the clients closed."""
+    """The reply to a read, retried if necessary: a Sentinel that changes a role disconnects the clients."""
     for _ in range(5):
         with contextlib.suppress(ConnectionError), server.client() as client:
             return client.call(*words)
@@ -135,7 +135,7 @@ class SentinelGroup:
     # -- waiting ------------------------------------------------------------------------------------------
 
     def wait_ready(self, timeout_s: float = 30.0) -> None:
-        """Until everybody knows everybody."""
+        """Wait until every Sentinel knows all replicas and all other Sentinels."""
         if self.quick:
             for sentinel in self.sentinels:
                 assert sentinel.call("SENTINEL", "DEBUG", *QUICK_TIMINGS).raw == b"+OK\r\n"
@@ -180,7 +180,7 @@ class SentinelGroup:
                     with server.client() as client:
                         role = client.call("ROLE").plain()
                 except ConnectionError:
-                    return False  # a Sentinel has clients closed when it changes a role
+                    return False  # a Sentinel disconnects the clients when it changes a role
                 if role[0] == b"master" and server.port != port:
                     return False
                 if role[0] == b"slave" and (role[2] != port or role[3] != b"connected"):

@@ -30,7 +30,7 @@ START_TIMEOUT_S = 60.0
 # Processes run the very package that the tests import: sources or the compiled installation.
 PACKAGE_ROOT = Path(gossamer.__file__).resolve().parents[1]
 
-# The build of each peer that Gossamer answers as, by the value of --compat.
+# The build of each peer that Gossamer emulates, by the value of --compat.
 PEERS = {"redis:7.0": "redis-server", "valkey:8.0": "valkey-server"}
 CURRENT_PEERS = {
     "redis:7.2": "redis-server-7.2",
@@ -241,7 +241,7 @@ def start_peer(compat: str, *arguments: str) -> ServerProcess:
 
 
 def start_gossamer(compat: str = "redis:7.0", *arguments: str) -> ServerProcess:
-    """Gossamer that answers as `compat`, DEBUG allowed."""
+    """Gossamer emulating `compat`, DEBUG allowed."""
     return ServerProcess("gossamer", ["--compat", compat, "--enable-debug-command", "yes", *arguments])
 
 

@@ -24,7 +24,7 @@ from support.wire import WireClient, encode
 
 Place = tuple[str, int]
 REDIRECTIONS: Final = (b"MOVED", b"ASK")
-GAP_S: Final = 0.1  # without an answer for longer than this is refused time
+GAP_S: Final = 0.1  # a longer gap between replies counts as downtime
 WAIT_MS: Final = 500
 
 
@@ -65,7 +65,7 @@ class SteadyWriter(threading.Thread):
         raise NotImplementedError
 
     def turn_to_next(self, refusal: bytes) -> None:
-        """A server refused, or went away without a word: choose whom to ask from now on."""
+        """A server refused or disconnected: choose the next one."""
 
     def run(self) -> None:
         with self.machine.inside() if self.machine else contextlib.nullcontext():
@@ -87,7 +87,8 @@ class SteadyWriter(threading.Thread):
                     connection.close()
                 connection = None
                 self.turn_to_next(refusal)
-            due_s = max(due_s + self.period_s, time.monotonic() - self.period_s)  # a pause is not made good
+            # Do not catch up after a pause.
+            due_s = max(due_s + self.period_s, time.monotonic() - self.period_s)
             self.stopping.wait(max(0.0, due_s - time.monotonic()))
         if connection is not None:
             connection.close()
@@ -121,7 +122,7 @@ class SteadyWriter(threading.Thread):
     # -- what came of it ----------------------------------------------------------------------------------
 
     def errors(self) -> dict[bytes, int]:
-        """Refusals that are no redirections."""
+        """Errors other than redirections."""
         return {word: count for word, count in self.refusals.items() if word not in REDIRECTIONS}
 
     def first_from_another(self, old: Place) -> float | None:
@@ -138,7 +139,7 @@ class SteadyWriter(threading.Thread):
         return [after - before for before, after in itertools.pairwise(times)]
 
     def refused_s(self, since: float, until: float) -> float:
-        """For how long nothing was taken, in gaps that a client notices."""
+        """The total time without an accepted write, in gaps that a client notices."""
         return sum(gap for gap in self.gaps(since, until) if gap > GAP_S)
 
     def kept(self, client: WireClient) -> set[int]:

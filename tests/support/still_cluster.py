@@ -50,7 +50,7 @@ class SilentMembers:
 
 
 class StillNode:
-    """One server that holds `nodes` for its cluster, and the data set `snapshot`."""
+    """One server, with `nodes` as its nodes.conf and `snapshot` as its data."""
 
     def __init__(
         self, kind: str, compat: str, nodes: str, arguments: Sequence[str] = (), snapshot: bytes = b""

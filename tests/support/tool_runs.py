@@ -81,7 +81,7 @@ LIBRARY = "#!lua name=library\nredis.register_function('one', function() return 
 
 
 def server_kind():
-    """A real server judges ACL rules best; without one, Gossamer does. $GOSSAMER_TEST_PEER selects another."""
+    """A real server checks ACL rules best; without one, Gossamer does. $GOSSAMER_TEST_PEER selects another."""
     kind = os.environ.get("GOSSAMER_TEST_PEER", "redis-server-7.4")
     try:
         program_of(kind)
@@ -139,7 +139,7 @@ def succeed(line):
 
 
 class Stage(ExitStack):
-    """`directory` must be the working directory. It is large because each placeholder is an attribute."""
+    """The servers and files for the placeholders. `directory` must be the working directory."""
 
     def __init__(self, directory, kind=""):
         super().__init__()

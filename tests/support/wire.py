@@ -1,9 +1,9 @@
 """A raw client of the Redis protocol: requests in, replies out as bytes and as parsed form.
 
-Owns: the smallest honest reader of RESP2 and RESP3. It keeps the exact bytes of every reply, so that two
-servers can be compared to the byte, and gives the parsed form for laws and normalizers.
-Must not know: Gossamer's own parser (a bug there must not hide here), which server it talks to.
-Invariants: a reply's `raw` is exactly what the server sent for it; nothing is decoded, rounded or reordered.
+Owns: the smallest correct reader of RESP2 and RESP3. It keeps the exact bytes of every reply, so that two
+servers can be compared to the byte, and gives the parsed form for laws and normalizers. Must not know:
+Gossamer's own parser (a bug there must not hide here), which server it talks to. Invariants: a reply's `raw`
+is exactly what the server sent for it; nothing is decoded, rounded or reordered.
 """
 
 from __future__ import annotations

@@ -327,7 +327,7 @@ class State:
     # -- slots --------------------------------------------------------------------------------------------
 
     def set_owner(self, slot: i64, node: Node | None) -> None:
-        """Give a slot to a node, or to nobody."""
+        """Assign a slot to a node, or unassign it."""
         owner = self.owners[slot]
         if owner is node:
             return

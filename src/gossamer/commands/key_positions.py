@@ -106,7 +106,7 @@ def range_of(spec: KeySpec, first: int, argv: list[bytes]) -> range | None:
 
 
 def is_range(spec: KeySpec) -> bool:
-    """Whether the keys stand at fixed positions."""
+    """Whether the keys are at fixed positions."""
     return not (spec.keyword or spec.unknown_begin or spec.unknown_find or spec.count_at >= 0)
 
 

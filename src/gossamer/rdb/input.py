@@ -361,7 +361,7 @@ class Input:
         return first >= 0xC0 and first != 0xC0 + ENCODING_LZF
 
     def pass_string(self) -> i64:
-        """Skip a string; how long it is when it is built. `number_bytes` tells its width if it is an integer."""
+        """Skip a string; how long it is when it is built. `number_bytes` is its width if it is an integer."""
         self.number_bytes = 0
         size = self._length_or_form()
         if size >= 0:

@@ -225,7 +225,7 @@ class Instance:
         self.replicas: dict[bytes, Instance] = {}
         self.sentinels: dict[bytes, Instance] = {}
         # Votes. On a primary: this Sentinel's own vote. On another Sentinel: the vote that it reported.
-        self.leader: bytes = b""  # a run id; empty: nobody
+        self.leader: bytes = b""  # a run id; empty: no vote
         self.leader_epoch: int = 0
         self.voted_ms: int = 0  # when this Sentinel last voted about this primary
         self.last_vote_epoch: int = 0  # of another Sentinel: the epoch of its last reported vote
@@ -287,7 +287,7 @@ class SentinelState:
         self.crash_after_promotion: bool = False
 
     def announced(self, address: Address) -> bytes:
-        """The host as events, replies, hello messages and the file spell it."""
+        """The host as events, replies, hello messages and the file show it."""
         return address.hostname if self.announce_hostnames else address.ip
 
     def key_of(self, address: Address) -> bytes:

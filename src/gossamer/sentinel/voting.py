@@ -159,7 +159,7 @@ def is_new_and_alive(core: SentinelCore, primary: Instance) -> bool:
 def answer(
     core: SentinelCore, host: bytes, port: int, epoch: int, candidate: bytes
 ) -> tuple[bool, bytes, int]:
-    """The reply to IS-MASTER-DOWN-BY-ADDR: down, leader (empty: nobody), its epoch. `*` asks for no vote."""
+    """The reply to IS-MASTER-DOWN-BY-ADDR: down, leader (empty: none), its epoch. `*` asks for no vote."""
     primary = core.primary_at(host, port)
     if primary is None:
         return False, b"", 0

@@ -53,7 +53,7 @@ from sim.cluster.scenes import SCENES, Scene, Stage
 from sim.simulation import Detection, Patch, patched
 
 LIMIT: Final = 500  # seeds within which each variant has to be detected
-SCENE_SEEDS: Final = 5  # the same for a scene; the sound node must pass with all of them
+SCENE_SEEDS: Final = 5  # the same for a scene; the correct node must pass with all of them
 
 Original = Callable[..., Any]
 
@@ -83,7 +83,7 @@ def votes_again(original: Original) -> Original:
 
 
 def unsaved_vote(original: Original) -> Original:
-    """The vote leaves, the file is written afterwards."""
+    """The vote is sent before the file is written."""
 
     def on_request(core: Core, message: Any, sender: Node) -> None:
         def later() -> bool:
@@ -192,7 +192,7 @@ def keeps_the_old_epoch(original: Original) -> Original:
 
 
 def fails_alone(original: Original) -> Original:
-    """What one node does not reach has failed."""
+    """A node is flagged FAIL on a single node's suspicion."""
 
     def update_failure_flags(core: Core, node: Node) -> None:
         if node.flags & PFAIL:
@@ -238,7 +238,7 @@ def counts_twice(original: Original) -> Original:
 
 
 def believes_strangers(original: Original) -> Original:
-    """The gossip of a node that is no member is read as well."""
+    """Gossip from unknown nodes is accepted too."""
 
     def on_heartbeat(machine: Cluster, link: Link, message: Any, sender: Node | None) -> None:
         original(machine, link, message, sender)
@@ -410,7 +410,7 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
         "never forgets that a node was replaced": (succession, "forget_replaced", nothing),
     },
 }
-MOVING: Final[dict[str, list[Patch]]] = {  # judged by atomic migrations that are interrupted
+MOVING: Final[dict[str, list[Patch]]] = {  # checked by interrupted atomic migrations
     "keeps the keys of slots that it has lost": [(cluster_world.WorldBackend, "delete_keys", nothing)],
     "takes slots before its replicas have the keys": [(slot_jobs, "REPLICAS_MS", lambda original: 0)],
     "takes slots before the source stands still": [(SlotJobs, "on_source_word", takes_early)],
@@ -494,14 +494,14 @@ STAGED: Final[dict[str, Scene]] = {
 
 
 def run_of(name: str, seed: int) -> Run:
-    """The scene or the world that judges a variant."""
+    """The scene or the world that checks a variant."""
     if name in STAGED:
         return Stage(STAGED[name], seed)
     return AtomicRun(seed) if name in MOVING else Run(seed)
 
 
 def evidence(name: str, seed: int) -> list[str]:
-    """The rules that a variant breaks with a seed, if the sound node breaks none with it."""
+    """The rules that a variant breaks with a seed, if the correct node breaks none with it."""
     with patched(VARIANTS[name]):
         broken = [text for text in run_of(name, seed).violations if not text.startswith("survival:")]
     return broken if broken and not run_of(name, seed).violations else []
@@ -514,13 +514,13 @@ def detect(name: str, seeds: range) -> Detection:
 
 
 def rehearse(scene: Scene) -> list[str]:
-    """What the sound node does wrong in a scene."""
+    """The rules that the correct node breaks in a scene."""
     stages = (Stage(scene, seed) for seed in range(SCENE_SEEDS))
     return [f"{stage.title()}: {stage.violations[0]}" for stage in stages if stage.violations]
 
 
 def print_verdicts(detections: Iterable[Detection]) -> bool:
-    """The table; whether all were found out."""
+    """Print the table; return whether all variants were detected."""
     print(f"\n{'judged by':<34}{'broken variant':<52}{'seed':>6}  rule that convicts it")
     by_world = by_scene = missed = 0
     for detection in detections:

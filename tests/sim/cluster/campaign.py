@@ -20,7 +20,7 @@ from sim.cluster.world import START_MS
 REPLAY = "replay: PYTHONPATH=src:tests python -m sim.cluster.campaign --seed"
 PIECE = 50  # seeds that a process takes at a time; the first of them is run again, to the same history
 PROGRESS = 1000
-GRACE_MS = 5000  # all should agree two node timeouts and so much after the last fault
+GRACE_MS = 5000  # all should agree within two node timeouts plus this after the last fault
 
 
 class Figures:

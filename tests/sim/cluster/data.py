@@ -10,7 +10,9 @@ from typing import Final
 
 
 class Version:
-    """The data set after one more write; `slot` -1: the data of that slot and no other went (see `dropped`)."""
+    """The data set after one more write, or, if `slot` is -1, after the keys of the slots `dropped` were
+    deleted.
+    """
 
     __slots__ = ("added", "before", "dropped", "offset")
 
@@ -19,7 +21,7 @@ class Version:
     ) -> None:
         self.before = before
         self.added = added  # slot and number of a write
-        self.dropped = dropped  # slots whose data went
+        self.dropped = dropped  # slots whose keys were deleted
         self.offset: int = 1 if before is None else before.offset + 1
 
     def writes(self) -> set[tuple[int, int]]:

@@ -144,7 +144,7 @@ class Connection(ExportLink):
         self.exports.jobs[self.source].on_keys_sent(self.job)
 
     def tell(self, slot: int, number: int) -> None:
-        """A write, old or new."""
+        """Send a write, old or new, to the target."""
         if self.sends and slot in self.job.slots and not self.closed:
             self.later(self.target, self.target.write, slot, number)
 
@@ -206,7 +206,7 @@ class Exports:
         process.take_version = read_version  # type: ignore[method-assign]
 
     def begin(self, process: Process) -> None:
-        """A process has started: what was arriving when it ended goes."""
+        """A process has started: delete what it was importing when it crashed."""
         for slot in self.arriving.pop(process, []):
             if process.state.is_stray(slot):
                 drop_keys(process, slot)

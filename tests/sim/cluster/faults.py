@@ -142,7 +142,7 @@ class Faults:
             self.world.after(wait_ms, self.start, process)
 
     def crash_after_vote(self) -> None:
-        """As soon as the vote has left; they are back at once, and may be asked again."""
+        """Crash voters as soon as their vote is sent; they restart at once, and may be asked again."""
         for process in self.world.processes:
             process.crashes_after_vote = self.random.random() < 0.7
             for wait_ms in range(200, 20_000, 700):
@@ -357,7 +357,7 @@ class Faults:
     # -- the end ------------------------------------------------------------------------------------------
 
     def heal(self) -> None:
-        """Everything works again."""
+        """End all faults."""
         self.healed = True
         self.world.record(None, "heal")
         self.world.cuts.clear()

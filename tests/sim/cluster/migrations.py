@@ -23,7 +23,7 @@ SLOTS_AT_ONCE: Final = 3
 
 
 class InterruptedMoves(Moves):
-    """Just after one step, or in the middle of it, one side ends."""
+    """One side crashes just after a step, or in the middle of it."""
 
     def plan(self, step: str, ends_source: bool, in_the_middle: bool, back_after_ms: int) -> None:
         self.step = step

@@ -89,14 +89,14 @@ class Rules(Observer):
                         self.broken("owners", text)
 
     def on_write(self, world: World, process: Process, alone_since_ms: int) -> None:
-        """A node takes a write; since when it has not reached most of the others, 0: it does."""
+        """A node accepts a write. Also gets since when it has been without a majority; 0: it has one."""
         limit_ms = world.node_timeout_ms * 3 // 2 + MINORITY_GRACE_MS
         if alone_since_ms and world.now - alone_since_ms > limit_ms:
             text = f"n{process.index} takes writes {world.now - alone_since_ms} ms after it was cut off"
             self.broken("minority", text)
 
     def on_two_places(self, world: World, takers: list[Process]) -> None:
-        """Two nodes have taken writes to a slot: for how long they do."""
+        """Two nodes have accepted writes to one slot: track for how long."""
         pair = (takers[0].index, takers[1].index)
         first_ms, last_ms = self.doubles.get(pair, (0, 0))
         if world.now - last_ms > world.node_timeout_ms:

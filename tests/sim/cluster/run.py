@@ -115,7 +115,7 @@ class Run:
         self.settled_ms = 0
         try:
             self.play()
-        except Exception as error:  # a broken machine may well fall over: that is a verdict too
+        except Exception as error:  # a mutant may raise: that is a result too
             self.rules.broken("survival", f"{type(error).__name__}: {error}")
 
     @property

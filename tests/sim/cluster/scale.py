@@ -151,7 +151,7 @@ class Member(ClusterBackend):
 
 
 def join(link: Link, source: Member, target: Member, now: int) -> Link:
-    """Lay a cable between two; the other end of the link."""
+    """Link two nodes; returns the other end of the link."""
     far = Link(None, True, now)
     link.handle, far.handle = far, link
     link.own_ip = far.peer_ip = source.ip
@@ -185,7 +185,7 @@ class ScaleWorld(Timeline):
     # -- clusters -----------------------------------------------------------------------------------------
 
     def range_of(self, shard: int) -> tuple[int, int]:
-        """The first slot of a shard, and the one behind its last."""
+        """The first slot of a shard, and the one after its last."""
         return SLOTS * shard // self.shards, SLOTS * (shard + 1) // self.shards
 
     def bitmaps(self) -> list[bytes]:
@@ -214,7 +214,7 @@ class ScaleWorld(Timeline):
         )
 
     def know_one_another(self) -> None:
-        """A cluster that has been well for a while, without the time that it would take to get there."""
+        """Set up a converged cluster directly, without simulating the handshakes."""
         bitmaps = self.bitmaps()
         for member in self.members:
             self.know_everybody(member, bitmaps)

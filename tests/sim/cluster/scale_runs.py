@@ -101,7 +101,7 @@ class Recovery:
                 self.recovered_s = since_s
 
     def skip_the_silence(self, alive: list[Member], dead: list[Member]) -> None:
-        """Nothing happens until the node timeout is nearly over: let it be nearly over."""
+        """Skip ahead to just before the node timeout: nothing happens until then."""
         for member in alive:
             for other in dead:
                 node = member.state.nodes[other.node_id]
@@ -112,7 +112,7 @@ class Recovery:
         return self.curve[-1][1]
 
     def text(self) -> str:
-        """When half, nine tenths and all of the shards had a primary again, and when everybody knew."""
+        """When half, nine tenths and all of the shards had a primary again, and when all nodes knew."""
         parts = []
         for share in (0.5, 0.9, 1.0):
             times = [at_s for at_s, missing in self.curve if missing <= self.killed * (1 - share)]

@@ -38,7 +38,7 @@ class Stage(Run):
     # -- what happens -------------------------------------------------------------------------------------
 
     def begin(self, shards: int = 3, replicas: int = 1, empty: int = 0) -> list[Process]:
-        """A cluster that is well. The last `empty` nodes are primaries without slots."""
+        """A healthy cluster. The last `empty` nodes are primaries without slots."""
         world = self.world = World(self.seed, self.rules, shards, replicas)
         world.node_timeout_ms = TIMEOUT_MS
         for _ in range(empty):
@@ -54,7 +54,7 @@ class Stage(Run):
         self.world.run_until(self.world.now + length_ms)
 
     def cut(self, one: Process, *others: Process) -> None:
-        """No way leads from one node to these others, or back. Their links end at once."""
+        """Partition one node from these others, in both directions. Their links close at once."""
         self.world.record(one, "cut off from " + ", ".join(f"n{other.index}" for other in others))
         for other in others:
             self.world.change_cut([(one.index, other.index), (other.index, one.index)], 1)
@@ -105,7 +105,7 @@ class Stage(Run):
         self.expect(takers == [process], rule, f"writes go to {names}, not to n{process.index} alone")
 
     def expect_calm(self, primary: Process, length_ms: int) -> None:
-        """For so long a primary keeps its place, and takes writes."""
+        """Expect a primary to keep its role and accept writes for that long."""
         for _ in range(length_ms // 100):
             self.wait(100)
             if not self.violations:

@@ -9,7 +9,10 @@ from sim.cluster.world import Process
 
 
 def replace_unheard(stage: Stage, *with_it: Process) -> Process:
-    """n0 is cut off and takes a slot. By seed, its epoch ties with the failover's or exceeds it. The successor."""
+    """Cut off n0, which then claims a slot; return its successor.
+
+    Depending on the seed, n0's epoch ties with the failover's or exceeds it.
+    """
     nodes = stage.world.processes
     stage.rules.by_hand = True
     stage.write(10)

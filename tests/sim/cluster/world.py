@@ -48,7 +48,7 @@ class Observer:
 
 
 class Wire:
-    """A link between two processes, as the network has it. `ends` are (process, its life, its Link)."""
+    """A link between two processes, as the network has it. `ends` are (process, its incarnation, its Link)."""
 
     def __init__(self, source: Process, link: Link, target: Process) -> None:
         self.source, self.source_life, self.link = source, source.life, link
@@ -60,7 +60,7 @@ class Wire:
 
 
 class Process:
-    """A node as a process on a machine of its own, through all its lives."""
+    """A node as a process on a machine of its own, across restarts."""
 
     def __init__(self, world: World, index: int) -> None:
         self.world = world
@@ -70,7 +70,7 @@ class Process:
         self.paused = False
         self.forgotten = False  # the others have forgotten it; it keeps running
         self.life = 0
-        self.last_heard: dict[int, int] = {}  # by process: what was on its way arrives behind a cut
+        self.last_heard: dict[int, int] = {}  # by process: packets in flight still arrive after a cut
         self.inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # what arrives while it is stopped
         self.disk = b""
         self.disk_fails = False
@@ -85,14 +85,14 @@ class Process:
         self.synced = EMPTY  # what a crash leaves
         self.indexed = EMPTY  # the version for which `slots_with_keys` was computed
         self.slots_with_keys: set[int] = set()
-        self.upstream: bytes = b""  # ip of whom it replicates
+        self.upstream: bytes = b""  # the IP address of its primary
         self.last_received_ms = 0
         self.has_data = False  # of the primary that it follows
         self.loses_data = False  # with the next start
         self.doubts_until_ms = 0  # it may have less than its replicas
         self.asked_ms = 0  # when a replica with more last wanted to follow it
         self.asked: dict[bytes, int] = {}  # by whom, and where its data ends
-        self.first_sync_ms = 0  # when the first copy of a new primary's data is whole
+        self.first_sync_ms = 0  # when its first full sync from a new primary completes
         self.data_due_ms = 0  # when the last piece of its data arrives here
         self.held_until_ms = 0  # writes wait
         self.machine: Cluster = Cluster(State(new_myself(b"0" * 40, 0)), ClusterBackend(), EventLog())
@@ -149,7 +149,7 @@ class Process:
             self.crash()
 
     def receive(self, life: int, function: Callable[..., None], *arguments: Any) -> None:
-        """Something that concerns one life of the process."""
+        """Deliver an event to one incarnation of the process."""
         if not self.alive or life != self.life:
             return
         if self.paused:
@@ -158,7 +158,7 @@ class Process:
             self.guard(function, *arguments)
 
     def resume(self) -> None:
-        """The time is looked at first, then what has come meanwhile."""
+        """Resume after a pause: first a tick, then what has arrived meanwhile."""
         self.paused = False
         self.guard(self.machine.tick, self.world.now)
         waiting, self.inbox = self.inbox, []
@@ -214,7 +214,7 @@ class Process:
             self.world.after(FOLLOW_MS, self.follow_on, self.life, ip)
 
     def follow_on(self, life: int, ip: bytes) -> None:
-        """Have the primary's data of this moment, if it can be reached."""
+        """Copy the primary's current data, if it can be reached."""
         world = self.world
         if life != self.life or ip != self.upstream or not self.alive:
             return
@@ -272,7 +272,7 @@ class Process:
 
 
 class WorldBackend(ClusterBackend):
-    """One life of one process."""
+    """The backend of one incarnation of a process."""
 
     def __init__(self, process: Process) -> None:
         self.process = process
@@ -419,7 +419,7 @@ class WorldLog(EventLog):
 
 
 class World(Timeline):
-    """All of it."""
+    """The processes, the network and the clock."""
 
     def __init__(
         self, seed: int, observer: Observer, shards: int = 0, replicas: int = 0, with_voters: bool = False
@@ -523,7 +523,7 @@ class World(Timeline):
     # -- the cluster --------------------------------------------------------------------------------------
 
     def found(self) -> None:
-        """Start everybody, deal the slots, let them meet, attach the replicas."""
+        """Start all nodes, assign the slots, let them meet, attach the replicas."""
         for process in self.processes:
             process.start()
         for index, process in enumerate(self.processes):
@@ -536,7 +536,7 @@ class World(Timeline):
                 membership.meet(process.machine.core, self.processes[0].ip, PORT, BUS_PORT)
 
     def start_whole(self, with_voters: bool = False) -> None:
-        """Start everybody from the files of a cluster that was whole: many times cheaper than to let them meet."""
+        """Start all nodes from the files of a converged cluster: much cheaper than letting them meet."""
         ids = [self.new_id() for _ in self.processes]
         if with_voters:
             self.voters = ids

@@ -55,7 +55,7 @@ class NoSyncBeforeRename(MachineDisk):
 
 
 class NoSyncOfDirectory(MachineDisk):
-    """Names are left to luck."""
+    """Directories are never synced."""
 
     def sync_directory(self, name: str = ".") -> None:
         pass
@@ -87,7 +87,7 @@ class RemovesBeforeRenaming(MachineDisk):
 
 
 class NoSyncOfIncrement(MachineDisk):
-    """What was appended is left to luck."""
+    """Appended data is never synced."""
 
     def file(self, name: str, file: OutputFile) -> OutputFile:
         return Unsynced(file) if ".incr" in name else file
@@ -104,7 +104,7 @@ class NoSyncOfBase(MachineDisk):
 
 
 class ManifestBeforeBase(MachineDisk):
-    """The list names a base that gets its name a moment later."""
+    """The manifest names a base before that is renamed into place."""
 
     def __init__(self, model: ModelDisk) -> None:
         super().__init__(model)
@@ -122,7 +122,7 @@ class ManifestBeforeBase(MachineDisk):
 
 
 class RemovesHistoryFirst(MachineDisk):
-    """What a new list calls history goes before that list is there."""
+    """Files that a new manifest retires are deleted before that manifest is stored."""
 
     def rename(self, name: str, new_name: str) -> None:
         if "manifest" in new_name:
@@ -224,7 +224,7 @@ VARIANTS: Final[tuple[tuple[str, str, type[MachineDisk]], ...]] = (
 
 
 class Detection:
-    """What it took to find a broken server out."""
+    """What it took to detect a broken server."""
 
     def __init__(self, name: str, scenario: str) -> None:
         self.name = name

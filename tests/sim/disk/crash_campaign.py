@@ -76,7 +76,7 @@ def files_with_holes(states: int, seed: int) -> list[str]:
 
 
 def broken_servers(seed: int) -> list[str]:
-    """Print the table; the variants that were not found out."""
+    """Print the table; the variants that were not detected."""
     print(f"\n{'broken servers':<58}{'scenario':<28}{'convicted by':>20}")
     detections = detect_all(seed)
     for detection in detections:

@@ -272,7 +272,7 @@ def configuration_history(rng: random.Random, disk_type: type[MachineDisk]) -> H
 
 
 def aof_directives(rng: random.Random, policy: str) -> dict[str, str]:
-    """Append only with everything else as the dice fall."""
+    """Directives with the AOF on and everything else random."""
     return {
         "appendonly": "yes",
         "appendfsync": policy,
@@ -386,7 +386,7 @@ def campaign(
     again: int = SECOND_LIVES,
     progress: Callable[[int], None] | None = None,
 ) -> dict[str, Tally]:
-    """Histories of every scenario, seed after seed, until so many different states were judged."""
+    """Histories of every scenario, seed after seed, until so many different states were checked."""
     tallies = {name: Tally() for name in names or SCENARIOS}
     while sum(len(tally.states) for tally in tallies.values()) < states:
         for name, tally in tallies.items():

@@ -313,7 +313,10 @@ class Promise:
 
 
 class Machine:
-    """One life of a server. `start`, then `unit` and `flush` and `tick`; `history` and `promises` for the judge."""
+    """One run of a server: `start`, then `unit`, `flush` and `tick`.
+
+    `history` and `promises` are for the checks.
+    """
 
     def __init__(
         self,
@@ -413,7 +416,7 @@ class Machine:
         self.record_unit()
 
     def drop_unit(self) -> None:
-        """The last unit changed nothing: it is none."""
+        """The last unit changed nothing, so it does not count."""
         self.at[self.history.pop()].pop()
 
     def record_unit(self) -> None:
@@ -422,7 +425,7 @@ class Machine:
         self.history.append(digest)
 
     def flush(self) -> None:
-        """The end of a loop iteration: the replies leave. Raises Died."""
+        """The end of a loop iteration: the replies are sent. Raises Died."""
         self.persistence.before_flush()
         self.answered.append((int(self.clock.now_us()), len(self.history) - 1))
         self.promise()

@@ -552,7 +552,7 @@ def thinned(contents: list[bytes], count: int, rng: random.Random) -> list[bytes
 
 
 def with_hole(content: bytes, durable_bytes: int, rng: random.Random) -> bytes:
-    """One or two blocks behind what is durable as zeros."""
+    """One or two blocks after the durable part, as zeros."""
     for _ in range(rng.randint(1, 2)):
         first = durable_bytes // BLOCK_BYTES
         last = max(first, (len(content) - 1) // BLOCK_BYTES)

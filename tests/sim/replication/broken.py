@@ -120,7 +120,7 @@ def expires_by_itself(original: Any) -> Any:
 
 
 def hides_from_the_stream(original: Any) -> Any:
-    """The stream of the primary does not find what is due."""
+    """The primary's commands do not see expired keys."""
 
     def apply(self: IncomingStream, data: bytes) -> None:
         state = self.engine.state
@@ -264,6 +264,6 @@ def violations_of(seed: int) -> list[str]:
 
 
 def detect(name: str, seeds: range) -> Detection:
-    """The first seed that finds the variant out, and how."""
+    """The first seed that detects the variant, and how."""
     with patched(VARIANTS[name]):
         return simulation.detect(name, seeds, violations_of)

@@ -66,7 +66,7 @@ def campaign(first: int, seeds: int, parallel: int) -> list[str]:
 
 
 def broken_variants(names: list[str], parallel: int) -> list[str]:
-    """Print the table; the variants that were not found out."""
+    """Print the table; the variants that were not detected."""
     if build.compiled():
         print("broken variants are made of the sources: run this with PYTHONPATH=src")
         return []

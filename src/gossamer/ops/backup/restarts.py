@@ -2,7 +2,7 @@
 
 The archiver marks a backup that follows a restart, because only it can see the source's uptime. The restore
 compares the contents, because that needs a replay. A write between the restart and the new snapshot cannot be
-told from a lost one, so any changed key leaves the choice to the operator.
+distinguished from a lost one, so any changed key leaves the choice to the operator.
 """
 
 from __future__ import annotations

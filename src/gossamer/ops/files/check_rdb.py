@@ -246,7 +246,7 @@ def write_whole(output: BinaryIO, data: bytes) -> None:
 
 
 def run(paths: list[str], salvage: str = "", show_progress: bool | None = None) -> int:
-    """Check files one after the other. Returns 0 if all are sound, 1 otherwise."""
+    """Check files one after the other. Returns 0 if all are valid, 1 otherwise."""
     progress = Progress(sys.stderr, show_progress)
     status = 0
     for path in paths:

@@ -80,7 +80,10 @@ class Credentials:
         return self.outgoing == self.passwords(PASSWORD_VARIABLE)[0]
 
     def negotiate(self, peers: Sequence[Address]) -> str:
-        """Use the newest password that all answering peers accept. If there is none, returns who refuses."""
+        """Use the newest password that all answering peers accept.
+
+        If there is none, returns the peers that refuse.
+        """
         problem = ""
         with ThreadPoolExecutor(THREADS) as pool:
             for password in self.own_passwords():
