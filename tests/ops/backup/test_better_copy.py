@@ -390,6 +390,21 @@ def test_the_latest_archive_is_refused_if_a_restart_lost_archived_writes(target,
     assert do(target, "GET later") == b"1"
 
 
+def test_writes_to_other_shards_during_an_intact_restart_are_no_loss(target, tmp_path):
+    arguments = [*AT_ONCE, *AOF, "--cluster-require-full-coverage", "no", "--cluster-node-timeout", "60000"]
+    with ClusterOfProcesses(["redis-server"], 2, 0, arguments) as cluster:
+        busy, restarted = cluster.nodes
+        do(busy, "SET {b} old")
+        fill(restarted, 5, "{a}")
+        with following(busy.port, tmp_path) as lines:
+            restarted.crash()
+            do(busy, "SET {b} new")
+            restarted.start()
+            wait_until(lambda: sum("archived from now on" in line for line in lines) == 2)
+    assert sum("has restarted" in line for line in lines) == 1
+    assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET {b}") == b"new"
+
+
 def test_a_small_shard_that_restarts_empty_is_a_collapse(tmp_path, capfd):
     with ClusterOfProcesses(["redis-server"], 3, 0, AT_ONCE) as cluster:
         for node, tag in zip(cluster.nodes, "bca", strict=True):

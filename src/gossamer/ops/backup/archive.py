@@ -15,7 +15,7 @@ moments can be restored:
     keys-<offset>-<count>        the source had so many keys at that offset; a replay must have them too
 
 `stream/closed` records that the archiver has stopped, `stream/unknown-commands` that a replay needs
---replay-server, and `stream/restarted-after-<backup>` that the source restarted between that archive and this one.
+--replay-server, and `stream/0/restarted-after-<backup>` that a shard restarted between that archive and this one.
 """
 
 from __future__ import annotations
@@ -168,8 +168,8 @@ def unknown_marker(name: str) -> str:
     return f"{name}/stream/unknown-commands"
 
 
-def restart_marker(name: str, previous: str) -> str:
-    return f"{name}/stream/restarted-after-{previous}"
+def restart_marker(name: str, shard: int, previous: str) -> str:
+    return f"{stream_folder(name, shard)}/restarted-after-{previous}"
 
 
 def chain(files: list[str], offset: int) -> list[Segment]:
@@ -199,6 +199,7 @@ class Window:
     is_closed: bool = False
     has_unknown_commands: bool = False
     restarted_after: str = ""  # the backup whose archive may have writes that the source then lost
+    restarted_shards: list[int] = field(default_factory=list)
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -251,10 +252,12 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
         first_ms, UNENDING_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files
     )
     window.has_unknown_commands = unknown_marker(manifest.name) in files
-    prefix = restart_marker(manifest.name, "")
-    window.restarted_after = next((file[len(prefix) :] for file in files if file.startswith(prefix)), "")
     for index, shard in enumerate(manifest.shards):
         own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
+        marker = restart_marker(manifest.name, index, "")
+        if previous := next((file[len(marker) :] for file in own if file.startswith(marker)), ""):
+            window.restarted_after = previous
+            window.restarted_shards.append(index)
         segments = chain(own, shard.offset)
         end, last_ms = (segments[-1].end, segments[-1].last_ms) if segments else (shard.offset, 0)
         checkpoint_ms, promised = max(notes_in(own, "checkpoint"), default=(0, 0))

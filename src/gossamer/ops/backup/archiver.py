@@ -258,15 +258,14 @@ class Archiver:
         end = next((state for state in reversed(earlier) if state.window is not None), None)
         if end is None:
             return
-        for shard in backup.shards:
+        for index, shard in enumerate(backup.shards):
             primary = info_if_reachable(shard.primary, backup.target.access, backup.connect)
             if primary and has_restarted_since(end, primary, self.timeline.now_ms()):
-                backup.store.put(restart_marker(backup.manifest.name, end.backup.name), b"")
+                backup.store.put(restart_marker(backup.manifest.name, index, end.backup.name), b"")
                 self.print_line(
                     f"warning: {shard.primary.address} has restarted. If it lost writes, the archive of "
                     f"{end.backup.name} has them; `restore --to latest` compares the two"
                 )
-                return
 
     def stop(self) -> str:
         """Store the rest of the stream and end the threads. Returns what is not archived, if anything."""

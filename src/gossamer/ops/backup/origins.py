@@ -22,7 +22,7 @@ from gossamer.ops.backup.archive import (
 )
 from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, read_catalog
 from gossamer.ops.backup.replay import Replayed
-from gossamer.ops.backup.restarts import changed_keys, restarts_before
+from gossamer.ops.backup.restarts import changed_keys, restarted_slots, restarts_before
 from gossamer.ops.backup.states import State, collapse_at, end_of, loss, newest_snapshot, states_of
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
@@ -163,6 +163,7 @@ def check_restarts(
         changed = changed_keys(
             replayed_parts(store, before.backup, before.window, choice),
             snapshot_parts(store, after.backup, choice.key),
+            restarted_slots(after),
             Progress(sys.stderr, False),
         )
         if changed.counts:

@@ -11,7 +11,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Final
 
+from gossamer.base.crc16 import key_slot
 from gossamer.ops.backup.states import State, loss, snapshot_state
+from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import MISSING, OTHER_EXPIRY, OTHER_TYPE, OTHER_VALUE, Comparison
 from gossamer.ops.data.dataset import Part, Scope, label
@@ -42,12 +44,22 @@ def restarts_before(states: Sequence[State], end: State) -> Iterator[tuple[State
         end = before
 
 
-def changed_keys(before: Sequence[Part], after: Sequence[Part], progress: Progress) -> Losses:
-    """The keys of `before` that `after` lacks, or has with another content."""
+def restarted_slots(end: State) -> set[int]:
+    """The slots of the shards that restarted before an archive began. The others went on accepting writes."""
+    assert end.window is not None
+    shards = [end.backup.shards[index] for index in end.window.restarted_shards]
+    ranges = [found for shard in shards for found in shard.slots or [[0, SLOTS - 1]]]
+    return {slot for first, last in ranges for slot in range(first, last + 1)}
+
+
+def changed_keys(
+    before: Sequence[Part], after: Sequence[Part], slots: set[int], progress: Progress
+) -> Losses:
+    """The keys of `before` in these slots that `after` lacks, or has with another content."""
     found = Losses()
     with closing(Comparison(Side(before), Side(after), Scope(), "keep", progress)) as comparison:
         comparison.scan()
         for name, what in comparison.differing_keys():
-            if what in (MISSING, OTHER_TYPE, OTHER_VALUE, OTHER_EXPIRY):
+            if what in (MISSING, OTHER_TYPE, OTHER_VALUE, OTHER_EXPIRY) and key_slot(name[1]) in slots:
                 found.add("keys are missing or different", label(*name))
     return found
