@@ -23,6 +23,7 @@ def read_info(instance: Instance, lines: list[bytes]) -> None:
     counts = [value[5:] for name, value in fields.items() if name[:2] == b"db" and value[:5] == b"keys="]
     instance.keys = min(max(sum(leading_integer(count) for count in counts), 0), KEYS_MAX)
     instance.refuses_primary = b"master_sync_refused" in fields
+    instance.has_quorum_log = b"quorum_group" in fields
     uptime_s = leading_integer(fields.get(b"uptime_in_seconds", b"%d" % RESTARTED_WITHIN_S))
     instance.is_unguarded_restart = uptime_s < RESTARTED_WITHIN_S and b"safe_start_state" not in fields
 
@@ -50,6 +51,13 @@ def has_lost_data(core: SentinelCore, primary: Instance) -> bool:
     return any(
         refuses_primary(core, each) and each.replica_priority != 0 for each in primary.replicas.values()
     )
+
+
+def is_outside_group(primary: Instance, replica: Instance) -> bool:
+    """Whether the shard has a quorum group, whose members would not follow this replica."""
+    if replica.has_quorum_log or (primary.info_refreshed_ms and b"\nquorum_state:" not in primary.info):
+        return False
+    return primary.has_quorum_log or any(each.has_quorum_log for each in primary.replicas.values())
 
 
 def is_poorer(core: SentinelCore, replica: Instance, others: list[Instance]) -> bool:

@@ -129,7 +129,7 @@ def is_eligible(core: SentinelCore, primary: Instance, replica: Instance) -> boo
         return False
     if now - replica.link.last_available_ms > timings.ping_period * SANE_PING_PERIODS:
         return False
-    if replica.replica_priority == 0:
+    if replica.replica_priority == 0 or data_sets.is_outside_group(primary, replica):
         return False
     # a replica is sent INFO every second while its primary is down
     known_for = (

@@ -209,6 +209,7 @@ class Instance:
         self.replica_offset: int = 0
         self.keys: int = 0
         self.refuses_primary: bool = False  # master_sync_refused
+        self.has_quorum_log: bool = False  # it belongs to a group of `durability quorum`
         self.is_unguarded_restart: bool = False  # it started a short while ago, without safe-start-guard
         self.primary_reboot_since_ms: int = 0
         # of a primary: its directives
