@@ -13,7 +13,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.base.numbers import is_int64, to_int64
-from gossamer.cluster import epochs, failure, manual_failover, membership, replies, resetting, roles
+from gossamer.cluster import election, epochs, failure, manual_failover, membership, replies, resetting, roles
 from gossamer.cluster.cluster_scan import clusterscan
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration.commands import (
@@ -180,6 +180,8 @@ def replicate(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR I can only replicate a master, not a replica.")
     if myself.is_primary() and (myself.slot_count or client.keyspace.size()):
         raise CommandError(b"ERR To set a master the node must be empty and without assigned slots.")
+    if not core.group.contains(node):
+        core.group.leave()
     roles.follow(core, node)
     client.reply.ok()
 
@@ -245,6 +247,8 @@ def failover(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR I'm a replica but my master is unknown to me")
     if how != b"takeover" and core.backend.has_diverged():
         raise CommandError(b"ERR This replica has diverged from its primary, see INFO replication")
+    if how != b"takeover" and election.is_outside_group(core):
+        raise CommandError(b"ERR This replica is not a member of its primary's quorum group")
     if not how and (primary.is_failed() or primary.link is None):
         raise CommandError(b"ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if how == b"takeover":

@@ -15,12 +15,13 @@ from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING, EventLog
 from gossamer.base.rng import Random64
-from gossamer.cluster.interfaces import ClusterBackend
+from gossamer.cluster.interfaces import ClusterBackend, ShardGroup
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import (
     HANDSHAKE,
     HAS_EXTENSIONS,
     HAS_HANDOVERS,
+    IN_QUORUM_GROUP,
     MEET,
     MEETING,
     PAUSED,
@@ -78,6 +79,9 @@ class Core:
         self.state: State = state
         self.backend: ClusterBackend = backend
         self.event_log: EventLog = event_log
+        self.group: ShardGroup = ShardGroup()
+        self.is_restoring: bool = False  # a new leader does not know all nodes that its log names
+        self.unanswered: dict[bytes, tuple[Link, Message]] = {}  # handover questions that wait for a commit
         self.now_ms: i64 = 0
         self.started_ms: i64 = 0
         self.late_ms: i64 = 0  # how late the next tick is, after a short stall
@@ -237,6 +241,8 @@ class Core:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark
         message.features = SUPPORTS_HANDOVER
+        if self.group.exists():
+            message.features |= IN_QUORUM_GROUP
         message.term = primary.term
         if state.handovers:
             message.features |= HAS_HANDOVERS

@@ -54,7 +54,14 @@ def may_stand(core: Core) -> bool:
     primary = myself.primary
     if myself.is_primary() or primary is None or primary.slot_count == 0 or core.backend.has_diverged():
         return False
+    if is_outside_group(core):
+        return False
     return core.manual.can_start or (primary.is_failed() and not core.state.settings.replica_no_failover)
+
+
+def is_outside_group(core: Core) -> bool:
+    """Whether this replica lacks the log of its primary's quorum group: the members would not follow it."""
+    return core.state.my_primary().is_in_group and not core.group.exists()
 
 
 def has_recent_data(core: Core) -> bool:
@@ -93,6 +100,8 @@ def replicas_before_me(core: Core) -> list[Node]:
     for replica in primary.replicas:
         if replica is myself or replica.flags & NO_FAILOVER or replica.is_failed():
             continue
+        if core.group.exists() and not replica.is_in_group:
+            continue
         if replica.offset > offset or (replica.offset == offset and replica.node_id < myself.node_id):
             found.append(replica)
     return found
@@ -107,7 +116,9 @@ def head_start_ms(core: Core) -> i64:
     offset: i64 = core.backend.offset()
     wait_ms: i64 = 0
     for replica in replicas_before_me(core):
-        wait_ms += SLOWEST_MAKE_MS if replica.offset > offset else delay_ms(core) * 2
+        wait_ms += (
+            SLOWEST_MAKE_MS if replica.offset > offset and not replica.is_in_group else delay_ms(core) * 2
+        )
     return wait_ms
 
 

@@ -185,7 +185,7 @@ def update_state(core: Core) -> None:
         is_ok = is_ok and state.myself.is_replica()  # a replica accepts no writes, so it may serve reads
         if core.now_ms - core.started_ms > WRITABLE_DELAY_MS:
             core.in_minority_ms = core.now_ms
-    if core.is_silent or state.is_in_doubt() or core.now_ms < core.refused_until_ms:
+    if core.is_silent or core.is_restoring or state.is_in_doubt() or core.now_ms < core.refused_until_ms:
         is_ok = False
     if is_ok == state.is_ok or (is_ok and state.myself.is_primary() and must_wait(core)):
         return

@@ -28,6 +28,7 @@ from gossamer.cluster.wire import (
     EXT_HANDOVER,
     EXT_HOSTNAME,
     EXT_HUMAN_NAME,
+    EXT_QUORUM_GROUP,
     EXT_SHARD_ID,
     EXT_ZONE,
     FAILED,
@@ -73,6 +74,8 @@ def heartbeat(core: Core, link: Link, kind: i64) -> Message:
     message.gossip = choose_entries(core)
     node = link.node
     message.extensions = extensions_for(core, node)
+    if node is not None and node.supports_handover and core.group.exists():
+        message.extensions.append(text_extension(EXT_QUORUM_GROUP, core.group.lineage()))
     if kind == PING and node is not None and node.supports_handover and core.state.myself.is_primary():
         message.features |= LISTS_HANDOVERS
         for record in core.state.handovers.values():
@@ -261,6 +264,17 @@ def record_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
     """Log a report if the log level asks for it: a hundred thousand can arrive within seconds."""
     if core.state.settings.log_level <= LOG_VERBOSE:
         core.log(LOG_VERBOSE, text % (sender.node_id, node.node_id))
+
+
+def read_group(message: Message, sender: Node) -> None:
+    """Record the sender's quorum group. It identifies a shard in every compat mode, which the shard ID does not."""
+    if not sender.is_in_group:
+        if sender.groups:
+            sender.groups = []
+        return
+    for extension in message.extensions:
+        if extension.kind == EXT_QUORUM_GROUP:
+            sender.groups = extension.text().split()
 
 
 def read_extensions(core: Core, message: Message, sender: Node) -> None:

@@ -21,6 +21,46 @@ from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.wire import Message
 
 
+class ShardGroup:
+    """The quorum group of this node's shard (`durability quorum`). This base class is a node without one."""
+
+    def exists(self) -> bool:
+        """Whether this node has the log of a group."""
+        return False
+
+    def group_id(self) -> bytes:
+        return b""
+
+    def lineage(self) -> bytes:
+        """The text of EXT_QUORUM_GROUP."""
+        return b""
+
+    def contains(self, node: Node) -> bool:
+        """Whether a node is in this group: by its own report, or else by the list of members."""
+        return False
+
+    def is_leading(self) -> bool:
+        """Whether it is the elected leader, and has restored its slots from the log."""
+        return False
+
+    def has_lease(self) -> bool:
+        return False
+
+    def may_assign_slots(self) -> bool:
+        """False while the log would overrule it."""
+        return True
+
+    def is_committed(self) -> bool:
+        """Whether any successor would know this primary's present slot state, and the writes before it."""
+        return True
+
+    def has_committed(self, offset: i64) -> bool:
+        return True
+
+    def leave(self) -> None:
+        """This node leaves its shard. A replica drops its data."""
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClusterBackend:
     """Links and messages, nodes.conf, the data set, replication."""

@@ -386,6 +386,7 @@ class Cluster:
         sender.flags = sender.flags & ~told | message.flags & told
         if message.kind == PING:
             membership.read_address(core, link, message, sender)
+        gossip.read_group(message, sender)
         roles.read_role(core, message, sender)
         succession.read_heartbeat(core, message, sender)
         not_claimed = self.state.not_claimed.copy()

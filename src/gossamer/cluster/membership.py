@@ -23,6 +23,7 @@ from gossamer.cluster.wire import (
     HANDSHAKE,
     HAS_EXTENSIONS,
     ID_BYTES,
+    IN_QUORUM_GROUP,
     MEETING,
     MYSELF,
     NO_ADDRESS,
@@ -256,6 +257,7 @@ def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
 def record_sender(message: Message, sender: Node) -> None:
     """Record the sender's capabilities, which every packet carries."""
     sender.supports_handover = message.features & SUPPORTS_HANDOVER != 0
+    sender.is_in_group = message.features & IN_QUORUM_GROUP != 0
     if message.message_flags & HAS_EXTENSIONS:
         sender.supports_extensions = True
 

@@ -134,6 +134,8 @@ class Node:
         self.voters_mark: bytes = b""  # the hash of its cluster-voters, from its last packet
         self.supports_extensions: bool = False
         self.supports_handover: bool = False
+        self.is_in_group: bool = False  # of `durability quorum`, as of its last packet
+        self.groups: list[bytes] = []  # of its last EXT_QUORUM_GROUP
         self.term: i64 = 0  # see succession.py; NO_TERM for Redis and Valkey nodes
         self.replaced_epoch: i64 = 0  # of the failover that replaced it, until it has noticed
         self.sent_extensions: i64 = 0  # a bit for each extension type that it has sent
@@ -254,6 +256,9 @@ class State:
         self.unconfirmed: UnconfirmedClaim | None = None
         self.handovers: dict[bytes, Handover] = {}  # by name; a replica copies its primary's
         self.imported: dict[bytes, set[int]] = {}  # see imported.py: node id -> slots it may still claim
+        # logged_slots.py
+        self.unannounced: bytes = NO_SLOTS  # imported slots whose new owner the log has not committed yet
+        self.reclaimable: set[int] = set()  # importing slots that the log owns: their present claim is stale
         self.current_epoch: i64 = 0
         self.last_vote_epoch: i64 = 0
         self.is_ok: bool = False
@@ -387,12 +392,20 @@ class State:
         """Whether this node neither owns a slot nor keeps its keys for a handover."""
         return not self.myself.owns(slot) and self.handover_of(slot) is None
 
+    def keep_reclaimable(self, slot: int, claimant: Node) -> None:
+        """Another shard claims a slot whose keys are here."""
+        if self.handover_of(slot) is None:
+            self.importing[slot] = claimant
+            self.reclaimable.add(slot)
+
     def is_in_doubt(self) -> bool:
         """Whether this node has restarted with an unconfirmed claim and is still verifying it."""
         return self.unconfirmed is not None and self.unconfirmed.in_doubt
 
     def without_doubted(self, bitmap: bytes) -> bytes:
-        """These slots, minus those of a claim that is being verified."""
+        """These slots, minus those of a claim that is being verified or is not committed."""
+        if self.unannounced is not NO_SLOTS:
+            bitmap = without(bitmap, self.unannounced)
         claim = self.unconfirmed
         return without(bitmap, claim.slots) if claim is not None and claim.in_doubt else bitmap
 
@@ -413,6 +426,8 @@ class State:
         """Forget which slots are migrating and importing."""
         self.migrating = {}
         self.importing = {}
+        self.reclaimable = set()
+        self.unannounced = NO_SLOTS
 
 
 def with_bit(bitmap: bytes, slot: i64, on: bool) -> bytes:

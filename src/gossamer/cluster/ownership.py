@@ -67,6 +67,8 @@ def adopt_released(core: Core, message: Message, source: Node) -> None:
         return
     if message.config_epoch < source.config_epoch or state.handovers:
         return
+    if core.group.exists() and not core.group.is_leading():
+        return
     released = slots_of(without(source.slots, message.slots))
     slots = [slot for slot in released if slot in state.not_claimed and state.importing.get(slot) is source]
     if slots:
@@ -116,7 +118,11 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
             # A successor, even if it was last seen in the other shard.
             for record in state.handovers.values():
                 record.peers.discard(node.node_id)
-        if owner is my_primary and has_only_copy(core, node, slot):
+        if core.group.exists():
+            if owner is myself and core.group.is_leading() and not core.group.contains(node):
+                if core.backend.holds_keys(slot) or imported.is_from(core, node, slot):
+                    state.keep_reclaimable(slot, node)
+        elif owner is my_primary and has_only_copy(core, node, slot):
             if owner is myself:
                 reopened = True
                 state.importing[slot] = node
@@ -197,7 +203,10 @@ def is_replaced(state: State, primary: Node, node: Node) -> bool:
 def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, lost: list[int]) -> None:
     """After slots went to `node`: become its replica if none are left, otherwise delete the lost keys."""
     state = core.state
-    if (
+    if core.group.exists():
+        if from_us and core.group.contains(node) and (node.is_in_group or my_primary.slot_count == 0):
+            roles.follow_in_shard(core, node)
+    elif (
         from_us
         and is_replaced(state, my_primary, node)
         and (state.settings.allow_replica_migration or node.slot_count == from_us)
@@ -248,6 +257,8 @@ def update_about(core: Core, owner: Node) -> Message:
     update.about_slots = owner.slots
     if core.state.not_claimed:  # its current epoch does not cover slots that it has given up
         update.about_slots = without(owner.slots, bitmap_of([int(slot) for slot in core.state.not_claimed]))
+    if core.state.unannounced is not NO_SLOTS:
+        update.about_slots = without(update.about_slots, core.state.unannounced)
     return update
 
 

@@ -21,6 +21,8 @@ ORPHAN_MS: Final = 5000
 
 def look(core: Core) -> None:
     """Move this replica to an orphaned primary if needed; called once a second."""
+    if core.group.exists():
+        return  # its shard needs it for a majority
     state = core.state
     myself = state.myself
     most: i64 = 0

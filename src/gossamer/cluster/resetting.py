@@ -19,6 +19,7 @@ def leave_shard(core: Core) -> None:
 def drop_role(core: Core) -> None:
     """Forget everything that belongs to this node's shard. A replica also drops its data."""
     state = core.state
+    core.group.leave()
     if state.myself.is_replica():
         roles.promote(core)
         core.backend.empty_data()

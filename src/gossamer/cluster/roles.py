@@ -86,12 +86,24 @@ def follow(core: Core, primary: Node) -> None:
     core.changed()
 
 
+def follow_in_shard(core: Core, successor: Node) -> None:
+    """In a quorum group: the successor restores from the log whatever slots this node still has."""
+    state = core.state
+    core.log(LOG_WARNING, b"Reconfiguring myself as a replica of %b, of my shard" % successor.node_id)
+    for slot in slots_of(state.myself.slots):
+        state.set_owner(slot, None)
+    state.close_slots()
+    follow(core, successor)
+
+
 def leave_replica(core: Core) -> None:
     """If this node's primary is itself a replica, replicate its primary instead: the middle node may fail."""
     primary = core.state.myself.primary
     grand = None if primary is None else primary.primary
     if grand is None or grand is core.state.myself:
         return
+    if core.group.exists() and not core.group.contains(grand):
+        return  # a member changes its shard only by CLUSTER REPLICATE
     text = b"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster %b"
     core.log(LOG_WARNING, text % grand.node_id)
     follow(core, grand)

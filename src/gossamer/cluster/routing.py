@@ -23,7 +23,8 @@ from gossamer.base.errors import CommandError
 from gossamer.cluster import info
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration.jobs import SlotJobs
-from gossamer.cluster.migration.record import ABORTED
+from gossamer.cluster.migration.key_sources import KeySources, fence_request
+from gossamer.cluster.migration.record import ABORTED, READS_MS
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.slot_usage import SlotUsage
 from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Message
@@ -96,6 +97,9 @@ class Router(ClusterRouting):
         self.engine: Engine = engine
         self.keyspace: KeyspaceState = engine.state
         self.slot_jobs: SlotJobs = SlotJobs(core, engine)
+        self.key_sources: KeySources = KeySources()
+        self.frozen_slots: set[int] = set()  # migrating slots of which the target may have stale copies
+        self.failed_transfers: i64 = 0
         self.fingerprint: bytes = core.backend.random_id()[:8]  # identifies this process's key order
         self.usage: SlotUsage = SlotUsage(engine)
         self.request_slot: i64 = -1  # of the request that was checked last
@@ -112,6 +116,18 @@ class Router(ClusterRouting):
 
     def run_imported(self, client: Client, argv: list[bytes]) -> None:
         self.slot_jobs.run(client, argv)
+
+    def migrate_fence(self, key: bytes) -> list[bytes]:
+        group = self.core.group
+        return fence_request(group.group_id()) if group.exists() and self.is_slot_open(key) else []
+
+    def has_lease(self) -> bool:
+        return self.core.group.has_lease()
+
+    def on_transfer_failed(self, keys: list[bytes]) -> None:
+        if keys and self.core.group.exists():
+            self.failed_transfers += 1
+            self.frozen_slots.update([int(key_slot(key)) for key in keys])
 
     # -- slot statistics ----------------------------------------------------------------------------------
 
@@ -231,6 +247,9 @@ class Router(ClusterRouting):
                 if missing < i64(len(keys.positions)):
                     return TRY_AGAIN
                 return b"ASK " + self.place(client, slot, leaves_for)
+            if leaves_for is not None and int(slot) in self.frozen_slots and not is_channel:
+                if writes or command.name in RUNNING_SCRIPTS:
+                    return HANDING_OVER
             if arrives and (client.asks() or "asking" in command.flag_names):
                 return TRY_AGAIN if keys.several and missing else None
         if owner is myself:
@@ -246,6 +265,8 @@ class Router(ClusterRouting):
             return False
         if writes or command.name in RUNNING_SCRIPTS:
             return not self.slot_jobs.holds_writes or self.engine.scripts.running is not None
+        if self.core.group.exists() and self.engine.clock.now_us() // 1000 - record.since_ms >= READS_MS:
+            return True  # the other shard may have gone on without this node
         return record.stage == ABORTED and not record.is_source  # a restart may have lost keys
 
     def refusal_when_down(self, is_channel: bool, writes: bool) -> bytes | None:

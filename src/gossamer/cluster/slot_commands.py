@@ -12,9 +12,9 @@ from gossamer.base.event_log import LOG_WARNING
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.cluster import epochs, gossip, imported, roles
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node
+from gossamer.cluster.nodes import Node, with_bit
 from gossamer.cluster.routing import Router
-from gossamer.cluster.wire import slots_of
+from gossamer.cluster.wire import NO_SLOTS, slots_of
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.timeouts import parse_integer_timeout_ms
 from gossamer.engine.engine import Caller
@@ -64,7 +64,14 @@ def checked(core: Core, slots: list[int], taking: bool) -> list[int]:
     return slots
 
 
+def check_may_assign(core: Core) -> None:
+    if not core.group.may_assign_slots():
+        raise CommandError(b"CLUSTERDOWN No quorum: only the elected primary of a shard can change its slots")
+
+
 def assign(core: Core, slots: list[int]) -> None:
+    check_may_assign(core)
+    core.state.reclaimable.difference_update(slots)
     for slot in slots:
         core.state.importing.pop(slot, None)
     core.state.assign_slots(core.state.myself, slots, b"")
@@ -72,6 +79,9 @@ def assign(core: Core, slots: list[int]) -> None:
 
 
 def release(core: Core, slots: list[int]) -> None:
+    if any([core.state.myself.owns(slot) for slot in slots]):
+        check_may_assign(core)
+    core.state.reclaimable.difference_update(slots)
     for slot in slots:
         core.state.importing.pop(slot, None)
         core.state.set_owner(slot, None)
@@ -213,6 +223,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     if len(argv) < words or (len(argv) > words and not takes_options):
         raise CommandError(BAD_SETSLOT)
     if not obeys:
+        check_may_assign(core)
         check_no_job(client, slot)
     if action == b"migrating":
         if state.owners[slot] is not state.myself and not obeys:
@@ -263,6 +274,7 @@ def timeout_option(client: Caller, argv: list[bytes], words: i64) -> i64:
 def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
     """Do what SETSLOT asks for. The caller has checked it."""
     state = core.state
+    state.reclaimable.discard(int(slot))
     if target is None:
         state.importing.pop(slot, None)
         state.migrating.pop(slot, None)
@@ -296,19 +308,21 @@ def give(core: Core, slot: i64, node: Node) -> None:
     if node is state.my_primary() and slot in state.importing:
         imported.record(core, state.importing[slot], slot)
     if node is myself and slot in state.importing:
+        if core.group.is_leading() and not myself.owns(slot):
+            state.unannounced = with_bit(state.unannounced, slot, True)
         if epochs.bump(core):
             core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)
     state.set_owner(slot, node)
     if was_ours and node is not state.my_primary():
         core.backend.slots_changed([int(slot)])
         is_idle: bool = myself.is_primary() and myself.slot_count == 0 and not state.handovers
-        if is_idle and state.settings.allow_replica_migration:
+        if is_idle and state.settings.allow_replica_migration and not core.group.exists():
             text = b"Configuration change detected. Reconfiguring myself as a replica of %b"
             core.log(LOG_WARNING, text % node.node_id)
             roles.follow(core, node)
     if node is state.my_primary() and slot in state.importing:
         del state.importing[slot]
-        if node is not myself:
+        if node is not myself or state.unannounced is not NO_SLOTS:
             return
         core.save()
         gossip.announce(core)

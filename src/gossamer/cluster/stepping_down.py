@@ -32,6 +32,8 @@ def successor(core: Core, with_data: bool) -> Node | None:
     for replica in core.state.myself.replicas:
         if replica.flags & NO_FAILOVER or replica.offset_ms == 0 or replica.offset_ms < heard_after_ms:
             continue  # PFAIL and FAIL are stale here: without PINGs no PONG clears them
+        if core.group.exists() and not replica.is_in_group:
+            continue
         offset: i64 = replica.offset
         if with_data:
             offset = max(offset, core.backend.offset_asked_by(replica))

@@ -104,6 +104,7 @@ LISTS_HANDOVERS: Final = 2  # this packet carries all handover records of its se
 HAS_HANDOVERS: Final = 4
 HAS_TERM: Final = 16  # only on the wire: a Message has NO_TERM instead
 REFUSES_CLAIM: Final = 32  # in an UPDATE: the receiver was replaced in a failover
+IN_QUORUM_GROUP: Final = 64
 TERM_AT: Final = 2225
 NO_TERM: Final = -1
 
@@ -119,6 +120,7 @@ EXT_CLIENT_TLS_PORT: Final = 7
 EXT_ZONE: Final = 8
 EXT_HANDOVER: Final = 0x4700  # of Gossamer (migration/rounds.py)
 EXT_HANDOVER_ANSWER: Final = 0x4701
+EXT_QUORUM_GROUP: Final = 0x4702  # its ID, and for a forced group also that of the former one
 
 
 @final

@@ -163,6 +163,17 @@ class ClusterRouting:
         """The reply to CLUSTER INFO."""
         return b""
 
+    def migrate_fence(self, key: bytes) -> list[bytes]:
+        """With `durability quorum`: the request that begins a connection on which this key changes its node."""
+        return []
+
+    def has_lease(self) -> bool:
+        """Whether no other node can have been elected in this shard yet."""
+        return True
+
+    def on_transfer_failed(self, keys: list[bytes]) -> None:
+        """MIGRATE has failed, and its target may have copies of keys that are still here."""
+
     def owns_slots(self) -> bool:
         return False
 
@@ -217,6 +228,7 @@ class MigrationTarget:
 
     def __init__(self) -> None:
         self.database: i64 = NO_DATABASE
+        self.is_fenced: bool = False  # ClusterRouting.migrate_fence() was sent
 
     def send(self, data: bytes, timeout_ms: i64) -> None:
         """Send all of `data`; raises TargetLost on timeout."""

@@ -65,6 +65,7 @@ class ReplyHold:
         self.backends: Backends = backends
         self.effects: Effects = effects
         self.is_on: bool = False  # `durability quorum` is set
+        self.has_group: bool = False
         self.is_serving: bool = False
         self.suspends_expiry: bool = False
         self.refusal: bytes | None = (

@@ -195,7 +195,7 @@ class Server:
         if in_cluster:
             from gossamer.server.cluster import node  # imported only in cluster mode
 
-            self.cluster = node.ClusterNode(self.engine, self.loop, config, log, self.replication.link)
+            self.cluster = node.ClusterNode(self.engine, self.loop, config, log, self.replication.quorum)
         self.shutdown: Shutdown = Shutdown(self.engine, config, self.persistence, self.replication.role)
         self.shutdown.end = self.end
         if self.cluster is not None:

@@ -6,6 +6,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64
 from gossamer.cluster.migration.job import (
@@ -23,10 +24,14 @@ from gossamer.cluster.nodes import Node
 from gossamer.cluster.replies import put_fields
 from gossamer.cluster.slot_commands import core_of, router_of, slot_argument
 from gossamer.cluster.wire import ID_BYTES
+from gossamer.commands.arguments import integer_argument
 from gossamer.engine.engine import Caller
+from gossamer.engine.server_flags import GATE_NO_QUORUM
+from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.resp.errors import SYNTAX
 
 FIRST_WORD: Final = 3
+NOT_ELECTED: Final = b"CLUSTERDOWN No quorum: this node is not the elected primary of its shard"
 ALREADY_IMPORTED: Final = b"ERR Slot is already being imported on the target by a different migration"
 
 
@@ -69,12 +74,23 @@ def check_ready(client: Caller) -> None:
     state = core_of(client).state
     if not state.myself.is_primary():
         raise CommandError(b"ERR Slot migration can only be used on primary nodes.")
+    check_leading(client)
     if state.importing:
         raise CommandError(b"ERR Slots are being manually imported")
     if state.migrating:
         raise CommandError(b"ERR Slots are being manually migrated")
     if state.is_in_doubt():
         raise CommandError(b"ERR This node does not know yet how its last import ended")
+
+
+def check_leading(client: Caller) -> None:
+    """The requests of a source pass no admission, so they could write to a node that is not elected."""
+    engine = client.engine
+    group = core_of(client).group
+    if engine.server_flags.bits & GATE_NO_QUORUM and not engine.reply_hold.is_serving:
+        raise CommandError(NOT_ELECTED)
+    if group.exists() and not group.is_leading():
+        raise CommandError(NOT_ELECTED)
 
 
 def target_argument(client: Caller, argv: list[bytes], index: i64) -> Node:
@@ -163,8 +179,11 @@ def getslotmigrations(client: Caller, argv: list[bytes]) -> None:
 def syncslots(client: Caller, argv: list[bytes]) -> None:
     """SYNCSLOTS ESTABLISH | FINISH | ACK | SNAPSHOT-EOF | PAUSED | FAILOVER-GRANTED"""
     jobs = router_of(client).slot_jobs
-    client.propagate_nothing()  # replicas are notified separately
     word = argv[2].lower()
+    if word == b"discard" and len(argv) > FIRST_WORD + 1 and not client.brings_own_data:
+        discard(client, argv)
+        return
+    client.propagate_nothing()  # replicas are notified separately
     if word == b"capa" and b"handover" in [name.lower() for name in argv[FIRST_WORD:]]:
         word = b"capa handover"
     if word == b"establish":
@@ -173,6 +192,9 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
         client.reply.bulk_array([b"handover"])
     elif word == b"conf" and client.state.is_replaying():
         read_task(client, argv)
+    elif word == b"keys-from" and len(argv) == FIRST_WORD + 1 and not client.brings_own_data:
+        router_of(client).key_sources.register(argv[FIRST_WORD], client)
+        client.reply.ok()
     elif word == b"finish":
         finish(client, argv)
     elif not jobs.on_source_word(client, word):
@@ -180,6 +202,28 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(text % argv[2].upper())
     elif word == b"snapshot-eof":  # Valkey continues in database 0 without a SELECT
         client.db = client.engine.keyspace.databases[0]
+
+
+def discard(client: Caller, argv: list[bytes]) -> None:
+    """DISCARD database key [key ...]: see key_sources.py."""
+    engine = client.engine
+    state = core_of(client).state
+    check_leading(client)
+    if state.myself.is_replica() or engine.pausing.stops_writes():
+        raise CommandError(b"TRYAGAIN This node accepts no writes now")
+    index: i64 = integer_argument(argv[FIRST_WORD])
+    if not 0 <= index < len(engine.keyspace.databases):
+        raise CommandError(b"ERR DB index is out of range")
+    client.db = engine.keyspace.databases[index]
+    deleted = [b"DEL"]
+    for key in argv[FIRST_WORD + 1 :]:
+        slot: i64 = key_slot(key)
+        if slot in state.importing and int(slot) not in state.reclaimable and client.db.delete(key):
+            client.changed(key, NOTIFY_GENERIC, b"del")
+            deleted.append(key)
+    if len(deleted) > 1:
+        client.propagate(deleted)
+    client.reply.ok()
 
 
 def establish(client: Caller, argv: list[bytes]) -> None:

@@ -94,6 +94,8 @@ def advance(core: Core, is_tick: bool) -> None:
     for record in list(state.handovers.values()):
         if record.stage == OFFERED or not state.myself.is_primary():
             continue
+        if not core.group.is_committed():
+            return
         if record.round and rounds.is_complete(core, record):
             record.round = 0
             record.repeats += 1
@@ -102,7 +104,7 @@ def advance(core: Core, is_tick: bool) -> None:
             if core.now_ms - record.asked_ms >= ASK_AGAIN_MS:
                 rounds.ask(core, record)
         elif record.name in state.handovers and (is_tick or record.repeats <= QUICK_REPEATS):
-            if core.now_ms >= record.next_round_ms and core.make_durable():
+            if core.now_ms >= record.next_round_ms and core.group.is_committed() and core.make_durable():
                 rounds.begin(core, record)
 
 
@@ -261,6 +263,8 @@ def have_replicas_caught_up(core: Core, record: Handover) -> bool:
 
     A replica with offset 0 has no data yet, and cannot be elected.
     """
+    if core.group.exists():
+        return True  # the record follows the writes in the log, and any successor has both
     for replica in core.state.myself.replicas:
         answer = record.answers.get(replica.node_id)
         if answer is None:
@@ -273,6 +277,8 @@ def have_replicas_caught_up(core: Core, record: Handover) -> bool:
 
 def missing_replica(core: Core) -> Node | None:
     """A failed replica that could still return and be elected. While there is one, this node imports no slots."""
+    if core.group.exists():
+        return None  # a member fetches what it lacks before it serves
     for replica in core.state.myself.replicas:
         if replica.is_failed() and election.could_stand(core, replica):
             return replica

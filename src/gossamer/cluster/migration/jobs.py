@@ -353,7 +353,7 @@ class SlotJobs:
             has_time and replication.count_at(job.last_offset) < replication.count_at(0)
         ):
             return
-        if self.core.state.is_in_doubt():
+        if self.core.state.is_in_doubt() or not self.core.group.has_committed(job.last_offset):
             return
         for other in self.jobs:
             if other.state == GRANTED or (other.state == PAUSED and other.name < job.name):
@@ -395,6 +395,8 @@ class SlotJobs:
 
     def notify_replicas(self, words: list[bytes]) -> None:
         """Forward a SYNCSLOTS command, so that replicas hide the keys too, and drop them if promoted."""
+        if self.core.group.exists() and not self.core.group.is_leading():
+            return
         if self.engine.backends.replication.count_slot_aware_replicas(VERSION_WITH_JOBS) >= 0:
             self.engine.effects.add_message(0, words)
             if self.engine.loop_state.running is None:
@@ -470,8 +472,11 @@ class SlotJobs:
 
     def on_flushed(self) -> None:
         """Fail all jobs: the data set was flushed, so the keys already sent are stale."""
+        self.fail_all(b"Data was flushed")
+
+    def fail_all(self, message: bytes) -> None:
         for job in self.active():
-            self.fail(job, b"Data was flushed")
+            self.fail(job, message)
 
     def on_handovers_changed(self) -> None:
         """End the jobs whose handover has ended."""

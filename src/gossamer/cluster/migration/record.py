@@ -25,6 +25,10 @@ RELEASED: Final = b"released"  # the other shard serves the slots: this copy of 
 NO_RECORD: Final = b"none"  # only in answers
 STAGES: Final = frozenset((FENCED, PREPARED, ABORTED, ELECTING, CLAIMED, CONFIRMED, RELEASED))
 EPOCH_DIGITS_MAX: Final = 18
+# With `durability quorum`, a node serves reads of the slots for so long after its record began. The other side
+# waits longer before it goes on without a failed node.
+READS_MS: Final = 1000
+EXCUSED_AFTER_MS: Final = 1250
 
 
 @final
@@ -54,6 +58,7 @@ class Handover:
         self.since_ms: i64 = 0
         self.offset: i64 = 0  # the replication offset that the replicas must reach
         self.round: i64 = 0  # a random number that answers echo; 0: no round is open
+        self.first_round_ms: i64 = 0
         self.asked_ms: i64 = 0
         self.repeats: i64 = 0  # rounds that changed nothing
         self.backoff_ms: i64 = 0  # grows with each lost vote

@@ -19,6 +19,7 @@ from gossamer.cluster.migration.record import (
     CLAIMED,
     CONFIRMED,
     ELECTING,
+    EXCUSED_AFTER_MS,
     FENCED,
     NO_RECORD,
     OFFERED,
@@ -57,6 +58,8 @@ def begin(core: Core, record: Handover) -> None:
             record.peers.add(node.node_id)
     record.round = 1 + core.random.below(ROUND_NUMBERS)
     record.answers = {}
+    if record.first_round_ms == 0:
+        record.first_round_ms = core.now_ms
     ask(core, record)
 
 
@@ -100,6 +103,8 @@ def is_complete(core: Core, record: Handover) -> bool:
     """
     for node in participants(core, record):
         is_excused = (node.is_failed() or not node.has_address()) and (record.is_source or not node.votes())
+        if node.is_in_group and node.is_primary() and core.now_ms - record.first_round_ms < EXCUSED_AFTER_MS:
+            is_excused = False
         if node.node_id not in record.answers and not is_excused:
             return False
     if not needs_quorum(record):
@@ -149,11 +154,24 @@ def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
         answers.append(text_extension(EXT_HANDOVER_ANSWER, b" ".join(words)))
     if sender is state.myself.primary and message.features & LISTS_HANDOVERS:
         mirror(core, [pair[1] for pair in asked])
+    if answers and state.myself.is_primary() and not core.group.is_committed():
+        core.unanswered[sender.node_id] = (link, message)
+        return
     # A replica need not sync to disk first: after a restart it cannot be elected until it has resynchronized.
     if answers and not core.backend.is_loading() and (state.myself.is_replica() or core.make_durable()):
         reply = gossip.heartbeat(core, link, PONG)
         reply.extensions += answers
         core.send(link, reply)
+
+
+def answer_deferred(core: Core) -> None:
+    """The log has committed the records that the answers reveal."""
+    unanswered = core.unanswered
+    core.unanswered = {}
+    for link, message in unanswered.values():
+        sender = link.node
+        if sender is not None and core.state.myself.is_primary():
+            answer(core, link, message, sender)
 
 
 def name_owners(core: Core, link: Link, candidate: Node, record: Handover) -> None:

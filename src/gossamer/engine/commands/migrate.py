@@ -38,6 +38,7 @@ TARGET_REFUSED: Final = b"ERR Target instance replied with error: "
 RELEASE_UNKNOWN: Final = (
     f"ERR A stream has {DESCRIPTION}, whose encoding depends on the target's release, but INFO does not show it"
 ).encode()
+NO_LEASE: Final = b"TRYAGAIN No majority has confirmed this primary lately: no key was moved"
 INFO_MAX_BYTES: Final = 64 * 1024
 DEFAULT_TIMEOUT_MS: Final = 1000
 CHUNK_BYTES: Final = 64 * 1024
@@ -107,7 +108,9 @@ class Transfer:
         self.back_lengths: i64 = LONG
 
     def run(self) -> None:
-        """Send every key and read every reply; raises TargetLost."""
+        """Send every key and read every reply; raises TargetLost, and CommandError before any key was sent."""
+        if not self.target.is_fenced:
+            self.fence()
         if any([is_ambiguous_stream(self.client.db.peek(key)) for key in self.migration.keys]):
             self.detect_back_lengths()
             if self.back_lengths == UNKNOWN:
@@ -117,6 +120,24 @@ class Transfer:
         self.read_replies()
         if self.to_repeat:
             self.repeat_in_other_format()
+
+    def fence(self) -> None:
+        """Make the target close this shard's earlier connection. Redis and Valkey reply with an error instead."""
+        cluster = self.client.engine.backends.cluster
+        migration = self.migration
+        request = [] if cluster is None else cluster.migrate_fence(migration.keys[0])
+        if cluster is None or not request:
+            return
+        if migration.login:
+            self.request(migration.login)
+        self.request(request)
+        self.flush()
+        if migration.login:
+            self.target.read_line(migration.timeout_ms)
+        self.target.read_line(migration.timeout_ms)
+        if not cluster.has_lease():  # then this fence may have come after that of a later primary
+            raise CommandError(NO_LEASE)
+        self.target.is_fenced = True
 
     def detect_back_lengths(self) -> None:
         """Detect the target's listpack back-length encoding: it would accept the other one, and crash later."""
@@ -280,6 +301,9 @@ def migrate(client: Caller, argv: list[bytes]) -> None:
         except TargetLost as loss:
             lost = loss
             targets.forget(migration.host, migration.port)
+        cluster = client.engine.backends.cluster
+        if cluster is not None and (lost is not None or transfer.refusal is not None):
+            cluster.on_transfer_failed(transfer.sent_keys)
         if lost is None or not may_retry or lost.timed_out or transfer.replied > 0:
             break
         may_retry = False

@@ -182,6 +182,9 @@ class Admission:
             return None
         cluster = self.backends.cluster
         if cluster is not None:
+            if not (hold.has_group or cluster.owns_slots() or queued is not None):
+                if not may_write(self.functions, command, argv):
+                    return None  # tools examine a new node before it has replicas
             redirection = cluster.refusal(client, command, argv)
             if redirection is not None and redirection.startswith(b"MOVED "):
                 return redirection  # but not ASK, which would reveal that a key is missing here

@@ -595,12 +595,27 @@ class Quorum:
         self.backend.stop_writing()
 
     def append(self, membership: Membership) -> None:
+        previous = self.membership
+        if previous is not None:
+            membership.slots = previous.slots
         self.membership = membership
         self.backend.append(membership)
         self.membership_offset = self.backend.log_offset()
         self.lease_until_us = 0  # it was given by a majority of other members
         if not self.is_serving:
             self.serves_from = self.membership_offset
+
+    def record_slots(self, slots: bytes) -> bool:
+        """Append an entry with the same members and another slot state; False if the log has that state."""
+        last = self.membership
+        assert last is not None and self.state == LEADER
+        if last.slots == slots:
+            return False
+        membership = Membership(last.group, last.term, last.members, last.origin)
+        membership.slots = slots
+        self.membership = membership
+        self.backend.append(membership)
+        return True
 
     def count(self) -> None:
         """R9: an offset is committed, and a lease is held, when a majority of the present members has confirmed it."""

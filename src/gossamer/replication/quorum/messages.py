@@ -114,6 +114,7 @@ class Membership:
         self.term: i64 = term
         self.members: list[Member] = members
         self.origin: LogPosition = origin  # of a forced group: the survivor's position in the former one
+        self.slots: bytes = b""  # in a cluster, the shard's slot state as one word (cluster/logged_slots.py)
 
     def find(self, member_id: bytes) -> Member | None:
         for member in self.members:
@@ -126,7 +127,8 @@ class Membership:
 
     def encode(self) -> bytes:
         head = b"%b %d %b %d" % (self.group, self.term, self.origin.encode(), len(self.members))
-        return b" ".join([head, *[member.encode() for member in self.members]])
+        words = [head, *[member.encode() for member in self.members]]
+        return b" ".join([*words, self.slots] if self.slots else words)
 
 
 def decode_membership(text: bytes) -> Membership:
@@ -137,7 +139,10 @@ def decode_membership(text: bytes) -> Membership:
     members = [read_member(words) for _ in range(words.number())]
     if not group.isalnum() or not members:
         raise MalformedMessage("a group without an ID or without members")
-    return Membership(group, term, members, origin)
+    membership = Membership(group, term, members, origin)
+    if words.index < len(words.words):
+        membership.slots = words.text()
+    return membership
 
 
 @final

@@ -67,8 +67,12 @@ def never_left(member: Member) -> bool:
     return False
 
 
-def same_shard() -> bool:
-    return False
+def any_replica(report: Report) -> bool:
+    return True
+
+
+def no_listener() -> None:
+    pass
 
 
 @final
@@ -97,10 +101,10 @@ class QuorumService(QuorumHooks):
         self.has_timer: bool = False
         self.waiting_ticks: i64 = 0  # since data commands began to wait for an election
         self.is_congested: bool = False
-        self.when_serving: list[Callable[[], None]] = []
         # A cluster node replaces these.
         self.has_left: Callable[[Member], bool] = never_left
-        self.follows_other_shard: Callable[[], bool] = same_shard
+        self.may_adopt_from: Callable[[Report], bool] = any_replica
+        self.when_changed: Callable[[], None] = no_listener  # the state, or whether it serves
         # As a primary
         self.controls: dict[bytes, Client] = {}  # the control connections, by member ID
         self.inbox: list[tuple[Client, Report | None, i64, i64]] = []  # a report, or a term and an offset
@@ -313,7 +317,7 @@ class QuorumService(QuorumHooks):
                     continue
                 if report is None:
                     machine.on_acknowledgement(client.quorum_member, term, offset)
-                else:
+                elif self.has_group() or not report.position.group or self.may_adopt_from(report):
                     self.controls[report.sender.member_id] = client
                     machine.on_report(report)
         channel = self.channel
@@ -389,8 +393,7 @@ class QuorumService(QuorumHooks):
         if machine.is_serving:
             self.events.notice(f"A majority has confirmed term {int(machine.vote.term)}: serving")
             hold.start_serving()
-            for call in self.when_serving:
-                call()
+        self.when_changed()
         self.update_admission()
 
     def update_admission(self) -> None:
@@ -411,6 +414,7 @@ class QuorumService(QuorumHooks):
                 if not client.flags & GATE_NO_DATA:
                     engine.blocking.end(client, refusal)  # a timeout would claim that there was nothing
         hold.refusal = refusal
+        hold.has_group = self.has_group()
         # Then Sentinels replace a primary that they can reach and its replicas cannot.
         hold.fails_ping = (
             is_refusing and engine.backends.cluster is None and (machine.is_stalled or machine.has_conflict())
@@ -531,12 +535,13 @@ class QuorumService(QuorumHooks):
 
     def on_groupless_primary(self) -> None:
         self.groupless_at_tick = self.machine.ticks
-        if self.has_group() and self.follows_other_shard():
-            self.leave()
 
     def leave(self) -> None:
+        """The cluster resets this node, or moves it to another shard. A leader ends the group for its replicas too."""
         if self.has_group():
             self.events.notice("Leaving the quorum group")
+            if self.machine.state == LEADER:
+                self.log.append(None)
             self.machine.leave()
 
     def read_status(self, status: Status) -> None:
@@ -548,8 +553,6 @@ class QuorumService(QuorumHooks):
             self.groupless_at_tick = -RECENT_TICKS
         refusal = refusal_to_replace(mine, status.position, status.origin)
         is_foreign: bool = refusal != "" and mine.group != status.position.group
-        if is_foreign and self.follows_other_shard():
-            self.leave()
         # A candidate that is behind fetches from this node: that is no error.
         self.record_channel_error(refusal if is_foreign and status.state != CANDIDATE else "")
         machine.on_status(status)

@@ -28,7 +28,9 @@ from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields, WriteFeed
 from gossamer.replication.primary_link import PrimaryLink
+from gossamer.replication.quorum.service import QuorumService
 from gossamer.server.cluster.bus import Bus, BusConnection
+from gossamer.server.cluster.durability import ServerShardGroup
 from gossamer.server.cluster.file import NodesFile
 from gossamer.server.cluster.node_request import NodeRequest
 from gossamer.server.cluster.settings import CONFIG_NAMES, apply_settings, bus_port
@@ -79,6 +81,7 @@ class SystemClusterBackend(ClusterBackend):
 
     def save_soon(self) -> None:
         node = self.node
+        node.group.is_changed = True
         node.file.write(file_text(node.state), False)
 
     # -- replication --------------------------------------------------------------------------------------
@@ -153,6 +156,10 @@ class SystemClusterBackend(ClusterBackend):
         return False
 
     def delete_keys(self, slots: list[int]) -> None:
+        group = self.node.group
+        is_candidate: bool = self.node.engine.is_replica and group.service.is_on()
+        if is_candidate or (group.exists() and not group.is_leading()):
+            return  # the next leader deletes what the log calls for
         self.node.engine.keyspace.delete_slots(slots)
         self.node.router.usage.reset(slots)
 
@@ -221,14 +228,12 @@ def has_keys(engine: Engine) -> bool:
 class ClusterNode:
     """This server as a cluster node."""
 
-    def __init__(
-        self, engine: Engine, loop: Loop, config: Config, log: Log, replication: PrimaryLink
-    ) -> None:
+    def __init__(self, engine: Engine, loop: Loop, config: Config, log: Log, quorum: QuorumService) -> None:
         self.engine = engine
         self.loop = loop
         self.config = config
         self.log = log
-        self.replication = replication
+        self.replication: PrimaryLink = quorum.link
         self.listeners: list[Listener] = []
         self.file = NodesFile(loop.host, os.fsdecode(config.settings.cluster_config_file))
         self.client_tls: object | None = None
@@ -241,6 +246,8 @@ class ClusterNode:
         self.state: State = new_state(loop.host, self.now_ms()) if state is None else state
         self.machine = Cluster(self.state, SystemClusterBackend(self), log)
         self.router = Router(self.machine.core, engine)
+        self.group = ServerShardGroup(quorum, self.router, loop)
+        self.machine.core.group = self.group
         self.export_links = SystemExportLinks(engine, loop, config, self.router)
         self.flush_watch = FlushWatch(self)
         self.stream_watch = left_keys.StreamWatch(self.machine.core, engine.effects)
@@ -336,7 +343,8 @@ class ClusterNode:
         self.is_loaded = True
         self.drop_partial_imports()
         self.router.slot_jobs.hide()
-        self.check_data()
+        if not self.group.exists():
+            self.check_data()
         myself = self.state.myself
         is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
         if myself.votes() and not is_complete:
@@ -345,6 +353,7 @@ class ClusterNode:
 
     def keep_arriving(self, slots: list[int]) -> None:
         """Record the slots being imported in a file next to nodes.conf. Raises OSError."""
+        self.group.is_changed = True
         self.engine.effects.switch_feed(self.flush_watch, bool(slots))
         if not slots:
             os.unlink(self.arriving_file)
@@ -364,7 +373,7 @@ class ClusterNode:
             return
         myself = self.state.myself
         slots = [int(word) for word in words if word.isdigit() and int(word) < SLOT_COUNT]
-        if myself.is_primary():
+        if myself.is_primary() and not self.group.exists():
             self.log.notice("Deleting the keys of slots that were still arriving when this server ended.")
             self.engine.keyspace.delete_slots([slot for slot in slots if self.state.is_stray(slot)])
         os.unlink(self.arriving_file)
@@ -400,6 +409,7 @@ class ClusterNode:
         self.state.unix_offset_ms = self.engine.clock.steps_us // 1000
         self.bus.deliver()  # otherwise replies received during a script would be missed
         self.machine.tick(self.now_ms())
+        self.group.tick()
         self.router.slot_jobs.tick()
         self.stream_watch.switch(bool(self.machine.core.left_slots))
         if self.file.is_behind and self.machine.ticks % TICKS_A_SECOND == 0:
@@ -430,6 +440,7 @@ class ClusterNode:
         if self.export_links.exports and not self.engine.loop_state.runs_command():
             for export in list(self.export_links.exports):
                 export.settle()
+        self.group.before_flush()
         core = self.machine.core
         if core.look_at_state or (core.unsaved and not core.save_failed):
             self.bus.wake()
@@ -511,6 +522,7 @@ class ClusterNode:
 
     def save(self) -> None:
         """Raises OSError."""
+        self.group.is_changed = True
         self.file.write(file_text(self.state), True)
 
 

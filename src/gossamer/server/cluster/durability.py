@@ -1,0 +1,214 @@
+"""A cluster node with `durability quorum`: connects the cluster's machine to the quorum group of its shard.
+
+Owns when the slot state is written to the log and restored from it (cluster/logged_slots.py).
+
+Invariant: the cluster changes the data set of a member only while `is_leading()`.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.event_log import LOG_WARNING
+from gossamer.cluster import failure, gossip, logged_slots
+from gossamer.cluster.core import Core
+from gossamer.cluster.interfaces import ShardGroup
+from gossamer.cluster.logged_slots import LoggedSlots
+from gossamer.cluster.migration import handover, rounds
+from gossamer.cluster.nodes import Node
+from gossamer.cluster.routing import Router
+from gossamer.cluster.wire import NO_SLOTS
+from gossamer.replication.quorum.messages import LEADER, Member, Membership, Report
+from gossamer.replication.quorum.service import QuorumService
+from gossamer.server.cluster.stale_copies import StaleCopies
+from gossamer.server.loop import Loop
+
+GOSSIP_TIMEOUTS: Final = 2  # node-timeouts to learn of a node that the log names; then it counts as forgotten
+
+
+@final
+class ServerShardGroup(ShardGroup):
+    def __init__(self, service: QuorumService, router: Router, loop: Loop) -> None:
+        self.service: QuorumService = service
+        self.router: Router = router
+        self.core: Core = router.core
+        self.stale_copies: StaleCopies = StaleCopies(router, loop)
+        self.led: Membership | None = None  # the first entry of the term whose slots were restored
+        self.restore_by_ms: i64 = 0
+        self.is_changed: bool = False  # the slot state may differ from the log's
+        self.logged_offset: i64 = 0
+        self.is_awaited: bool = False  # something waits for the commit of `logged_offset`
+        service.machine.cluster_node = self.core.state.myself.node_id
+        service.has_left = self.has_left
+        service.may_adopt_from = self.is_my_replica
+        service.when_changed = self.on_service_changed
+
+    # -- what the cluster asks ----------------------------------------------------------------------------
+
+    def exists(self) -> bool:
+        return self.service.has_group()
+
+    def group_id(self) -> bytes:
+        return self.service.machine.position().group
+
+    def lineage(self) -> bytes:
+        return self.group_id() + b" " + self.service.machine.origin().group
+
+    def contains(self, node: Node) -> bool:
+        membership = self.service.machine.membership
+        if membership is None:
+            return False
+        if node.groups:
+            return membership.group in node.groups
+        return any([member.cluster_node == node.node_id for member in membership.members])
+
+    def is_leading(self) -> bool:
+        return self.led is not None and self.service.machine.state == LEADER
+
+    def has_lease(self) -> bool:
+        machine = self.service.machine
+        return machine.is_serving and machine.lease_until_us > self.service.engine.clock.monotonic_us()
+
+    def may_assign_slots(self) -> bool:
+        return self.is_leading() or self.logged() is None
+
+    def is_committed(self) -> bool:
+        if not self.exists():
+            return not (self.service.is_on() and self.service.engine.is_replica)  # it may have lost its log
+        machine = self.service.machine
+        if self.log_slots() and machine.is_serving and machine.committed >= self.logged_offset:
+            return True
+        self.is_awaited = True
+        return False
+
+    def has_committed(self, offset: i64) -> bool:
+        return not self.exists() or self.service.machine.committed >= offset
+
+    def leave(self) -> None:
+        if not self.exists():
+            return
+        state = self.core.state
+        state.reclaimable = set()
+        state.unannounced = NO_SLOTS
+        self.service.leave()
+        if state.myself.is_replica():
+            self.service.link.drop_history()
+            self.service.link.abort_link("this node has left its quorum group")
+            self.core.backend.empty_data()
+            self.service.engine.effects.flush(False)
+
+    # -- what the quorum asks -----------------------------------------------------------------------------
+
+    def has_left(self, member: Member) -> bool:
+        if not member.cluster_node:
+            return False
+        node = self.core.state.nodes.get(member.cluster_node)
+        return node is None or not self.contains(node)
+
+    def is_my_replica(self, report: Report) -> bool:
+        """A new node at the address of a lost primary must not fetch that one's data and slots."""
+        node = self.core.state.nodes.get(report.sender.cluster_node)
+        return node is not None and node.primary is self.core.state.myself
+
+    def on_service_changed(self) -> None:
+        machine = self.service.machine
+        if machine.state != LEADER:
+            was_leading: bool = self.led is not None
+            self.led = None
+            self.set_restoring(False)
+            if was_leading and self.service.is_on():
+                self.stale_copies.cancel()
+                self.router.slot_jobs.fail_all(b"This node no longer leads its quorum group")
+        elif machine.is_serving and self.led is None:
+            self.begin_term()
+
+    # -- the log ------------------------------------------------------------------------------------------
+
+    def logged(self) -> LoggedSlots | None:
+        membership = self.service.machine.membership
+        return LoggedSlots(membership.slots) if membership is not None and membership.slots else None
+
+    def set_restoring(self, is_restoring: bool) -> None:
+        if is_restoring != self.core.is_restoring:
+            self.core.is_restoring = is_restoring
+            self.core.look_at_state = True
+            self.restore_by_ms = self.core.now_ms + self.core.state.settings.node_timeout_ms * GOSSIP_TIMEOUTS
+
+    def begin_term(self) -> None:
+        """Runs before the first command of a term."""
+        core = self.core
+        state = core.state
+        logged = self.logged()
+        if logged is not None:
+            self.set_restoring(True)
+            if logged.names_unknown_node(state):
+                if core.now_ms < self.restore_by_ms:
+                    failure.update_state(core)
+                    return
+                core.log(LOG_WARNING, b"Closing slots that were moving to or from an unknown node.")
+            self.router.slot_jobs.fail_all(b"A failover occurred during the slot migration")
+            logged_slots.restore(core, logged)
+            self.set_restoring(False)
+            failure.update_state(core)
+        self.led = self.service.machine.membership
+        self.is_changed = True
+        self.logged_offset = 0
+        if logged is not None:
+            strays = [slot for slot in logged.arriving if state.is_stray(slot)]
+            self.service.engine.keyspace.delete_slots(
+                [each for each in strays if each not in state.importing]
+            )
+            self.router.slot_jobs.on_handovers_changed()
+            self.router.key_sources.close_all()
+            self.router.frozen_slots.update([int(slot) for slot in state.migrating])
+
+    def log_slots(self) -> bool:
+        """Append the slot state if it has changed; False if this node cannot do so now."""
+        if not self.is_leading() or self.service.is_busy():
+            return False
+        self.is_changed = False
+        text = logged_slots.encode(self.core.state, self.service.engine.state.hidden_slots)
+        if self.service.machine.record_slots(text):
+            self.logged_offset = self.service.log.offset()
+        return True
+
+    def before_flush(self) -> None:
+        """Log what this iteration has changed, so that its replies wait for the commit."""
+        if self.led is None:
+            return
+        core = self.core
+        if self.is_changed or core.unsaved:
+            self.is_changed = True
+            self.log_slots()
+        if core.state.unannounced is not NO_SLOTS or self.is_awaited:
+            self.continue_after_commit()
+
+    def continue_after_commit(self) -> None:
+        core = self.core
+        if self.service.machine.committed < self.logged_offset or not self.is_committed():
+            return
+        self.is_awaited = False
+        if core.state.unannounced is not NO_SLOTS:
+            core.state.unannounced = NO_SLOTS
+            gossip.announce(core)
+        rounds.answer_deferred(core)
+        handover.advance(core, False)
+
+    def tick(self) -> None:
+        machine = self.service.machine
+        machine.cluster_node = self.core.state.myself.node_id
+        if not self.exists():
+            self.core.state.unannounced = NO_SLOTS
+            self.router.frozen_slots.clear()
+            return
+        if self.service.is_busy():
+            return
+        logged_slots.follow_successor(self.core)
+        if machine.is_serving and self.led is None:
+            self.begin_term()
+        if self.is_leading() and self.has_lease():
+            logged_slots.follow_peers(self.core)
+            logged_slots.reclaim(self.core)
+            self.stale_copies.tick()

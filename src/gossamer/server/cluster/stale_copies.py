@@ -1,0 +1,139 @@
+"""Removes the copies that an interrupted MIGRATE may have left on its target, under `durability quorum`.
+
+If a client deleted such a key here, ASK would lead to the old copy. So after a failover, and after a MIGRATE that
+failed, the keys of the slot are read-only (`Router.frozen_slots`) until the target has discarded its copies of them.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from librt.strings import BytesWriter
+from mypy_extensions import i64
+
+from gossamer.base.event_log import LOG_WARNING
+from gossamer.base.outgoing import OutgoingHandler
+from gossamer.cluster.migration.key_sources import fence_request
+from gossamer.cluster.nodes import Node
+from gossamer.cluster.routing import Router
+from gossamer.resp.requests import write_request
+from gossamer.server.cluster.node_request import connect_to, login_requests
+from gossamer.server.loop import Loop
+from gossamer.server.network.connection import TlsError
+from gossamer.server.network.outgoing import OutgoingConnection
+
+KEYS_A_REQUEST: Final = 500
+SILENCE_MAX_MS: Final = 3000
+
+
+@final
+class StaleCopies:
+    def __init__(self, router: Router, loop: Loop) -> None:
+        self.router: Router = router
+        self.loop: Loop = loop
+        self.request: DiscardRequest | None = None
+        self.last_error: bytes = b""
+
+    def tick(self) -> None:
+        router = self.router
+        core = router.core
+        request = self.request
+        if request is not None:
+            if core.now_ms - request.received_ms > SILENCE_MAX_MS:
+                self.cancel()
+            return
+        router.frozen_slots.intersection_update([int(slot) for slot in core.state.migrating])
+        if router.frozen_slots:
+            slots = sorted(router.frozen_slots)
+            slot = slots[core.random.below(len(slots))]  # one target that is down must not block the others
+            self.request = DiscardRequest(self, slot)
+            self.request.begin(core.state.migrating[slot])
+
+    def cancel(self) -> None:
+        request = self.request
+        self.request = None
+        if request is not None:
+            request.connection.close()
+
+
+@final
+class DiscardRequest(OutgoingHandler):
+    """First the fence, then the keys that the slot has at that time."""
+
+    def __init__(self, owner: StaleCopies, slot: int) -> None:
+        self.owner: StaleCopies = owner
+        self.router: Router = owner.router
+        self.slot: int = slot
+        self.connection: OutgoingConnection = OutgoingConnection(owner.loop, self)
+        self.received: bytes = b""
+        self.received_ms: i64 = owner.router.core.now_ms
+        self.replies_due: i64 = 0
+        self.has_sent_keys: bool = False
+        self.failed_transfers: i64 = owner.router.failed_transfers
+
+    def begin(self, target: Node) -> None:
+        try:
+            connect_to(self.connection, self.router.engine.config, target)
+        except (OSError, TlsError) as error:
+            self.on_lost(str(error))
+
+    def send(self, requests: list[list[bytes]]) -> None:
+        out = BytesWriter()
+        for argv in requests:
+            write_request(out, argv)
+        self.replies_due = len(requests)
+        self.connection.send(out.getvalue())
+
+    def on_connected(self) -> None:
+        fence = fence_request(self.router.core.group.group_id())
+        self.send([*login_requests(self.router.engine.config), fence])
+
+    def on_data(self, data: bytes) -> None:
+        self.received_ms = self.router.core.now_ms
+        lines = (self.received + data).split(b"\r\n")
+        self.received = lines.pop()
+        for line in lines:
+            if line.startswith(b"-"):
+                self.on_error(line)
+                return
+            self.replies_due -= 1
+        if self.replies_due > 0:
+            return
+        if self.has_sent_keys:
+            self.finish()
+        elif self.router.core.group.has_lease() and not self.router.engine.loop_state.runs_command():
+            self.send_keys()  # the lease shows that the fence precedes that of any later leader
+        else:
+            self.owner.cancel()
+
+    def send_keys(self) -> None:
+        requests: list[list[bytes]] = []
+        for database in self.router.engine.keyspace.databases:
+            keys = database.keys_in_slot(self.slot, -1)
+            for first in range(0, len(keys), KEYS_A_REQUEST):
+                head = [b"CLUSTER", b"SYNCSLOTS", b"DISCARD", b"%d" % database.index]
+                requests.append(head + keys[first : first + KEYS_A_REQUEST])
+        self.has_sent_keys = True
+        if requests:
+            self.send(requests)
+        else:
+            self.finish()
+
+    def finish(self) -> None:
+        if self.failed_transfers == self.router.failed_transfers:
+            self.router.frozen_slots.discard(self.slot)
+        self.owner.cancel()
+
+    def on_error(self, line: bytes) -> None:
+        if line != self.owner.last_error:
+            self.owner.last_error = line
+            text = b"The target of slot %d does not discard its copies of keys that are still here: %b"
+            self.router.core.log(LOG_WARNING, text % (self.slot, line[1:200]))
+        if line.startswith(b"-ERR") and not self.has_sent_keys and self.replies_due == 1:
+            self.finish()  # Redis and Valkey never will
+        else:
+            self.owner.cancel()
+
+    def on_lost(self, reason: str) -> None:
+        if self.owner.request is self:
+            self.owner.cancel()

@@ -1,0 +1,163 @@
+"""`durability quorum` under Cluster, on real processes: resharding through failovers, and changes of members."""
+
+import contextlib
+
+import pytest
+
+from support.clusters import ClusterOfProcesses
+from support.quorum import AOF, QUORUM, await_fields, await_group, call, info
+from support.servers import ServerProcess, wait_until
+
+SLOT = 3300  # of {b}, in the first shard
+OPTIONS = ("--repl-diskless-sync-delay", "0", "--cluster-require-full-coverage", "no")
+
+
+@contextlib.contextmanager
+def two_shards(compat="redis:7.0"):
+    """Two primaries are no majority without each other, so a failover happens only where a test asks for it."""
+    with ClusterOfProcesses(["gossamer"], 2, 2, [*QUORUM, *OPTIONS], compat=compat) as cluster:
+        source, target = ([cluster.nodes[i] for i in cluster.members(shard)] for shard in (0, 1))
+        await_group(source[0])
+        await_group(target[0])
+        assert call(source[0], "MSET", "{b}1", "one", "{b}2", "two") == b"OK"
+        yield source, target
+
+
+def node_id(server):
+    return call(server, "CLUSTER", "MYID")
+
+
+def await_reply(server, words, wanted):
+    wait_until(lambda: call(server, *words) == wanted, 30, f"{words} -> {wanted}", 0.05)
+
+
+def first_answer(server, *words):
+    """The first reply that is no refusal."""
+    replies = []
+
+    def has_answered():
+        replies.append(call(server, *words))
+        return not str(replies[-1]).startswith(("b'-CLUSTERDOWN", "b'-TRYAGAIN"))
+
+    wait_until(has_answered, 30, f"an answer to {words}")
+    return replies[-1]
+
+
+def asking(server, *words):
+    with server.client() as client:
+        return client.pipeline([("ASKING",), words])[1].plain()
+
+
+def open_slot(source, target):
+    assert call(target, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", node_id(source)) == b"OK"
+    assert call(source, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", node_id(target)) == b"OK"
+
+
+def migrate(source, target, key, *options):
+    assert first_answer(source, "MIGRATE", "127.0.0.1", target.port, key, 0, 10_000, *options) == b"OK"
+
+
+def promote_absent_member(shard):
+    """The last member was down. It replaces the primary, and fetches what it has missed."""
+    shard[0].crash()
+    shard[2].start()
+    assert call(shard[2], "CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+    await_fields(shard[2], quorum_state="serving")
+
+
+@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:9.1"])
+def test_a_key_by_key_move_continues_after_both_sides_promote_a_member_that_missed_it(compat):
+    with two_shards(compat) as (source, target):
+        source[2].crash()
+        target[2].crash()
+        open_slot(source[0], target[0])
+        migrate(source[0], target[0], "{b}1")
+        migrate(source[0], target[0], "{b}2", "COPY")  # as if the source had failed before its DEL
+        promote_absent_member(source)
+        assert first_answer(source[2], "GET", "{b}1").startswith(b"-ASK ")
+        promote_absent_member(target)
+        assert first_answer(source[2], "DEL", "{b}2") == 1
+        wait_until(lambda: asking(target[2], "GET", "{b}1") == b"one", 30, "the importing slot")
+        assert asking(target[2], "GET", "{b}2") is None
+
+
+@pytest.mark.parametrize("how", ["atomically", "key by key"])
+def test_a_member_that_missed_a_move_does_not_serve_the_slot_or_cost_its_keys(how):
+    with two_shards() as (source, target):
+        source[2].crash()
+        if how == "atomically":
+            call(source[0], "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", node_id(target[0]))
+        else:
+            open_slot(source[0], target[0])
+            migrate(source[0], target[0], "{b}1")
+            migrate(source[0], target[0], "{b}2")
+            for server in (target[0], source[0]):
+                assert call(server, "CLUSTER", "SETSLOT", SLOT, "NODE", node_id(target[0])) == b"OK"
+        await_reply(target[0], ("SET", "{b}1", "newer"), b"OK")
+        await_reply(source[0], ("DBSIZE",), 0)
+        call(source[0], "CLUSTER", "BUMPEPOCH")
+        informed = [source[1], *target]
+        for server in informed:
+            server.suspend()
+        source[0].crash()
+        source[2].start()
+        for _ in range(5):  # until its stale claim outranks every other
+            call(source[2], "CLUSTER", "FAILOVER", "TAKEOVER")
+            call(source[2], "CLUSTER", "BUMPEPOCH")
+        for server in informed:
+            server.resume()
+        assert first_answer(source[2], "GET", "{b}1").startswith(b"-MOVED ")
+        await_reply(target[0], ("MGET", "{b}1", "{b}2"), [b"newer", b"two"])
+
+
+def test_the_source_keeps_its_keys_until_the_target_has_committed_them():
+    with two_shards() as (source, target):
+        for server in target[1:]:
+            server.crash()
+        call(source[0], "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", node_id(target[0]))
+        await_fields(target[0], quorum_state="stalled")
+        assert first_answer(source[0], "MGET", "{b}1", "{b}2") == [b"one", b"two"]
+
+
+def test_a_newer_connection_of_a_source_shard_closes_the_older_one():
+    with ServerProcess("gossamer", ["--cluster-enabled", "yes"]) as target:
+        with target.client() as deposed, target.client() as other, target.client() as elected:
+            for client, group in ((deposed, "g1"), (other, "g2"), (elected, "g1")):
+                assert client.call("CLUSTER", "SYNCSLOTS", "KEYS-FROM", group).plain() == b"OK"
+            assert deposed.read_to_end(10) == []
+            assert other.call("PING").plain() == elected.call("PING").plain() == b"PONG"
+
+
+def test_nodes_join_and_leave_a_shard():
+    options = ["--cluster-enabled", "yes", *AOF, *OPTIONS, "--durability"]
+    with two_shards() as (first, second), ServerProcess("gossamer", [*options, "quorum"]) as new:
+        assert call(new, "DBSIZE") == 0
+        call(first[0], "CLUSTER", "MEET", "127.0.0.1", new.port)
+        await_reply(new, ("CLUSTER", "REPLICATE", node_id(first[0])), b"OK")
+        await_group(first[0], 4)
+
+        assert call(first[1], "CLUSTER", "REPLICATE", node_id(second[0])) == b"OK"
+        await_group(first[0], 3)
+        await_group(second[0], 4)
+        assert call(first[1], "DBSIZE") == 0
+
+        former_id = node_id(second[1])
+        assert call(second[1], "CLUSTER", "RESET", "HARD") == b"OK"
+        assert "quorum_group" not in info(second[1])
+        assert call(second[0], "CLUSTER", "FORGET", former_id) == b"OK"
+        await_group(second[0], 3)
+
+        assert call(new, "CLUSTER", "RESET") == b"OK"
+        new.crash()
+        new.start()
+        assert call(new, "DBSIZE") == 0
+        assert call(first[0], "MGET", "{b}1", "{b}2") == [b"one", b"two"]
+
+
+def test_a_replica_without_the_directive_is_not_elected():
+    options = ["--cluster-enabled", "yes", *OPTIONS]
+    with two_shards() as (first, _), ServerProcess("gossamer", options) as plain:
+        call(first[0], "CLUSTER", "MEET", "127.0.0.1", plain.port)
+        await_reply(plain, ("CLUSTER", "REPLICATE", node_id(first[0])), b"OK")
+        await_fields(plain, master_link_status="up")
+        assert b"not a member" in call(plain, "CLUSTER", "FAILOVER", "FORCE")
