@@ -184,7 +184,7 @@ shells: setup $(STAMPS)/test-tools ## 600 requests in every output format throug
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
 
 ##@ Campaigns on real processes
-.PHONY: toolbox transfers embedded kill chaos partitions pods kubernetes
+.PHONY: toolbox transfers embedded kill chaos partitions quorum pods kubernetes
 
 toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
@@ -203,6 +203,9 @@ chaos: setup $(STAMPS)/test-tools ## trees of Gossamer, Redis and Valkey under l
 
 partitions: setup $(STAMPS)/test-tools ## cut real networks between nodes or Sentinels, servers and clients, beside Redis; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.partitions --runs $(or $(RUNS),5) --parallel $(PARALLEL) $(ARGS)
+
+quorum: setup $(STAMPS)/test-tools ## faults on `durability quorum` under Cluster and Sentinel, with a history checker; RUNS=300 faults each, ARGS="--mode async"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.quorum.run --faults $(or $(RUNS),300) --parallel $(PARALLEL) $(ARGS)
 
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)

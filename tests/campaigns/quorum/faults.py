@@ -1,0 +1,126 @@
+"""What goes wrong with one shard. Each fault returns while it is still in force."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from campaigns.quorum.topologies import Member, Topology
+from support.namespaces import Machine
+
+Fault = Callable[[Topology, Sequence[Member], random.Random], None]
+
+
+def hold(rng: random.Random) -> None:
+    """Mostly long enough for a failover, and sometimes ending in the middle of one."""
+    time.sleep(rng.uniform(0.8, 4.0))
+
+
+def others(topology: Topology, some: Sequence[Machine]) -> list[Machine]:
+    return [machine for machine in topology.network.machines if machine not in some]
+
+
+def kill_primary(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    topology.primary(shard).crash()
+    if rng.random() < 0.7:
+        hold(rng)
+
+
+def kill_some(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    for server in rng.sample(shard, rng.randrange(1, len(shard))):
+        server.crash()
+        time.sleep(rng.uniform(0, 1.5))
+
+
+def kill_all(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """A power failure, except that unsynced bytes survive: only the simulator drops those."""
+    for process in topology.processes():
+        process.suspend()
+    for process in topology.processes():
+        process.crash()
+
+
+def wipe(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """A minority, and only of a whole shard."""
+    topology.settle()
+    primary = topology.primary(shard)
+    victims = [primary] if rng.random() < 0.6 else rng.sample(shard, (len(shard) - 1) // 2)
+    for server in victims:
+        topology.lose_disk(server, rng)
+    if rng.random() < 0.5:
+        hold(rng)
+
+
+def pause_primary(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    primary = topology.primary(shard)
+    primary.suspend()
+    topology.paused.append(primary)
+    hold(rng)
+
+
+def isolate_primary(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """With half of the clients."""
+    alone = [topology.primary(shard).machine, topology.near]
+    topology.network.separate(alone, others(topology, alone))
+    time.sleep(rng.uniform(2.5, 4.5))
+
+
+def cut_one_way(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """All clients still reach the primary."""
+    primary = [topology.primary(shard).machine]
+    rest = others(topology, [*primary, topology.near, topology.far])
+    topology.network.cut(*rng.choice([(primary, rest), (rest, primary)]))
+    hold(rng)
+
+
+def promote_stale_replica(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """One replica misses writes, and is then the only server that runs, until the other replicas return."""
+    primary = topology.primary(shard)
+    stale, *rest = rng.sample([server for server in shard if server is not primary], len(shard) - 1)
+    topology.network.separate([stale.machine], [primary.machine])
+    time.sleep(rng.uniform(0.4, 1.5))
+    for server in (primary, *rest):
+        server.crash()
+    time.sleep(rng.uniform(1, 2.5))
+    for server in rest:
+        server.start()
+    time.sleep(rng.uniform(0.5, 2))
+
+
+def forced_failover(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    topology.settle()
+
+    def is_accepted() -> bool:
+        with contextlib.suppress(OSError):
+            topology.fail_over(shard, rng)
+            return True
+        return False
+
+    deadline = time.monotonic() + 30
+    while not is_accepted():
+        assert time.monotonic() < deadline, "every forced failover is refused"
+        time.sleep(0.5)
+    time.sleep(rng.uniform(0.5, 2))
+
+
+def random_cuts(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    machines = topology.network.machines
+    for _ in range(3):
+        some = [rng.choice(shard).machine, *rng.sample(machines, rng.randrange(3))]
+        rest = rng.sample(others(topology, some), len(others(topology, some)) * 3 // 4)
+        rng.choice((topology.network.separate, topology.network.cut))(some, rest)
+        time.sleep(rng.uniform(0.5, 1.5))
+        if rng.random() < 0.4:
+            topology.network.heal()
+
+
+FAULTS: Final[dict[str, Fault]] = {
+    fault.__name__.replace("_", "-"): fault
+    for fault in (
+        kill_primary, kill_some, kill_all, wipe, pause_primary, isolate_primary, cut_one_way,
+        promote_stale_replica, forced_failover, random_cuts,
+    )
+}  # fmt: skip

@@ -1,0 +1,209 @@
+"""Faults on real processes with `durability quorum`, under clients whose history is checked.
+
+    python -m campaigns.quorum.run --faults 300                  in each topology
+    python -m campaigns.quorum.run --faults 30 --mode async      the control: violations must be found
+
+A round starts a topology and applies its faults one after another. After each has healed, every list must accept a
+write again without an operator. The next fault does not wait until all members are back.
+"""
+
+from __future__ import annotations
+
+import argparse
+import random
+import shutil
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+from campaigns.quorum import history
+from campaigns.quorum.clients import Client, Workload
+from campaigns.quorum.faults import FAULTS
+from campaigns.quorum.resharding import Mover
+from campaigns.quorum.topologies import WITHIN_S, Topology, UnderCluster, UnderSentinels
+from support import namespaces
+from support.servers import wait_until
+
+COMPATS: Final = ("redis:8.8", "redis:7.0", "valkey:9.1")
+TOPOLOGIES: Final[dict[str, Callable[[str, int], Topology]]] = {
+    "one-shard": lambda mode, seed: UnderCluster(mode, 1, COMPATS[seed % 3]),
+    "resharding": lambda mode, seed: UnderCluster(mode, 3, COMPATS[seed % 3]),
+    "sentinel": lambda mode, seed: UnderSentinels(mode, "gossamer", 5 if seed % 3 == 0 else 3),
+    "redis-sentinel": lambda mode, seed: UnderSentinels(mode, "redis-server", 5 if seed % 3 == 0 else 3),
+}
+BUG_MARK: Final = "Traceback (most recent call last)"
+
+
+class Round:
+    def __init__(self, name: str, mode: str, seed: int, faults: Sequence[str]) -> None:
+        self.name = name
+        self.mode = mode
+        self.seed = seed
+        self.faults = faults
+        self.rng = random.Random(seed)
+        self.events: list[str] = []
+        self.recoveries_s: list[float] = []  # one for each fault that has healed
+        self.counts: Counter[str] = Counter()
+        self.violations: list[history.Violation] = []
+        self.problem = ""
+
+    def log(self, text: str) -> None:
+        self.events.append(f"{time.strftime('%H:%M:%S')} ({time.monotonic():.2f}) {text}")
+
+    def run(self, logs: Path | None, deadline: float) -> None:
+        topology = TOPOLOGIES[self.name](self.mode, self.seed)
+        try:
+            topology.found()
+            self.play(topology, deadline)
+        except (AssertionError, OSError, RuntimeError) as error:
+            self.problem = f"{type(error).__name__}: {error}"
+            self.log(topology.describe())
+        finally:
+            for process in topology.processes():
+                if process.log.exists() and BUG_MARK in process.log.read_text(errors="replace"):
+                    self.problem += f" {process.machine.name} logged a bug"
+            if logs is not None and (self.problem or self.violations):
+                self.save_logs(topology, logs / f"{self.name}-{self.seed}")
+            topology.close()
+
+    def play(self, topology: Topology, deadline: float) -> None:
+        workload = Workload(topology.tags)
+        machines = (topology.near, topology.far)
+        clients = [Client(topology, workload, each, writes) for each in machines for writes in (True, False)]
+        mover = Mover(topology, random.Random(self.seed)) if len(topology.shards) > 1 else None
+        threads = [*clients, mover] if mover else [*clients]
+        for thread in threads:
+            thread.start()
+        try:
+            self.await_writes(workload)
+            for fault in self.faults:
+                if time.monotonic() < deadline:
+                    self.apply(fault, topology, workload, mover)
+        finally:
+            workload.stopping.set()
+            if mover:
+                mover.stopping.set()
+                self.counts.update(mover.moves)
+                self.log(f"last error of the mover: {mover.last_error}")
+            for thread in threads:
+                thread.join()
+        topology.settle()
+        self.check(topology, workload)
+
+    def apply(self, fault: str, topology: Topology, workload: Workload, mover: Mover | None) -> None:
+        if mover:
+            mover.may_run.set()
+        time.sleep(self.rng.uniform(1, 3) if mover else self.rng.uniform(0.2, 1))
+        number = self.rng.randrange(len(topology.shards))
+        self.log(f"{fault} in shard {number}")
+        FAULTS[fault](topology, topology.shards[number], self.rng)
+        if mover:
+            mover.may_run.clear()
+        topology.heal()
+        self.log("healed")
+        recovery_s = self.await_writes(workload)
+        self.log(f"writes resumed after {recovery_s:.1f} s")
+        if fault == "wipe":
+            topology.settle()
+        self.recoveries_s.append(recovery_s)
+
+    def await_writes(self, workload: Workload) -> float:
+        began = time.monotonic()
+        try:
+            wait_until(lambda: min(workload.written_at.values()) > began, WITHIN_S, "writes", 0.1)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {workload.last_errors}") from None
+        return time.monotonic() - began
+
+    def check(self, topology: Topology, workload: Workload) -> None:
+        reader = Client(topology, workload, topology.far, False)
+        final: dict[str, tuple[int, ...]] = {}
+
+        def has_read(key: str) -> bool:
+            values = reader.read(key[1 : key.index("}")], key)
+            final[key] = values or ()
+            return values is not None
+
+        with topology.far.inside():
+            for key in {operation.key for operation in workload.history}:
+                wait_until(lambda key=key: has_read(key), WITHIN_S, f"the final {key}", 0.1)
+        reader.close()
+        self.violations = history.check(workload.history, final)
+        for each in workload.history:
+            self.counts["reads" if isinstance(each, history.Read) else f"appends {each.outcome}"] += 1
+
+    def save_logs(self, topology: Topology, directory: Path) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "round.txt").write_text("\n".join([*self.events, *map(str, self.violations)]))
+        for process in topology.processes():
+            if process.log.exists():
+                shutil.copy(process.log, directory / f"{process.machine.name}.log")
+
+
+def summary(rounds: Sequence[Round]) -> str:
+    """A round that failed before its check counts for nothing."""
+    checked = [each for each in rounds if each.counts["reads"]]
+    recoveries = sorted(seconds for each in checked for seconds in each.recoveries_s) or [0.0]
+    kinds = Counter(violation.kind for each in checked for violation in each.violations)
+    counts = sum((each.counts for each in checked), Counter[str]())
+    return (
+        f"{sum(len(each.recoveries_s) for each in checked)} faults; "
+        + ", ".join(f"{kinds[kind]} {kind}" for kind in history.KINDS)
+        + f"; writes resumed after {recoveries[len(recoveries) // 2]:.1f} s (median), {recoveries[-1]:.1f} s at most; "
+        + ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
+    )
+
+
+def plan(wanted: argparse.Namespace) -> list[Round]:
+    rounds = []
+    kinds = wanted.fault or [*FAULTS]
+    for seed, first in enumerate(range(0, wanted.faults, wanted.round), wanted.seed):
+        count = min(wanted.round, wanted.faults - first)
+        faults = random.Random(seed).sample(kinds * -(-count // len(kinds)), count)
+        rounds += [Round(name, wanted.mode, seed, faults) for name in wanted.topology or TOPOLOGIES]
+    return rounds
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--faults", type=int, default=300, help="in each topology")
+    parser.add_argument("--round", type=int, default=20, help="faults between a start and its check")
+    parser.add_argument("--seed", type=int, default=1, help="of the first round")
+    parser.add_argument("--parallel", type=int, default=4, help="rounds at the same time")
+    parser.add_argument("--mode", choices=("quorum", "async"), default="quorum", help="the durability")
+    parser.add_argument("--topology", choices=[*TOPOLOGIES], action="append", help="only these")
+    parser.add_argument("--fault", choices=[*FAULTS], action="append", help="only these")
+    parser.add_argument("--minutes", type=float, default=float("inf"), help="begin no fault after this time")
+    parser.add_argument("--logs", type=Path, help="a directory for the logs of rounds that fail")
+    wanted = parser.parse_args()
+    namespaces.enter("campaigns.quorum.run")
+    rounds = plan(wanted)
+    deadline = time.monotonic() + wanted.minutes * 60
+
+    def play(each: Round) -> None:
+        if time.monotonic() < deadline:
+            each.run(wanted.logs, deadline)
+            print(f"{each.name}, seed {each.seed}: {summary([each])} {each.problem}", flush=True)
+
+    with ThreadPoolExecutor(wanted.parallel) as pool:
+        list(pool.map(play, rounds))
+    problems = [f"{each.name}, seed {each.seed}: {each.problem}" for each in rounds if each.problem]
+    for name in wanted.topology or TOPOLOGIES:
+        own = [each for each in rounds if each.name == name]
+        print(f"{name}, durability {wanted.mode}: {summary(own)}")
+        violations = [violation for each in own for violation in each.violations]
+        if wanted.mode == "quorum":
+            problems += [f"{name}: {violation}" for violation in violations[:10]]
+        elif not violations:
+            problems.append(f"{name}: nothing was found with the mode off")
+    for problem in problems:
+        print("BROKEN", problem)
+    return 1 if problems else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
