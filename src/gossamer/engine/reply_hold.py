@@ -33,16 +33,25 @@ SLOT_COMMANDS: Final = frozenset(
         b"cluster|migration",
     )
 )
-# The messages that these clients receive later reveal writes.
+# What these clients receive later can reveal writes.
 LISTENING_COMMANDS: Final = frozenset(
-    (b"subscribe", b"psubscribe", b"ssubscribe", b"monitor", b"client|tracking", b"cluster|syncslots")
+    (
+        b"subscribe",
+        b"psubscribe",
+        b"ssubscribe",
+        b"monitor",
+        b"watch",
+        b"client|tracking",
+        b"cluster|syncslots",
+    )
 )
+UNFLAGGED_READS: Final = SLOT_COMMANDS | frozenset((b"function|list", b"function|dump"))
 
 
 def accesses_data(command: Command) -> bool:
     if command.flags & (READONLY | WRITE | BLOCKING):
         return True
-    return command.name in RUNNING_SCRIPTS or command.full_name in SLOT_COMMANDS
+    return command.name in RUNNING_SCRIPTS or command.full_name in UNFLAGGED_READS
 
 
 @final

@@ -221,7 +221,9 @@ class Persistence:
         self.loaded_aux = loading.history_aux()
         self.loaded_position = loading.batches.fields()
         self.begin_appending(loading.current_bytes, loading)
-        if self.rewrites_at_start and self.rewrites.is_due() and self.rewrites.start():
+        # A quorum member's rewrite waits until replication has begun, which writes the position into the new files.
+        may_rewrite: bool = self.rewrites_at_start and not self.loaded_position
+        if may_rewrite and self.rewrites.is_due() and self.rewrites.start():
             now_us: i64 = self.engine.clock.now_us()
             self.start_deadline_us = now_us + max(now_us - self.loading_since_us, START_REWRITE_MIN_US)
             self.aof.annotate_history = loading.repeat_history

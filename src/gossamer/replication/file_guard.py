@@ -13,6 +13,7 @@ from mypy_extensions import i64
 from gossamer.base.copies import BEHIND, Copy, objection, relation
 from gossamer.base.errors import CorruptError
 from gossamer.datatypes.value import Value
+from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
 from gossamer.persistence.aof_format import HISTORY_MARK, NEED_MORE, OFFSET_MARK, OTHER_ANNOTATION, AofScanner
 from gossamer.persistence.aof_loading import HISTORY_FIELD, HISTORY_OFFSET_FIELD, READ_BYTES, AofLoading
 from gossamer.persistence.manifest import decode_name
@@ -45,6 +46,7 @@ class FileGuard:
     def __init__(self, persistence: Persistence, history: History) -> None:
         self.persistence: Persistence = persistence
         self.history: History = history
+        self.is_snapshot_of_group: bool = False  # the one that was read last has a quorum membership
         persistence.prefers_snapshot = self.prefers_snapshot
         persistence.check_unused_aof = self.check_unused_aof
         persistence.snapshots.before_replacing = self.keep_better_snapshot
@@ -70,6 +72,7 @@ class FileGuard:
             return None
         finally:
             file.close()
+        self.is_snapshot_of_group = MEMBERSHIP_FIELD in header.aux
         copy = copy_in_file(header.aux) or Copy(0)
         copy.keys = max(copy.keys, header.keys)
         return copy
@@ -84,6 +87,10 @@ class FileGuard:
         if snapshot is None or loading is None:
             return snapshot is not None
         persistence = self.persistence
+        if persistence.config.settings.durability == b"quorum":
+            # The AOF is the member's log. A newer snapshot is that of a full sync, which the group repeats.
+            if self.is_snapshot_of_group or loading.batches.fields():
+                return False
         keys: i64 = persistence.engine.keyspace.size()
         aof = copy_in_file(loading.history_aux()) or Copy(0)
         aof.keys = keys

@@ -282,8 +282,16 @@ class PrimaryLink:
         what: i64 = self.asked.pop(0)
         text = line.decode("utf-8", "replace")
         if what == ASKED_PING:
+            # A primary without a quorum fails PING, and needs its replicas to regain one.
             if not line.startswith(
-                (b"+", b"-NOAUTH", b"-NOPERM", b"-GUARDED", b"-ERR operation not permitted")
+                (
+                    b"+",
+                    b"-NOREPLICAS No quorum",
+                    b"-NOAUTH",
+                    b"-NOPERM",
+                    b"-GUARDED",
+                    b"-ERR operation not permitted",
+                )
             ):
                 self.log.notice(f"Error reply to PING from master: '{text}'")
                 self.abort_link("PING was refused")

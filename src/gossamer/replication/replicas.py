@@ -297,6 +297,11 @@ class Replicas(ReplicationBackend):
 
     def start_transfers(self) -> None:
         """Start a snapshot for the waiting replicas, if one may start now."""
+        for member in [
+            each for each in self.by_client.values() if each.state == WAIT_START and each.quorum_log
+        ]:
+            if self.quorum.refusal_to_supply(member):  # this server has lost its log since the PSYNC
+                member.client.transport.close()
         waiting = [replica for replica in self.by_client.values() if replica.state == WAIT_START]
         if not waiting or not self.backend.may_start():
             return

@@ -40,6 +40,7 @@ LEASE_US: Final = 400_000  # what the leader relies on: less, because clocks dif
 TIMEOUT_TICKS: Final = 30  # without a report, or without progress of the commit offset
 GRACE_TICKS: Final = 10  # a candidate with enough votes waits so long for a member that may have more
 REPEAT_TICKS: Final = 5
+VACANT: Final = b"vacant"  # begins the ID of a member that is being replaced; no node has such an ID
 FOREVER_US: Final = i64(0x3FFFFFFFFFFFFFFF)
 
 
@@ -113,8 +114,9 @@ class QuorumBackend:
 class Peer:
     """A replica with `durability quorum` that is attached to this node."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: Report, attached_at_tick: i64) -> None:
         self.report: Report = report
+        self.attached_at_tick: i64 = attached_at_tick
         self.silent_ticks: i64 = 0
 
 
@@ -175,8 +177,6 @@ class Quorum:
         vote = Vote(self.vote.member_id, term, voted_for, log_term)
         if not self.backend.save(vote):
             return False
-        if term != self.vote.term:
-            self.stamp_us = 0  # it came from another node's clock
         self.vote = vote
         return True
 
@@ -186,7 +186,6 @@ class Quorum:
         If saving fails, the next `store` saves it, and nothing counts before that.
         """
         self.vote = Vote(self.backend.new_id(), 0, b"", 0)
-        self.stamp_us = 0
         self.backend.save(self.vote)
 
     def enter(self, state: i64) -> None:
@@ -196,7 +195,7 @@ class Quorum:
         self.is_stalled = False
         self.lease_until_us = 0
         self.grace_ticks = 0
-        self.upstream = None
+        self.on_upstream_lost()
         self.backend.service_changed()
 
     # -- events from the server ---------------------------------------------------------------------------
@@ -271,7 +270,9 @@ class Quorum:
         if membership is None:
             self.forget_group()
             return
-        if membership.group != self.position().group:
+        before = self.position()
+        # The term falls when a failed full sync restores the AOF, whose end a later term may have overwritten.
+        if membership.group != before.group or membership.term < before.term:
             self.committed = 0
         self.membership = membership
 
@@ -339,7 +340,9 @@ class Quorum:
         self.backend.send_report(self.report())
 
     def on_upstream_lost(self) -> None:
+        """R7: a timestamp is echoed only on the connection that brought it. The next primary has another clock."""
         self.upstream = None
+        self.stamp_us = 0
 
     def report(self) -> Report:
         report = Report(self.myself(), self.position())
@@ -390,13 +393,13 @@ class Quorum:
         member_id = report.sender.member_id
         if member_id == self.vote.member_id:
             return  # a copy of this node's disk, which would count twice
-        is_new: bool = member_id not in self.peers
-        self.peers[member_id] = Peer(report)
+        known = self.peers.get(member_id)
+        self.peers[member_id] = Peer(report, self.ticks if known is None else known.attached_at_tick)
         if self.state == LEADER and report.term > self.vote.term and self.is_of_group(report):
             self.backend.notice(f"A replica has seen term {int(report.term)}: a new election is needed")
             self.step_down()
         self.advance()
-        if is_new:
+        if known is None:
             self.backend.send_status(member_id, self.status())
 
     def on_acknowledgement(self, member_id: bytes, term: i64, offset: i64) -> None:
@@ -581,7 +584,7 @@ class Quorum:
     # -- as a leader --------------------------------------------------------------------------------------
 
     def lead(self, membership: Membership) -> None:
-        """R8: a term begins with an entry of its own, and nothing is served before that is committed."""
+        """A term begins with an entry of its own. Committing it commits the inherited log (R5)."""
         if self.state != PENDING:
             self.backend.start_writing()
         self.enter(LEADER)
@@ -601,7 +604,7 @@ class Quorum:
         self.membership = membership
         self.backend.append(membership)
         self.membership_offset = self.backend.log_offset()
-        self.lease_until_us = 0  # it was given by a majority of other members
+        self.lease_until_us = 0  # R9: it was given by a majority of other members
         if not self.is_serving:
             self.serves_from = self.membership_offset
 
@@ -673,45 +676,84 @@ class Quorum:
         return self.state == LEADER and self.committed >= self.membership_offset
 
     def change_members(self) -> None:
-        """Add a replica that has caught up, remove a member that was replaced, or record a new address."""
+        """Add a replica that has caught up, remove a member that has left, or record a new address."""
         membership = self.membership
         if membership is None or not self.may_change_members():
             return
         members = membership.members
-        present = [self.myself(), *[each.sender for each in self.attached_members()]]
-        for member in members:
-            if len(members) > MEMBERS_MIN and self.is_replaced(member, present):
-                self.backend.notice(f"Removing the former member at {member.address.decode()}")
-                self.set_members([each for each in members if each is not member])
-                return
+        present = {each.sender.member_id: each.sender for each in self.attached_members()}
+        present[self.vote.member_id] = self.myself()
+        absent = [each for each in members if each.member_id not in present]
         joining = self.next_to_join()
-        if joining is not None and len(members) < MEMBERS_MAX:
-            self.backend.notice(f"Adding the member at {joining.address.decode()}")
-            self.set_members([*members, joining])
+        if joining is not None and self.admit(joining, members, absent):
             return
-        current = {each.member_id: each for each in present if each.address}
-        updated = [current.get(each.member_id, each) for each in members]
-        if [each.encode() for each in updated] != [each.encode() for each in members]:
-            self.set_members(updated)
+        for member in absent:
+            if len(members) > MEMBERS_MIN and self.is_replaced(member, list(present.values())):
+                if self.may_shrink():
+                    self.backend.notice(f"Removing the former member at {member.address.decode()}")
+                    self.set_members([each for each in members if each is not member])
+                    return
+        for member in members:
+            now = present.get(member.member_id, member)
+            if now.address and (now.address != member.address or now.cluster_node != member.cluster_node):
+                self.set_members([now if each is member else each for each in members])
+                return
 
-    def is_replaced(self, member: Member, present: list[Member]) -> bool:
-        if any([each.member_id == member.member_id for each in present]):
-            return False
-        for each in present:
-            if each.address == member.address and self.is_member(each.member_id):
+    def admit(self, joining: Member, members: list[Member], absent: list[Member]) -> bool:
+        """Append the next entry towards making it a member; False if the group is full.
+
+        It replaces a member in two steps, by way of a vacancy, so the majority keeps its size. Adding it first would
+        make every commit depend on it: a second loss of the same disk would stop the group for good.
+        """
+        for member in absent:
+            if member.member_id.startswith(VACANT):
+                self.backend.notice(f"Adding the member at {joining.address.decode()}")
+                self.set_members([joining if each is member else each for each in members])
                 return True
-        return self.backend.has_left(member)
+        for member in absent:
+            if member.address == joining.address or self.backend.has_left(member):
+                self.backend.notice(f"Removing the former member at {member.address.decode()}")
+                vacancy = Member(VACANT + member.member_id[:32], member.address, member.cluster_node)
+                self.set_members([vacancy if each is member else each for each in members])
+                return True
+        if len(members) >= MEMBERS_MAX:
+            return False
+        self.backend.notice(f"Adding the member at {joining.address.decode()}")
+        self.set_members([*members, joining])
+        return True
+
+    def is_replaced(self, absent: Member, present: list[Member]) -> bool:
+        for each in present:
+            if each.address == absent.address and self.is_member(each.member_id):
+                return True
+        return self.backend.has_left(absent)
+
+    def may_shrink(self) -> bool:
+        """Whether the attached members could commit the removal of an absent one."""
+        membership = self.membership
+        assert membership is not None
+        attached: i64 = len(self.attached_members()) + int(self.is_member(self.vote.member_id))
+        return attached > (i64(len(membership.members)) - 1) // 2
 
     def next_to_join(self) -> Member | None:
         if not self.is_member(self.vote.member_id):
             return self.myself()
         for peer in self.peers.values():
             report = peer.report
-            if report.is_linked and self.is_of_group(report) and not self.is_member(report.sender.member_id):
+            if report.is_linked and not self.is_member(report.sender.member_id) and self.is_of_group(report):
                 # A member that is far behind would hold up commits as soon as another one fails.
                 if report.acknowledged >= max(self.membership_offset, self.committed_at_tick):
-                    return report.sender
+                    if not self.may_be_restart(peer):
+                        return report.sender
         return None
+
+    def may_be_restart(self, new: Peer) -> bool:
+        """Whether a peer with the same address has been silent since this one attached, and will time out."""
+        for peer in self.peers.values():
+            if peer is not new and peer.report.sender.address == new.report.sender.address:
+                if self.ticks - peer.silent_ticks <= new.attached_at_tick + REPEAT_TICKS:
+                    return True
+        return False
 
     def repeat_entry(self) -> None:
         """A replica that was switched on in the middle of the stream learns of the group from the next entry."""
@@ -737,6 +779,8 @@ class Quorum:
             raise CommandError(b"ERR A group needs three members: add another replica first")
         if not self.may_change_members():
             raise CommandError(b"TRYAGAIN The last change of members is not committed yet")
+        if not self.may_shrink():
+            raise CommandError(b"ERR No majority of the remaining members is attached")
         self.backend.notice(f"Removing the member at {named[0].address.decode()} (user request)")
         self.set_members([each for each in membership.members if each is not named[0]])
 

@@ -106,6 +106,7 @@ class QuorumService(QuorumHooks):
         self.may_adopt_from: Callable[[Report], bool] = any_replica
         self.when_changed: Callable[[], None] = no_listener  # the state, or whether it serves
         # As a primary
+        self.local_host: bytes = b""  # at which the last replica has reached this server
         self.controls: dict[bytes, Client] = {}  # the control connections, by member ID
         self.inbox: list[tuple[Client, Report | None, i64, i64]] = []  # a report, or a term and an offset
         # As a replica
@@ -244,6 +245,7 @@ class QuorumService(QuorumHooks):
         return self.machine.membership is not None
 
     def before_follow(self) -> None:
+        self.close_waiting_clients()
         self.machine.become_follower()
         self.close_channel()
         self.groupless_at_tick = -RECENT_TICKS
@@ -253,6 +255,7 @@ class QuorumService(QuorumHooks):
 
     def on_promoted(self) -> None:
         self.close_channel()
+        self.machine.address = self.own_address(self.local_host)  # replicas may be attached already
         self.machine.become_primary(self.machine.ticks - self.groupless_at_tick < RECENT_TICKS)
 
     def introduction(self) -> list[bytes]:
@@ -423,6 +426,17 @@ class QuorumService(QuorumHooks):
         if was_waiting and (is_refusing or not engine.server_flags.bits & GATE_NO_QUORUM):
             engine.pausing.retry_requests()
 
+    def close_waiting_clients(self) -> None:
+        """Requests that wait for this primary's election must not run on a replica, which would answer stale data.
+
+        A cluster node redirects them.
+        """
+        engine = self.engine
+        if engine.server_flags.bits & GATE_NO_QUORUM and engine.backends.cluster is None:
+            for client in [*engine.pausing.clients, *engine.pausing.released]:
+                if not client.flags & GATE_NO_DATA:
+                    client.transport.close()
+
     def problem(self) -> bytes:
         """Why this primary does not serve."""
         machine = self.machine
@@ -453,7 +467,8 @@ class QuorumService(QuorumHooks):
             sender.address = as_word(client.address.rpartition(b":")[0]) + sender.address
         if not client.quorum_member:
             client.no_evict = True
-            self.machine.address = self.own_address(client.local_address.rpartition(b":")[0])
+            self.local_host = client.local_address.rpartition(b":")[0]
+            self.machine.address = self.own_address(self.local_host)
             self.start_timer()
         client.quorum_member = sender.member_id
         self.inbox.append((client, report, 0, 0))
