@@ -120,7 +120,7 @@ distclean: clean ## remove .venv too
 	rm -rf $(VENV)
 
 ##@ Simulators
-.PHONY: crash replication sentinels clusters scale
+.PHONY: crash replication quorums sentinels clusters scale
 
 crash: setup $(STAMPS)/test-tools ## load every state that a power failure can leave, fail every file operation; STATES=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
@@ -128,6 +128,9 @@ crash: setup $(STAMPS)/test-tools ## load every state that a power failure can l
 replication: setup $(STAMPS)/test-tools ## simulate replication under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
 	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m sim.replication.campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --broken)
+
+quorums: setup $(STAMPS)/test-tools ## simulate durability quorum under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
+	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.quorum.campaign --seeds $(if $(filter file,$(origin SEEDS)),20000,$(SEEDS)) $(ARGS)
 
 sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels under faults, and catch their mutants; SEEDS=... ARGS="--seed 17"
 	@PYTHONPATH=tests $(BIN)/python -m sim.sentinel.campaign --seeds $(SEEDS) $(ARGS)

@@ -240,9 +240,7 @@ class Hooks(EngineHooks):
         return self.node.world.random.randbytes(count)
 
     def before_flush(self) -> None:
-        self.node.persistence.before_flush()
-        if self.node.replicas.stream.backlog is not None:
-            self.node.replication.before_flush()
+        self.node.replication.write_and_replicate()
 
 
 class Story(BugsKept):

@@ -1,0 +1,53 @@
+"""`durability quorum` in the simulator: a small part of what `make quorums` runs, and every mutant."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from gossamer.replication.quorum.messages import Membership
+from sim.quorum.mutants import MUTANTS
+from sim.quorum.scenes import Scene, process
+
+ROOT = Path(__file__).parents[3]
+
+
+def campaign(*options):
+    """On the sources in both build modes, because mutants are made from them."""
+    path = os.pathsep.join([str(ROOT / "src"), str(ROOT / "tests")])
+    environment = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": path}
+    command = [sys.executable, "-m", "sim.quorum.campaign", "--parallel", "1", *options]
+    run = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=900, check=False)
+    assert run.returncode == 0, run.stdout + run.stderr
+    return run.stdout
+
+
+def test_the_shipped_code_holds_and_every_mutant_is_exposed():
+    output = campaign("--seeds", "150", "--stack-seeds", "10", "--scene-seeds", "1")
+    assert "150 of 150 modelled worlds hold" in output
+    assert "10 of 10 worlds of whole servers hold" in output
+    assert f"{len(MUTANTS)} of {len(MUTANTS)} " in output
+
+
+def test_every_rule_of_the_design_has_a_mutant():
+    lines = (ROOT / "docs/design/quorum.md").read_text().splitlines()
+    rules = {line.split()[1] for line in lines if line.startswith("| R") and line[3].isdigit()}
+    assert rules == {name.split()[0] for name in MUTANTS if name[1].isdigit()}
+
+
+def test_a_seed_is_a_history():
+    first, second = (campaign("--seed", "3", "--world", "stack") for _ in range(2))
+    assert first == second
+    assert "serving" in first
+
+
+def test_a_log_restored_from_an_earlier_term_forgets_the_commit_offset():
+    """Else replicas without the directive would be sent its end, which the later term has overwritten."""
+    scene = Scene(0)
+    a, b, c = scene.group()
+    scene.promote(b, a, c)
+    machine = process(c).machine
+    later = machine.membership
+    assert machine.committed > 0
+    machine.apply(Membership(later.group, later.term - 1, later.members, later.origin))
+    assert machine.committed == 0

@@ -1,0 +1,131 @@
+"""The evidence for `durability quorum`: random worlds, scripted scenes, and the mutants that they must expose.
+
+    PYTHONPATH=src:tests python -m sim.quorum.campaign                          everything
+    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17                one modelled world, event by event
+    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17 --world stack  one of whole servers, or a scene
+    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 0 --mutant "R3 resumes as the leader"
+
+Owns the figures and tables. The checks are in `history.py`, `run.py` and `stack_run.py`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import time
+from collections import Counter
+from concurrent.futures import Executor, ProcessPoolExecutor
+
+from gossamer.base import build
+from sim.quorum.mutants import MUTANTS
+from sim.quorum.network import Network
+from sim.quorum.run import Run
+from sim.quorum.scenes import SCENES, play
+from sim.quorum.stack_run import StackRun
+from sim.quorum.stack_scenes import STACK_SCENES, play_stack
+from sim.simulation import Detection, detect, patched, print_detections
+
+MUTANT_SEEDS = 20  # of its scene
+BATCH = 25
+
+
+def run_world(kind: str, seed: int) -> Network:
+    """`kind` is "model", "stack" or the name of a scene."""
+    if kind in ("model", "stack"):
+        return Run(seed).world if kind == "model" else StackRun(seed).world
+    return play(kind, seed) if kind in SCENES else play_stack(kind, seed)
+
+
+def run_batch(job: tuple[str, range]) -> tuple[Counter[str], list[str]]:
+    kind, seeds = job
+    counts: Counter[str] = Counter()
+    problems = []
+    for seed in seeds:
+        try:
+            world = run_world(kind, seed)
+        except Exception as error:
+            error.add_note(f"replay: --world {kind} --seed {seed}")
+            raise
+        counts.update(world.counts)
+        problems += [f"--world {kind} --seed {seed}: {text}" for text in world.history.violations[:1]]
+    return counts, problems
+
+
+def run_all(pool: Executor, title: str, kinds: list[str], seeds: range) -> list[str]:
+    started = time.monotonic()
+    jobs = [(kind, seeds[start : start + BATCH]) for kind in kinds for start in range(0, len(seeds), BATCH)]
+    counts: Counter[str] = Counter()
+    problems: list[str] = []
+    for some, failed in pool.map(run_batch, jobs):
+        counts += some
+        problems += failed
+        for line in failed:
+            print("VIOLATION", line, flush=True)
+    total = len(kinds) * len(seeds)
+    print(f"{total - len(problems):,} of {total:,} {title} hold ({time.monotonic() - started:.0f} s)")
+    for name in sorted(counts) if len(kinds) == 1 else []:
+        print(f"  {counts[name]:>12,} {name}", flush=True)
+    return problems
+
+
+def expose(name: str) -> Detection:
+    """A mutant of a safety rule counts as exposed only by a safety violation."""
+    kind, patches = MUTANTS[name]
+    is_safety_rule = name[1].isdigit()
+
+    def violations_of(seed: int) -> list[str]:
+        found = run_world(kind, seed).history.violations
+        return [text for text in found if not (is_safety_rule and text.startswith("no service"))]
+
+    with patched(patches):
+        return detect(name, range(MUTANT_SEEDS), violations_of)
+
+
+def replay(kind: str, seed: int, mutant: str | None) -> int:
+    scene, patches = MUTANTS[mutant] if mutant else ("model", [])
+    with patched(patches):
+        world = run_world(kind or scene, seed)
+    for when_ms, text in world.story:
+        print(f"{when_ms / 1000:9.3f}  {text}")
+    for text in world.history.violations:
+        print("VIOLATION", text)
+    return 1 if world.history.violations else 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Simulate durability quorum under faults.")
+    parser.add_argument("--seeds", type=int, default=20_000, help="of the modelled world")
+    parser.add_argument("--stack-seeds", type=int, help="of whole servers; default: a fiftieth of --seeds")
+    parser.add_argument("--scene-seeds", type=int, default=10, help="of each scene")
+    parser.add_argument("--first", type=int, default=0, help="the first seed")
+    parser.add_argument("--no-mutants", action="store_true")
+    parser.add_argument("--seed", type=int, help="replay one world")
+    worlds = ["model", "stack", *SCENES, *STACK_SCENES]
+    parser.add_argument("--world", choices=worlds, metavar="model|stack|SCENE", help="with --seed")
+    parser.add_argument("--mutant", choices=list(MUTANTS), metavar="NAME", help="with --seed")
+    parser.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
+    options = parser.parse_args()
+    if build.compiled() and (options.mutant or (options.seed is None and not options.no_mutants)):
+        parser.error("mutants are made from the sources: use PYTHONPATH=src:tests, or --no-mutants")
+    if os.environ.get("PYTHONHASHSEED") != "0":  # the order of keys in a snapshot follows from their hashes
+        module = [sys.executable, "-m", "sim.quorum.campaign", *sys.argv[1:]]
+        os.execve(sys.executable, module, {**os.environ, "PYTHONHASHSEED": "0"})
+    if options.seed is not None:
+        return replay(options.world, options.seed, options.mutant)
+    stack_seeds = options.seeds // 50 if options.stack_seeds is None else options.stack_seeds
+    problems: list[str] = []
+    with ProcessPoolExecutor(options.parallel) as pool:
+        for title, kinds, count in (
+            ("modelled worlds", ["model"], options.seeds),
+            ("worlds of whole servers", ["stack"], stack_seeds),
+            ("scenes", [*SCENES, *STACK_SCENES], options.scene_seeds),
+        ):
+            problems += run_all(pool, title, kinds, range(options.first, options.first + count))
+        if not options.no_mutants:
+            problems += print_detections(list(pool.map(expose, MUTANTS)), MUTANT_SEEDS)
+    return 1 if problems else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
