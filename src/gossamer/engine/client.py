@@ -34,7 +34,9 @@ CLIENT_LARGE_REQUEST: Final = 1 << 8  # its input may contain a request for the 
 
 CLIENT_CAPA_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIRECT
 CLIENT_ASKING: Final = 1 << 9  # ASKING applies to its next command
-GATE_NO_DATA: Final = 1 << 17  # durability quorum: it has not accessed data yet, so its replies need not wait
+CLIENT_NO_DATA_ACCESS: Final = (
+    1 << 17
+)  # durability quorum: it has not accessed data yet, so its replies need not wait
 
 REPLY_ON: Final = 0
 REPLY_OFF: Final = 1

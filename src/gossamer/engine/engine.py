@@ -30,9 +30,9 @@ from gossamer.engine.access.users import Acl
 from gossamer.engine.client import (
     CLIENT_LARGE_REQUEST,
     CLIENT_MULTI,
+    CLIENT_NO_DATA_ACCESS,
     CLIENT_NO_TOUCH,
     CLIENT_REPLY_SUPPRESSED,
-    GATE_NO_DATA,
     REPLY_SKIP,
     REPLY_SKIPPING,
     Client,
@@ -201,7 +201,7 @@ class Engine:
         self.next_client_id += 1
         act_as_default(self.acl, client)
         if self.reply_hold.is_on:
-            client.flags |= GATE_NO_DATA
+            client.flags |= CLIENT_NO_DATA_ACCESS
         self.clients[client.client_id] = client
         return client
 

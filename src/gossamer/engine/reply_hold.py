@@ -5,8 +5,8 @@ offset and the time. It is sent when that offset is committed and the primary's 
 
 Must not know how offsets are committed: replication/quorum/ calls `release`, `start_serving` and `stop_serving`.
 
-Invariant: a client that has only sent administrative commands (GATE_NO_DATA) never waits, so monitors, Sentinels and
-replicas reach a primary that has no majority.
+Invariant: a client that has only sent administrative commands (CLIENT_NO_DATA_ACCESS) never waits, so monitors,
+Sentinels and replicas reach a primary that has no majority.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.commands.table import BLOCKING, READONLY, WRITE, Command
-from gossamer.engine.client import GATE_NO_DATA, Client, LoopState
+from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client, LoopState
 from gossamer.engine.dispatch.effects import Effects
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.scripts.run import RUNNING_SCRIPTS
@@ -78,7 +78,7 @@ class ReplyHold:
         self.is_serving: bool = False
         self.suspends_expiry: bool = False
         self.refusal: bytes | None = (
-            None  # under GATE_NO_QUORUM: the error for data commands; None: they wait
+            None  # under SERVER_NO_QUORUM: the error for data commands; None: they wait
         )
         self.fails_ping: bool = False
         self.committed: i64 = 0
@@ -87,7 +87,7 @@ class ReplyHold:
 
     def classify(self, client: Client, command: Command) -> None:
         if accesses_data(command) or command.full_name in LISTENING_COMMANDS:
-            client.set_flag(GATE_NO_DATA, False)
+            client.set_flag(CLIENT_NO_DATA_ACCESS, False)
 
     def needed_offset(self) -> i64:
         """The offset that must be committed first. A slow script may have notified subscribers of writes that are
@@ -99,7 +99,12 @@ class ReplyHold:
         """Whether the client's current output must be held back."""
         if client.uncommitted_bytes != 0:
             return True
-        if not self.is_serving or client.flags & GATE_NO_DATA or client.is_replica or client.debug_mode:
+        if (
+            not self.is_serving
+            or client.flags & CLIENT_NO_DATA_ACCESS
+            or client.is_replica
+            or client.debug_mode
+        ):
             return False
         return (
             self.needed_offset() > self.committed

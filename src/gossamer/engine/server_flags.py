@@ -22,8 +22,8 @@ SERVER_GUARDED: Final = 1 << 16  # safe-start-guard: replicas may have newer dat
 # The last command came from a NO-TOUCH client, so the mode must be reset for the next one.
 SERVER_NO_TOUCH: Final = 1 << 17
 SERVER_SLOT_STATS: Final = 1 << 18  # cluster-slot-stats-enabled: requests are counted by slot
-GATE_OUTDATED: Final = 1 << 24  # with SERVER_GUARDED: a replica has newer data, so PING fails too
-GATE_NO_QUORUM: Final = 1 << 28  # durability quorum: data commands wait or are refused
+SERVER_OUTDATED: Final = 1 << 24  # with SERVER_GUARDED: a replica has newer data, so PING fails too
+SERVER_NO_QUORUM: Final = 1 << 28  # durability quorum: data commands wait or are refused
 
 REJECTING_WRITES: Final = SERVER_DISK_ERROR | SERVER_GUARDED | SERVER_TOO_FEW_REPLICAS | SERVER_READ_ONLY
 REJECTING_REQUESTS: Final = (

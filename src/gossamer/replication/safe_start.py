@@ -23,7 +23,7 @@ from gossamer.base.event_log import EventLog
 from gossamer.engine.clients.pausing import BY_SAFE_START
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields
-from gossamer.engine.server_flags import GATE_OUTDATED, SERVER_GUARDED, SERVER_LOADING
+from gossamer.engine.server_flags import SERVER_GUARDED, SERVER_LOADING, SERVER_OUTDATED
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import OFFSET_MAX, is_replication_id
 from gossamer.replication.replica import Replica
@@ -108,7 +108,7 @@ class SafeStart:
         self.waiting = waiting
         self.holding = holding
         self.engine.server_flags.set(SERVER_GUARDED, waiting or holding)
-        self.engine.server_flags.set(GATE_OUTDATED, holding)
+        self.engine.server_flags.set(SERVER_OUTDATED, holding)
         self.engine.pausing.release_writes(BY_SAFE_START)
 
     # -- replicas -----------------------------------------------------------------------------------------

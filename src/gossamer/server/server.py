@@ -21,7 +21,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.info import EngineInfo
-from gossamer.engine.server_flags import GATE_NO_QUORUM, SERVER_BUSY, SERVER_LOADING
+from gossamer.engine.server_flags import SERVER_BUSY, SERVER_LOADING, SERVER_NO_QUORUM
 from gossamer.keyspace.eviction import Evictor
 from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import LoadingFailed, Persistence
@@ -239,7 +239,7 @@ class Server:
         engine = self.engine
         if engine.is_replica and (self.config.settings.replica_ignore_maxmemory or engine.reply_hold.is_on):
             return True
-        if self.engine.server_flags.bits & (SERVER_BUSY | SERVER_LOADING | GATE_NO_QUORUM):
+        if self.engine.server_flags.bits & (SERVER_BUSY | SERVER_LOADING | SERVER_NO_QUORUM):
             return True  # a script is atomic, and a file that is being replayed still needs its keys
         used: i64 = self.memory.counted_for_eviction_bytes()
         if used > self.engine.limits.maxmemory_bytes and self.engine.scripts.running is None:

@@ -26,7 +26,7 @@ from gossamer.cluster.slot_commands import core_of, router_of, slot_argument
 from gossamer.cluster.wire import ID_BYTES
 from gossamer.commands.arguments import integer_argument
 from gossamer.engine.engine import Caller
-from gossamer.engine.server_flags import GATE_NO_QUORUM
+from gossamer.engine.server_flags import SERVER_NO_QUORUM
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.resp.errors import SYNTAX
 
@@ -87,7 +87,7 @@ def check_leading(client: Caller) -> None:
     """The requests of a source pass no admission, so they could write to a node that is not elected."""
     engine = client.engine
     group = core_of(client).group
-    if engine.server_flags.bits & GATE_NO_QUORUM and not engine.reply_hold.is_serving:
+    if engine.server_flags.bits & SERVER_NO_QUORUM and not engine.reply_hold.is_serving:
         raise CommandError(NOT_ELECTED)
     if group.exists() and not group.is_leading():
         raise CommandError(NOT_ELECTED)

@@ -25,8 +25,8 @@ from gossamer.engine.client import (
     CLIENT_CAPA_REDIRECT,
     CLIENT_CLOSING,
     CLIENT_NEEDS_AUTH,
+    CLIENT_NO_DATA_ACCESS,
     CLIENT_PUBSUB,
-    GATE_NO_DATA,
     Client,
 )
 from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
@@ -38,14 +38,14 @@ from gossamer.engine.interfaces import Backends
 from gossamer.engine.reply_hold import ReplyHold, accesses_data
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.server_flags import (
-    GATE_NO_QUORUM,
-    GATE_OUTDATED,
     SERVER_ASYNC_LOADING,
     SERVER_BUSY,
     SERVER_DISK_ERROR,
     SERVER_GUARDED,
     SERVER_LOADING,
     SERVER_MAXMEMORY,
+    SERVER_NO_QUORUM,
+    SERVER_OUTDATED,
     SERVER_PAUSED,
     SERVER_READ_ONLY,
     SERVER_STALE,
@@ -168,13 +168,13 @@ class Admission:
     def quorum_verdict(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """PAUSED or an error, if `durability quorum` does not let the request run now."""
         hold = self.reply_hold
-        if client.flags & GATE_NO_DATA:
+        if client.flags & CLIENT_NO_DATA_ACCESS:
             hold.classify(client, command)
         queued = client.queued if command.name == b"exec" else None
         if queued is not None and client.queued_flags & ADMIN and self.changes_role_and_writes(queued):
             # Its writes would be in the data set and the AOF, but not in the replication stream.
             return for_command(command, ROLE_CHANGE_WITH_DATA)
-        if not self.server_flags.bits & GATE_NO_QUORUM:
+        if not self.server_flags.bits & SERVER_NO_QUORUM:
             return None
         if command.name == b"ping" and hold.fails_ping:
             return hold.refusal
@@ -255,12 +255,12 @@ class Admission:
             return OUT_OF_MEMORY
         against: i64 = self.server_flags.refusing(flags)
         if command.name == b"ping":  # so that health checks see that writes would fail
-            against |= self.server_flags.bits & (SERVER_DISK_ERROR | GATE_OUTDATED)
+            against |= self.server_flags.bits & (SERVER_DISK_ERROR | SERVER_OUTDATED)
         if against & SERVER_DISK_ERROR:
             refusal = self.backends.hooks.disk_error()
             if refusal is not None:
                 return refusal
-        if against & (SERVER_GUARDED | GATE_OUTDATED):
+        if against & (SERVER_GUARDED | SERVER_OUTDATED):
             return GUARDED
         if against & SERVER_TOO_FEW_REPLICAS:
             return TOO_FEW_REPLICAS

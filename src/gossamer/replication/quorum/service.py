@@ -13,9 +13,9 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError, ConfigError
 from gossamer.base.event_log import EventLog
-from gossamer.engine.client import GATE_NO_DATA, Client
+from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.server_flags import GATE_NO_QUORUM, SERVER_LOADING
+from gossamer.engine.server_flags import SERVER_LOADING, SERVER_NO_QUORUM
 from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
@@ -214,7 +214,7 @@ class QuorumService(QuorumHooks):
         self.engine.reply_hold.is_on = True
         for client in self.engine.clients.values():
             if client.last_command is None:
-                client.set_flag(GATE_NO_DATA, True)
+                client.set_flag(CLIENT_NO_DATA_ACCESS, True)
         aof = self.persistence.aof
         aof.batch_header = self.batch_header
         aof.follow()
@@ -386,7 +386,7 @@ class QuorumService(QuorumHooks):
             closed: i64 = hold.stop_serving(list(engine.clients.values()))
             if closed:
                 self.events.notice(f"Closed {int(closed)} clients whose replies no majority has confirmed")
-        if not engine.server_flags.bits & GATE_NO_QUORUM or self.is_congested:
+        if not engine.server_flags.bits & SERVER_NO_QUORUM or self.is_congested:
             self.waiting_ticks = 0
         self.is_congested = False
         if machine.membership is not None:
@@ -408,13 +408,13 @@ class QuorumService(QuorumHooks):
             machine.state == CANDIDATE or machine.state == LEADER
         ) and not machine.is_serving
         is_refusing: bool = is_unavailable and (machine.is_stalled or self.waiting_ticks >= TIMEOUT_TICKS)
-        was_waiting: bool = engine.server_flags.bits & GATE_NO_QUORUM != 0 and hold.refusal is None
+        was_waiting: bool = engine.server_flags.bits & SERVER_NO_QUORUM != 0 and hold.refusal is None
         refusal: bytes | None = None
         if is_refusing:
             code = b"NOREPLICAS " if engine.backends.cluster is None else b"CLUSTERDOWN "
             refusal = code + b"No quorum: " + self.problem()
             for client in list(engine.blocking.blocked_keys.clients.values()):
-                if not client.flags & GATE_NO_DATA:
+                if not client.flags & CLIENT_NO_DATA_ACCESS:
                     engine.blocking.end(client, refusal)  # a timeout would claim that there was nothing
         hold.refusal = refusal
         hold.has_group = self.has_group()
@@ -422,8 +422,8 @@ class QuorumService(QuorumHooks):
         hold.fails_ping = (
             is_refusing and engine.backends.cluster is None and (machine.is_stalled or machine.has_conflict())
         )
-        engine.server_flags.set(GATE_NO_QUORUM, is_unavailable or self.is_congested)
-        if was_waiting and (is_refusing or not engine.server_flags.bits & GATE_NO_QUORUM):
+        engine.server_flags.set(SERVER_NO_QUORUM, is_unavailable or self.is_congested)
+        if was_waiting and (is_refusing or not engine.server_flags.bits & SERVER_NO_QUORUM):
             engine.pausing.retry_requests()
 
     def close_waiting_clients(self) -> None:
@@ -432,9 +432,9 @@ class QuorumService(QuorumHooks):
         A cluster node redirects them.
         """
         engine = self.engine
-        if engine.server_flags.bits & GATE_NO_QUORUM and engine.backends.cluster is None:
+        if engine.server_flags.bits & SERVER_NO_QUORUM and engine.backends.cluster is None:
             for client in [*engine.pausing.clients, *engine.pausing.released]:
-                if not client.flags & GATE_NO_DATA:
+                if not client.flags & CLIENT_NO_DATA_ACCESS:
                     client.transport.close()
 
     def problem(self) -> bytes:
