@@ -74,10 +74,12 @@ help: ## list the targets
 
 setup: $(STAMPS)/installed ## make .venv with the gossamer command in it, hot modules compiled
 
-up: setup ## start a server on port 6379 (PORT=...) that keeps its data in ./data (DATA=...); a cluster: CLUSTER=3 REPLICAS=1
+up: setup ## start a server on port 6379 (PORT=...) that keeps its data in ./data (DATA=...); a cluster: CLUSTER=3 REPLICAS=2 DURABILITY=quorum
 ifdef CLUSTER
 	@$(BIN)/gossamer cluster up --shards $(CLUSTER) --replicas $(or $(REPLICAS),0) --dir $(DATA)/cluster \
-		--port $(if $(filter file,$(origin PORT)),7000,$(PORT))
+		--port $(if $(filter file,$(origin PORT)),7000,$(PORT)) $(if $(DURABILITY),--durability $(DURABILITY))
+else ifdef DURABILITY
+	$(error DURABILITY needs a cluster, such as CLUSTER=3 REPLICAS=2)
 else
 	@BIN=$(BIN) tools/up $(PORT) $(DATA)
 endif

@@ -52,6 +52,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} refuses connections: maxclients is reached"
+      - alert: RedisQuorumNotServing # without a majority, or before two replicas have the directive
+        expr: redis_quorum_serving == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} has durability quorum, but no majority confirms its writes"
+      - alert: RedisQuorumAtRisk
+        expr: redis_quorum_failures_tolerated == 0 and redis_quorum_serving == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "One more failure stops writes to {{ $labels.node }}"
+      - alert: RedisQuorumMemberAbsent
+        expr: redis_quorum_members - redis_quorum_members_online > 0 and redis_quorum_failures_tolerated > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} members of the quorum of {{ $labels.node }} confirm no writes"
+      - alert: RedisQuorumCommitsSlow
+        expr: redis_quorum_commit_lag_seconds > 0.5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replies of {{ $labels.node }} wait {{ $value | humanizeDuration }} for their commit"
       - alert: RedisMonitorCritical
         expr: redis_alert{severity="critical"} == 1
         for: 1m

@@ -29,6 +29,7 @@ def exported() -> set[str]:
     """The names in an exposition of a primary with everything, its replica, and an alert."""
     fields = dict.fromkeys([*GAUGES, *COUNTERS], "1")
     fields |= {"db0": "keys=1,expires=0,avg_ttl=0", "cmdstat_get": "calls=1,usec=1", "role": "master"}
+    fields |= {"quorum_state": "serving", "quorum_commit_lag_ms": "0"}
     fields["slave0"] = "ip=1.1.1.1,port=1,state=online,offset=0,lag=0"
     primary = NodeSample("a:1", "s", 1, fields=fields)
     replica = NodeSample("b:1", "s", 1, REPLICA, fields={"role": "slave", "slave_repl_offset": "0"})

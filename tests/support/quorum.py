@@ -1,7 +1,9 @@
 """A primary and its replicas with `durability quorum`, as real processes."""
 
+import itertools
 import shutil
-from contextlib import ExitStack
+import threading
+from contextlib import ExitStack, suppress
 
 from support.servers import ServerProcess, wait_until
 
@@ -69,3 +71,40 @@ class Servers(ExitStack):
         replicas = [self.start(options, primary) for _ in range(members - 1)]
         await_group(primary, members)
         return [primary, *replicas]
+
+
+class Writer(threading.Thread):
+    """Adds numbers to a set on whichever server accepts them, and remembers those that were acknowledged."""
+
+    def __init__(self, servers, key="numbers"):
+        super().__init__(daemon=True)
+        self.servers, self.key = list(servers), key
+        self.acknowledged = set()
+        self.stopping = threading.Event()
+
+    def run(self):
+        numbers = itertools.count()
+        for server in itertools.cycle(self.servers):
+            with suppress(OSError), server.client() as client:
+                while not self.stopping.wait(0.01):
+                    if client.call("SADD", self.key, number := next(numbers)).is_error:
+                        break
+                    self.acknowledged.add(number)
+            if self.stopping.wait(0.01):
+                return
+
+    def await_more(self):
+        count = len(self.acknowledged)
+        wait_until(lambda: len(self.acknowledged) > count + 5, 60, "writes")
+
+    def __enter__(self):
+        self.start()
+        self.await_more()
+        return self
+
+    def __exit__(self, *_):
+        self.stopping.set()
+        self.join()
+
+    def lost_on(self, server):
+        return self.acknowledged - set(map(int, call(server, "SMEMBERS", self.key)))

@@ -12,6 +12,7 @@ from functools import cached_property
 
 from support.clusters import ClusterOfProcesses
 from support.manager import run_tool
+from support.quorum import QUORUM, await_fields, await_group
 from support.servers import ServerAbsent, ServerProcess, can_bind, free_port, program_of, wait_until
 
 # Lines that change something. <...> marks the target that they write to.
@@ -27,6 +28,8 @@ WRITING = [
     "keys expire <{cluster}> k* --in 1w --yes",
     "failover <{pair}> --yes",
     "failover <{replicated}> --step-down --yes",
+    "quorum remove <{quorum_of_four}> {stopped_member} --yes",
+    "quorum force <{survivor}> --yes",
     "backup {pair} {store} --keep last=1",
     "backup {replicated} new --scan",
     "backup follow {primary} new",
@@ -67,6 +70,7 @@ READING = [
     "doctor {cluster} {pair}",
     "config get {cluster} hz",
     "config diff {pair}",
+    "quorum status {quorum_of_four}",
     "keys count {primary} k*",
     "backup check {pair} .",
     "rdb diff {dump} {primary}",
@@ -109,7 +113,15 @@ class Server(ServerProcess):
     def state(self):
         if not self.answers():
             return None
-        wanted = (b"run_id", b"role", b"master_port", b"rdb_changes", b"cluster_enabled")
+        wanted = (
+            b"run_id",
+            b"role",
+            b"master_port",
+            b"rdb_changes",
+            b"cluster_enabled",
+            b"quorum_group",
+            b"quorum_members:",
+        )
         info = [line for line in self.call("INFO").splitlines() if line.startswith(wanted)]
         nodes = self.call("CLUSTER", "NODES").splitlines() if b"cluster_enabled:1" in info else []
         settings = self.call("CONFIG", "GET", "*")
@@ -217,6 +229,28 @@ class Stage(ExitStack):
     @cached_property
     def replicated(self):
         return self.start_cluster(1, 1)
+
+    @cached_property
+    def quorum_of_four(self):
+        self.kind = "gossamer"
+        primary = self.start(*QUORUM)
+        for _ in range(3):
+            self.start(*QUORUM, "--replicaof", "127.0.0.1", str(primary.port))
+        await_group(primary, 4)
+        return self.fill(primary, 3)
+
+    @property
+    def stopped_member(self):
+        self.servers[-1].crash()
+        await_fields(self.quorum_of_four, quorum_members_online=3)
+        return self.servers[-1]
+
+    @property
+    def survivor(self):
+        assert self.quorum_of_four
+        for server in self.servers[:-1]:
+            server.crash()
+        return self.servers[-1]
 
     @property
     def last_id(self):

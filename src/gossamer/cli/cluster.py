@@ -255,7 +255,7 @@ SUBCOMMANDS: Final = (
         "create HOST:PORT...",
         "create a cluster from empty nodes",
         create,
-        [option.REPLICAS, option.ZONES, WAIT, option.JOURNAL],
+        [option.REPLICAS, option.DURABILITY, option.ZONES, WAIT, option.JOURNAL],
         "10.0.0.1:7000 10.0.0.2:7000 10.0.0.3:7000",
     ),
     declare(
@@ -277,7 +277,7 @@ SUBCOMMANDS: Final = (
         "del-node HOST:PORT ID",
         "remove and reset a node that has no slots",
         del_node,
-        [option.JOURNAL],
+        [WAIT, option.JOURNAL],
         "10.0.0.1:7000 $NODE_ID",
     ),
     declare(

@@ -40,6 +40,11 @@ JOURNAL: Final = Option(
 REPLICAS: Final = Option(
     "--replicas", type=number, metavar="N", help="replicas for each primary (default: 0)", harmless=True
 )
+DURABILITY: Final = Option(
+    "--durability",
+    choices=("async", "quorum"),
+    help="quorum: a failover loses no acknowledged write; needs --replicas 2 or more",
+)
 SHARDS: Final = Option("--shards", type=positive, default=3, metavar="N", help="primaries (default: 3)")
 ZONES: Final = Option(
     "--zones",
@@ -229,6 +234,7 @@ DIRECTORY: Final = Option(
 UP: Final = (
     SHARDS,
     REPLICAS,
+    DURABILITY,
     Option("--port", type=positive, default=7000, help="the first port (default: 7000)"),
     DIRECTORY,
     Option(

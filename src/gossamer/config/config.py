@@ -115,6 +115,7 @@ class Config:
         self.compat: Compat = compat
         self.backend: ConfigBackend = backend if backend is not None else ConfigBackend()
         self.config_file: bytes = b""
+        self.saved_durability: bytes = b""  # the value at the start, or at the last CONFIG REWRITE
         self.directives: list[Directive] = directives_of(compat)
         self.names: dict[str, Directive] = {}
         self.values: dict[str, object] = {}

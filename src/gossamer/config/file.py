@@ -328,6 +328,7 @@ def rewrite(config: Config, everything: bool = False) -> None:
         old = b""
     content = rewritten(config, old, everything)
     config.backend.replace_file(config.config_file, content)
+    config.saved_durability = config.settings.durability
 
 
 def rewritten(config: Config, old: bytes, everything: bool = False) -> bytes:

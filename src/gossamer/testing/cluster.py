@@ -55,7 +55,7 @@ class ClusterNode(Node):
         server = self.running().server
         if server.cluster is None or not server.cluster.state.is_ok:
             return False
-        return self.is_primary or server.replication.link.state == CONNECTED
+        return (self.is_primary or server.replication.link.state == CONNECTED) and self.is_in_quorum()
 
 
 class Cluster(Topology):
@@ -78,7 +78,7 @@ class Cluster(Topology):
         """
         if shards < 1 or replicas < 0:
             raise ValueError("a cluster needs at least one shard, and replicas= must not be negative")
-        super().__init__(seed, real_time, options)
+        super().__init__(seed, real_time, options, replicas)
         self.shards = shards
         for number in range(shards * (replicas + 1)):
             port = self.world.ports.reserve_port()
@@ -158,7 +158,7 @@ class Cluster(Topology):
         """Whether all responsive nodes agree on every slot's owner, and that owner is running."""
         responsive = self.answering(self.nodes)
         responsive = [node for node in responsive if not self.is_cut_off(node)] or responsive
-        names = {node.node_id.encode() for node in responsive if node.is_primary}
+        names = {node.node_id.encode() for node in responsive if node.is_primary and node.is_in_quorum()}
         for node in responsive:
             cluster = node.running().server.cluster
             if cluster is None or not cluster.state.is_ok:

@@ -56,6 +56,8 @@ class Options:
         self.port = int(given.pop("port", 0))
         self.dir: str | None = given.pop("dir", None) or None
         self.directives: dict[str, Value] = {**DEFAULTS, **given}
+        if self.has_quorum():
+            self.directives.setdefault("appendonly", True)
         self.refuse(("daemonize", "loadmodule"), "is not available in the test kit")
         if tls is not None and not is_certificate(tls):
             raise ValueError(
@@ -64,7 +66,15 @@ class Options:
         if replicas < 0 or (replicas and tls is not None):
             raise ValueError("replicas= must not be negative, and cannot be combined with tls=")
         if replicas:
+            self.check_replicas(replicas)
             self.allow_replication()
+
+    def has_quorum(self) -> bool:
+        return self.text("durability").lower() == "quorum"
+
+    def check_replicas(self, replicas: int) -> None:
+        if self.has_quorum() and replicas < 2:
+            raise ValueError('durability="quorum" needs replicas=2 or more')
 
     def text(self, name: str, default: str = "") -> str:
         return spelled(self.directives.get(name, default)).decode("utf-8", "surrogateescape")

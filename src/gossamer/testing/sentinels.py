@@ -69,7 +69,7 @@ class SentinelGroup(Topology):
         """`service`: the Sentinels' name for the primary. All other options are those of the servers."""
         if sentinels < 1 or replicas < 0:
             raise ValueError("a group needs at least one Sentinel, and replicas= must not be negative")
-        super().__init__(seed, real_time, options)
+        super().__init__(seed, real_time, options, replicas)
         self.service = service
         self.servers = [
             Node(self.world, self.world.ports.reserve_port(), **self.options) for _ in range(replicas + 1)
@@ -136,7 +136,7 @@ class SentinelGroup(Topology):
         servers = [node for node in nodes if node in self.servers]
         ports = {self.named_by(sentinel) for sentinel in running}
         primary = next((server for server in servers if {server.port} == ports), None)
-        if primary is None or not primary.is_primary:
+        if primary is None or not primary.is_primary or not all(server.is_in_quorum() for server in servers):
             return False
         for replica in servers:
             if replica is primary:

@@ -18,6 +18,7 @@ from gossamer.base.errors import CommandError
 from gossamer.config.config import SetError
 from gossamer.engine.interfaces import DebuggerBackend
 from gossamer.replication.primary_link import CONNECTED
+from gossamer.replication.quorum.messages import FOLLOWER, OFF, PENDING
 from gossamer.testing.clock import TestClock
 from gossamer.testing.directives import NEED_A_PROCESS, OF_ONE_SERVER, Options, Value
 from gossamer.testing.faults import Fault, commands_named
@@ -123,11 +124,24 @@ class Server(Startable):
         engine = self.running().server.engine
         self.world.wait_for(
             lambda: all(
-                r.follows(engine.backends.replication.offset()) for r in self.replicas if r.is_running
+                r.follows(engine.backends.replication.offset()) and r.is_in_quorum()
+                for r in self.replicas
+                if r.is_running
             ),
             WAIT_S,
             "the replicas",
         )
+
+    def is_in_quorum(self) -> bool:
+        """With `durability quorum`: whether it serves, or is a member that follows its primary. Else True."""
+        quorum = self.running().server.replication.quorum
+        machine = quorum.machine
+        if machine.state != FOLLOWER:
+            return machine.is_serving or machine.state in (OFF, PENDING)
+        if machine.upstream is not None and machine.upstream.state in (OFF, PENDING):
+            return True
+        is_member = machine.is_member(machine.vote.member_id)
+        return is_member and machine.upstream is not None and machine.upstream.committed > 0
 
     def add_member(self, directory: Directory) -> None:
         self.member = self.join_world(directory)
@@ -350,10 +364,26 @@ class Server(Startable):
             member = self.running()
             if member.is_gone:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "the server has ended: restart() it")
+            before = member.server.engine.backends.replication.offset()
             try:
-                return member.run(lambda: member.execute(argv))
+                reply = member.run(lambda: member.execute(argv))
             finally:
                 self.world.iterate()
+            self.wait_for_commit(member, before)
+            return reply
+
+    def wait_for_commit(self, member: DataMember, before: int) -> None:
+        """With `durability quorum`, a write returns only once it is committed, as it does for a client."""
+        offset = member.server.engine.backends.replication.offset()
+        if offset == before or not member.server.engine.reply_hold.is_serving:
+            return
+        machine = member.server.replication.quorum.machine
+        if machine.committed < offset and member.is_free():
+            self.world.wait_for(
+                lambda: machine.committed >= offset or not machine.is_serving, WAIT_S, "a commit"
+            )
+            if not machine.is_serving:
+                raise ConnectionResetError(errno.ECONNRESET, "no majority has confirmed the write")
 
     def fail(
         self,

@@ -24,7 +24,7 @@ N = TypeVar("N", bound=Node)
 class Topology(Startable):
     """A group of servers that `with` starts and stops."""
 
-    def __init__(self, seed: int | None, real_time: bool, options: dict[str, Any]) -> None:
+    def __init__(self, seed: int | None, real_time: bool, options: dict[str, Any], replicas: int = 0) -> None:
         for name in ("process", "dir", "port", "tls", *OF_ONE_SERVER):
             if options.pop(name, None):
                 raise ValueError(
@@ -32,6 +32,7 @@ class Topology(Startable):
                     "each with its own address and temporary directory"
                 )
         shared = Options(**options)
+        shared.check_replicas(replicas)
         shared.allow_replication()
         self.options = {**options, **shared.directives, "users": shared.users}  # for every data server
         self.world = World(TestClock(None if real_time else START_US), seed)

@@ -179,8 +179,9 @@ const COLUMNS = [
   ["Clients", "clients", (row) => short(row.clients)], ["Keys", "keys", (row) => short(row.keys)],
   ["Lag", "lag_bytes", (row) => (row.role === "replica" ? bytes(row.lag_bytes) : "")],
   ["Slots", "slot_count", (row) => row.slots], ["Version", "version", (row) => row.version || row.problem],
+  ["Quorum", "quorum", (row) => row.quorum],
 ];
-const TEXTS = new Set(["address", "role", "state", "slot_count", "version"]);
+const TEXTS = new Set(["address", "role", "state", "slot_count", "version", "quorum"]);
 let sorting = { name: "", down: false }, latest = null, canAct = false;
 const lines = new Map();
 
@@ -209,7 +210,7 @@ function lineOf(row) {
   }
   line.className = row.role;
   COLUMNS.forEach(([, name, of], i) => { if (i) say(line.children[i], row.state === "down" && i > 3 && name !== "version" ? "" : of(row)); });
-  line.children[3].className = `text ${row.state === "ok" ? "ok" : row.state === "down" ? "critical" : "warning"}`;
+  line.children[3].className = `text ${row.state === "ok" ? "ok" : ["down", "no quorum"].includes(row.state) ? "critical" : "warning"}`;
   return line;
 }
 
@@ -226,6 +227,8 @@ function drawRows() {
     const text = `${row.address} ${row.role} ${row.state} shard${row.shard} ${row.version} ${row.system}`.toLowerCase();
     wanted[i].hidden = !words.every((word) => text.includes(word));
   });
+  const hasQuorum = rows.some((row) => row.quorum);
+  for (const line of [by("titles"), ...wanted]) line.lastChild.hidden = !hasQuorum;
   const present = [...by("rows").children];
   if (present.length !== wanted.length || present.some((line, i) => line !== wanted[i])) {
     const focused = document.activeElement;

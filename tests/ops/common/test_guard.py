@@ -27,6 +27,7 @@ def address():
         encode(["SET", "a", 1])[:-4],
         encode(["ACL", "LOG", "RESET"]),
         encode(["SHUTDOWN"]),
+        encode(["REPLCONF", "Quorum", "FORCE"]),
         encode(["NOSUCH"]),
     ],
 )

@@ -309,6 +309,7 @@ SECTIONS: Final = {
         quorum_problem -
         quorum_id -
         quorum_is_member -
+        quorum_is_saved -
         quorum_group -
         quorum_term -
         quorum_log_term -

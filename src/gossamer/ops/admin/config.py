@@ -12,6 +12,7 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from gossamer.base.quoting import quote
+from gossamer.ops.admin.durability import DurabilitySwitch
 from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.cluster.session import ClusterSession, Stop
@@ -132,22 +133,35 @@ def run_diff(session: ClusterSession, targets: Sequence[Target], with_own: bool)
 def run_set(session: ClusterSession, target: Target, wanted: Settings) -> int:
     with open_system(target, session.connect) as opened:
         opened.refuse_absent()
-        before = {str(server): current(server, wanted) for server in opened.servers}
-        changed = [server for server in opened.servers if report_change(session, server, before, wanted)]
+        switch = DurabilitySwitch(session, opened, wanted) if "durability" in wanted else None
+        rest = {name: value for name, value in wanted.items() if name != "durability"}
+        plan = {
+            str(server): wanted if switch and server in switch.servers else rest for server in opened.servers
+        }
+        before = {str(server): current(server, plan[str(server)]) for server in opened.servers}
+        changed = [
+            server for server in opened.servers if report_change(session, server, before, plan[str(server)])
+        ]
         session.document["changes"] = [str(server) for server in changed]
         if changed:
             if session.options.dry_run:
                 return 0
             if not session.agreed("Change it? (type 'yes' to accept): "):
                 return 1
-            change_all(session, changed, before, wanted)
+            steps = [(server, rest) for server in changed if rest]
+            if switch is not None:
+                switches = [(server, {"durability": wanted["durability"]}) for server in switch.servers]
+                steps = steps + switches if switch.is_on else switches + steps  # it needs the AOF
+            change_all(session, steps, before)
         elif session.options.dry_run:
             return 0
         # Even without a change: an earlier run may have been killed here.
-        unsaved = sum(write_file(session, server, wanted) for server in opened.servers)
+        unsaved = sum(write_file(session, server, wanted) for server in opened.servers if plan[str(server)])
+        if switch is not None:
+            switch.wait()
         if not LOGINS.isdisjoint(wanted):
             warn_of_stale_logins(session, opened, target, wanted)
-        done = f"{len(opened.servers)} servers have the new settings"
+        done = f"{sum(map(bool, plan.values()))} servers have the new settings"
         session.print_line(
             f"[ERR] {done}, but {unsaved} could not save them." if unsaved else f"[OK] {done}."
         )
@@ -195,15 +209,21 @@ def report_change(
 
 
 def change_all(
-    session: ClusterSession, servers: Sequence[InspectedServer], before: dict[str, Settings], wanted: Settings
+    session: ClusterSession, steps: Sequence[tuple[InspectedServer, Settings]], before: dict[str, Settings]
 ) -> None:
     """Change all servers. If one refuses, undo the change on the others."""
     touched: list[InspectedServer] = []
-    for server in servers:
-        touched.append(server)
+    for server, wanted in steps:
+        if wanted.get("durability", "").lower() == "quorum" and not server.info("replication").get(
+            "quorum_state"
+        ):
+            wait_for_append_only_file(session, server)  # until then it could confirm no write
+        if server not in touched:
+            touched.append(server)
         try:
             set_together(server, wanted)
         except (Refused, Unreachable) as error:
+            touched.sort(key=lambda each: not each.is_primary)  # see durability.py
             is_undone = all([undo(session, other, before[str(other)]) for other in touched])
             raise Stop(
                 f"[ERR] {error}; {'nothing was changed' if is_undone else 'the rollback is incomplete'}"

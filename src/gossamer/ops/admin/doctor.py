@@ -13,11 +13,14 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.ops.admin.config import differences
+from gossamer.ops.admin.finding import Finding
+from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, parse_nodes
+from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
@@ -43,24 +46,19 @@ REMEDIES: Final = {
     "backlog": "`gossamer config set TARGET repl-backlog-size ...`",
     "diverged": "Fix the cause in its log, force a full resynchronization, and check with `gossamer compare`.",
     "sync-failed": "Upgrade the replica, or remove what it cannot load from the primary.",
+    "quorum-lost": "Start the missing members. `gossamer quorum status` shows who answers.",
+    "quorum-conflict": "Promote a member with `gossamer failover`, or start this server empty to fetch their data.",
+    "quorum-pending": "`gossamer config set TARGET durability quorum`, with two replicas attached.",
+    "quorum-at-risk": "Start the missing members, or add a replica.",
+    "quorum-absent": "Start it. If it is gone for good: `gossamer quorum remove`.",
+    "quorum-refused": "Promote a member. To give this replica's writes up, set durability async and then quorum on it.",
+    "quorum-lag": "Check the members' disks and network.",
 }
 KINDS: Final = (
     *REMEDIES, "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "open-slots", "short-backlog",
     "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "no-quorum", "few-sentinels", "versions",
-    "config-differs", "masterauth", "encodings",
+    "config-differs", "masterauth", "encodings", *QUORUM_KINDS,
 )  # fmt: skip
-
-
-@dataclass(frozen=True)
-class Finding:
-    """One problem. `kind` is an identifier for programs and for --ignore."""
-
-    severity: str
-    kind: str
-    where: str
-    text: str
-    why: str
-    remedy: str
 
 
 @dataclass
@@ -93,6 +91,9 @@ def run_doctor(
         session.print_line(f"    {finding.why}")
         session.print_line(f"    -> {finding.remedy}")
     if not quiet:
+        for row in evidence.reading.rows:
+            if row.role == PRIMARY and row.quorum:
+                session.print_line(f"Quorum of {row.address}: {row.quorum}")
         count = sum(node.role != SENTINEL for node in sample_of(evidence).nodes)
         noticed = len(findings) - len(grave)
         mark = "[ERR]" if grave else "[OK]"
@@ -172,7 +173,9 @@ def is_open(address: Address, access: Access, connect: Connect) -> bool:
     try:
         with connect(address, access.without_login()) as connection:
             connection.call("PING")
-    except (Refused, Unreachable):
+    except Refused as error:
+        return lacks_quorum(error.error.message)
+    except Unreachable:
         return False
     return True
 
@@ -199,6 +202,7 @@ def examine(evidence: Evidence) -> list[Finding]:
         if node.role == PRIMARY:
             findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
     findings += [*room_to_fork(nodes, evidence), *sentinels(evidence), *unlike(nodes, evidence)]
+    findings += quorum_findings(nodes, evidence.settings)
     findings += [
         Finding(
             WARNING, "masterauth", str(stale.server), "Its masterauth is missing or out of date", str(stale),

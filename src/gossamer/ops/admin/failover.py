@@ -17,6 +17,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
+from gossamer.ops.admin.quorum_group import QuorumGroup, groups_in
 from gossamer.ops.admin.system_nodes import (
     InspectedServer,
     OpenSystem,
@@ -25,6 +26,7 @@ from gossamer.ops.admin.system_nodes import (
     open_system,
 )
 from gossamer.ops.cluster.best_copy import poorer_than, refuse_poorer
+from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, rejected_writes
 from gossamer.ops.cluster.view import Member, wait_for
@@ -37,6 +39,7 @@ from gossamer.ops.common.discovery import (
     divergence_in,
     replicas_in,
 )
+from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.targets import Address, Target
 
 HELLO_CHANNEL: Final = "__sentinel__:hello"
@@ -77,6 +80,10 @@ def run_failover(session: ClusterSession, target: Target, wish: FailoverRequest)
         )
     with open_system(target, session.connect) as opened:
         shard = opened.system.shards[0]
+        if opened.servers and quorum_of(opened.servers[0]).state not in ("", "serving", "pending"):
+            group = groups_in(session, target, opened)[0]
+            if group.best().status.group:
+                return by_election(session, target, group, wish)
         if shard.primary.role != "primary":
             return without_primary(session, target, opened, wish)
         primary = opened.find(shard.primary.address)
@@ -158,6 +165,13 @@ def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
     return intact(max(replicas, key=rank))
 
 
+def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Replica]:
+    """Under `durability quorum`, only the members."""
+    if not any(quorum_of(primary).group for primary in primaries):
+        return replicas
+    return [replica for replica in replicas if quorum_of(replica).is_member]
+
+
 def chosen(
     session: ClusterSession, opened: OpenSystem, shard: Shard, wish: FailoverRequest
 ) -> InspectedServer:
@@ -167,9 +181,11 @@ def chosen(
         if found is None:
             known = ", ".join(str(node.address) for node in shard.replicas) or "none"
             raise Stop(f"[ERR] {wish.to} is not a reachable replica; replicas are: {known}")
+        refuse_non_member(found, opened.primaries())
         check_rejections(session, intact(found), wish)
         return found
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
+    direct = eligible(direct, opened.primaries())
     able = [s for s in direct if s.info("replication").get("slave_priority") != "0"]
     if not able:
         for server in direct:
@@ -208,6 +224,10 @@ def by_hand(
         raise Stop(
             f"[ERR] {heir} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."
         )
+    if quorum_of(heir).group:
+        for other in others:  # it needs their votes
+            other.call("REPLICAOF", place.host, place.port)
+        wait_until_serving(session, heir)
     session.print_line(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
     follow(session, heir, [primary, *others])
     for node, _ in opened.absent:
@@ -241,6 +261,49 @@ def write_down(session: ClusterSession, server: InspectedServer) -> None:
         session.print_line(
             f"*** {server} will lose its new role at a restart: {error.error.message.decode()}"
         )
+
+
+def by_election(session: ClusterSession, target: Target, group: QuorumGroup, wish: FailoverRequest) -> int:
+    """Promote a member of a quorum group that has no serving primary. Nothing is lost, so it needs no --force."""
+    members = group.members()
+    status = group.best().status
+    if not group.has_majority() or len(status.members) < MEMBERS_MIN:
+        missing = ", ".join(member.address for member in group.missing()) or "more replicas"
+        raise Stop(
+            f"[ERR] {len(members)} of {len(status.members)} members answer, so no primary could serve. Start "
+            f"{missing}. If a majority is gone for good, run `gossamer quorum force`."
+        )
+    if (watcher := sentinel_of(session, target, members[0].server)) is not None:
+        return by_sentinels(session, watcher, wish)
+    if wish.to is not None:
+        named = group.find(wish.to)
+        if named is None or named not in members:
+            known = ", ".join(str(each.server) for each in members)
+            raise Stop(f"[ERR] {wish.to} is not a reachable member of the quorum; members are: {known}")
+    else:
+        leaving = group.find(target.seeds[0]) if wish.steps_down else None
+        named = max(
+            (each for each in members if each is not leaving),
+            key=lambda each: (
+                each.server.info("replication").get("slave_priority") != "0",
+                each.status.position,
+            ),
+        )
+    heir = named.server
+    if not agreed(
+        session, f"{heir} becomes the primary; a majority of the members has every acknowledged write"
+    ):
+        return declined(session)
+    begun_s = time.monotonic()
+    others = group.point_at(heir)
+    wait_until_serving(session, heir)
+    session.print_line(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+    follow(session, heir, others)
+    for member in group.missing():
+        session.print_line(
+            f"*** {member.address} does not answer: make it a replica of {heir} when it returns."
+        )
+    return 0
 
 
 def without_primary(
@@ -345,9 +408,11 @@ def by_sentinels(session: ClusterSession, target: Target, wish: FailoverRequest)
                 for server in opened.servers
                 if not server.is_primary
             }
-            unlinked = [s.node.address for s in opened.servers if not s.is_primary and not is_in_sync(s)]
-        # The Sentinels also promote a replica whose link is down, if its priority or its old offset is better.
-        needs_preference = wish.to is not None or any(priorities[place] for place in unlinked)
+            replicas = [server for server in opened.servers if not server.is_primary]
+            members = eligible(replicas, opened.primaries())
+            unfit = [s.node.address for s in replicas if s not in members or not is_in_sync(s)]
+        # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
+        needs_preference = wish.to is not None or any(priorities[place] for place in unfit)
         if wish.to is not None and not priorities[heir]:
             raise Stop(f"[ERR] {heir} has replica-priority 0: the Sentinels never promote it.")
         plan = f"promote {heir}, which" if wish.to else f"choose a replica of {name} that"
@@ -360,6 +425,7 @@ def by_sentinels(session: ClusterSession, target: Target, wish: FailoverRequest)
             raise Stop(
                 f"[ERR] The Sentinels promoted {after} instead of {heir}: see the log of {sentinel.address}."
             )
+        confirm_serving(session, target, after)
         session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - begun_s:.1f} s.")
         session.document["primary"] = str(after)
 
@@ -375,6 +441,18 @@ def by_sentinels(session: ClusterSession, target: Target, wish: FailoverRequest)
             raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
         session.print_line(f"[OK] {before} follows it.")
         return 0
+
+
+def confirm_serving(session: ClusterSession, target: Target, place: Address) -> None:
+    """`wait_until_serving` on a new connection, again if that is lost: a Sentinel may close all of them."""
+    for attempt in range(1, ATTEMPTS + 1):
+        try:
+            with session.connect(place, target.access) as connection:
+                wait_until_serving(session, InspectedServer(DiscoveredNode(place), connection))
+            return
+        except Unreachable:
+            if attempt == ATTEMPTS:
+                raise
 
 
 @contextmanager
@@ -514,10 +592,13 @@ def in_cluster(session: ClusterSession, target: Target, wish: FailoverRequest) -
             if not primary.me.slots:
                 session.print_line(f"[OK] {primary} has no slots: there is nothing to hand over.")
                 return 0
-            heir = best_of(view.replicas_of(primary.node_id), primary)
+            heir = best_of(eligible(view.replicas_of(primary.node_id), [primary]), primary)
         else:
             heir = named
             found = view.find(heir.me.primary)
+            refuse_non_member(heir, [found] if found else view.replicas_of(heir.me.primary))
+            if found is None and quorum_of(heir).is_member:
+                wish = replace(wish, force=True)  # a majority of the members has every acknowledged write
             if found is None and not wish.force:
                 raise Stop(f"[ERR] The primary of {heir} does not answer; --force proceeds without it.")
             primary = found or heir
@@ -528,7 +609,8 @@ def in_cluster(session: ClusterSession, target: Target, wish: FailoverRequest) -
         is_forced = wish.force and (
             primary is heir or heir.info("replication").get("master_link_status") != "up"
         )
-        refuse_poorer(heir if is_forced else primary, [primary, *view.replicas_of(heir.me.primary)])
+        if not quorum_of(heir).is_member:  # a member fetches what it lacks
+            refuse_poorer(heir if is_forced else primary, [primary, *view.replicas_of(heir.me.primary)])
         if wish.force and not is_forced:
             session.print_error(f"warning: {primary} answers, so it is paused until {heir} has caught up")
         name = str(primary) if primary is not heir else "its primary, which is gone"

@@ -18,6 +18,7 @@ from gossamer.ops.backup.source_guard import Followed, SourceGuard, ranges_of, r
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.discovery import Shard
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.data.dataset import (
     DataError,
     Ledger,
@@ -31,7 +32,7 @@ from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
-from gossamer.ops.data.router import WAIT_LIMIT_S, SystemRouter
+from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink, SystemRouter
 from gossamer.ops.data.server_info import copy_in, info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
@@ -66,6 +67,14 @@ class Reporter:
 def slots_of(shard: Shard) -> set[int] | None:
     node = shard.primary
     return {slot for a, b in node.slots for slot in range(a, b + 1)} if node.node_id else None
+
+
+def confirmed_info(primary: RouterLink) -> dict[str, str]:
+    """Raises Unreachable for a primary without quorum: it may have yet to fetch the last writes."""
+    fields = info_of(primary)
+    if (status := quorum_in(fields)).is_unavailable:
+        raise Unreachable(primary.address, f"no quorum: {status.problem}")
+    return fields
 
 
 class Kept:
@@ -233,7 +242,7 @@ class SourceShards:
         positions = {copy: copy.followed() for copy in self.shards}  # before the primaries are asked
         if refreshes:
             self.reading.refresh()
-        infos = self.reading.on_primaries(info_of)
+        infos = self.reading.on_primaries(confirmed_info)
         primaries = data_shards(self.reading.system)
         continued: dict[ShardCopy, tuple[Shard, int]] = {}
         for shard in primaries:

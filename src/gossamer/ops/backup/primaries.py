@@ -22,9 +22,10 @@ from gossamer.ops.common.discovery import (
     discover,
     read_cluster,
 )
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.server_info import counts_by_database, info_of
-from gossamer.ops.data.shards import candidates
+from gossamer.ops.data.shards import candidates, with_nodes
 
 REDISCOVER_S: Final = 10.0
 # While it is set, Redis 8 still counts keys that its stream has already removed.
@@ -82,8 +83,7 @@ class Primaries:
 
     def target(self) -> Target:
         """The target with every known node as a further seed: the given ones may be gone."""
-        known = self.system.sentinels or [node.address for node in self.system.nodes()]
-        return replace(self.given, seeds=tuple(dict.fromkeys([*self.given.seeds, *known])))
+        return with_nodes(self.given, self.system)
 
     def positions(self) -> Positions:
         """Raises Unreachable, Refused and BackupError."""
@@ -141,6 +141,8 @@ class Primaries:
                     raise
                 problem = problem or error
                 continue
+            if (status := quorum_in(fields)).is_unavailable:  # it may lack acknowledged writes
+                raise Unreachable(node.address, f"no quorum: {status.problem}")
             is_in_sync = node.role == "replica" and fields.get("master_link_status") == "up"
             if "master_replid" in fields and (is_in_sync or fields.get("role") == "master"):
                 return self.connections[node.address], fields

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of
 from gossamer.ops.cluster.search_warnings import warn_of_unusable_indexes
 from gossamer.ops.cluster.session import ClusterSession
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, slots_of
@@ -34,6 +35,7 @@ def run_check(session: ClusterSession) -> int:
     with session.view() as view:
         report_keys(session, view)
         findings = check(session, view)
+        report_quorums(session, view, findings)
         if session.options.search_multiple_owners:
             report_multiple_owners(session, view, findings)
         session.document.update(
@@ -150,6 +152,40 @@ def report_open_slots(session: ClusterSession, view: ClusterView, findings: Find
         text = f"The following slots are open: {','.join(map(str, open_slots))}."
         findings.errors.append(text)
         session.print_line(f"[WARNING] {text}")
+
+
+def report_quorums(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
+    """Not a part of `check`, which other verbs require to pass: `add-node` is how such a shard is repaired."""
+    statuses = {member.node_id: quorum_of(member) for member in view.members}
+    if not any(status.state for status in statuses.values()):
+        return
+    session.print_line(">>> Check quorum durability...")
+    for member in view.members:
+        status = statuses[member.node_id]
+        if not status.state:
+            warning = f"{member} lacks durability quorum."
+        elif status.is_follower:
+            warning = (
+                ""
+                if status.is_member
+                else f"{member} is no member: {status.problem or 'it has not joined yet'}."
+            )
+        elif status.is_unavailable and member.me.slots:
+            error(session, findings, f"{member} has no quorum: {describe_quorum(member)}.")
+            continue
+        elif status.is_serving and not status.offline():
+            session.print_line(f"[OK] {member}: {status.summary()}.")
+            continue
+        else:
+            risk = (
+                " One more failure stops writes."
+                if status.is_serving and not status.failures_tolerated
+                else ""
+            )
+            warning = f"{member}: {describe_quorum(member)}.{risk}"
+        if warning:
+            findings.differences.append(warning)
+            session.print_line(f"[WARNING] {warning}")
 
 
 def report_multiple_owners(session: ClusterSession, view: ClusterView, findings: Findings) -> None:

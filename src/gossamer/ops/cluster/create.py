@@ -12,10 +12,12 @@ from typing import Final
 
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, place, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.common.quorum import MEMBERS_MIN
 
 PRIMARIES_MIN: Final = 3
 MEET_AGAIN_S: Final = 1
@@ -48,6 +50,7 @@ def run_create(session: ClusterSession) -> int:
             is_ours = isinstance(known, dict) and known.get(str(member)) == member.node_id
             if not is_ours and not is_empty(member):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+        has_quorum = check_durability(session, view)
         design = design_of(begun, view)
         if design is not None:
             session.print_line(f">>> Resuming the run of {begun.get('begun')}")
@@ -67,7 +70,11 @@ def run_create(session: ClusterSession) -> int:
             )
             if problem:
                 session.print_error(problem)
+        for member in view.members if options.durability else ():
+            set_durability(session, member)
         build(session, view, design)
+        for primary in view.primaries() if has_quorum else ():
+            wait_for_members(session, primary, 1 + len(view.replicas_of(primary.node_id)))
         journal.end()
         return 0 if check(session, view).is_healthy() else 1
 
@@ -86,6 +93,43 @@ def connect_node(session: ClusterSession, view: ClusterView, place_of: str, inde
         raise Stop(f"[ERR] {place_of}: {refusal(error)}") from None
     view.members.append(member)
     return member
+
+
+def check_durability(session: ClusterSession, view: ClusterView) -> bool:
+    """Whether all shards will have `durability quorum`. Raises Stop if one of them could not serve."""
+    wanted = session.options.durability
+    for member in view.members if wanted else ():
+        if "gossamer_version" not in member.info("server"):
+            raise Stop(f"[ERR] --durability needs Gossamer nodes, and {member} is none.")
+    lacking = [str(member) for member in view.members if not wanted and not quorum_of(member).state]
+    if wanted == "async" or len(lacking) == len(view.members):
+        return False
+    if lacking:
+        raise Stop(
+            f"[ERR] Some nodes have durability quorum, but not {', '.join(lacking)}: pass --durability."
+        )
+    refuse_few_replicas(session.options.replicas)
+    return True
+
+
+def refuse_few_replicas(replicas: int) -> None:
+    if replicas < MEMBERS_MIN - 1:
+        raise Stop("[ERR] durability quorum needs two replicas for each primary: pass --replicas 2.")
+
+
+def set_durability(session: ClusterSession, member: Member) -> None:
+    wanted = session.options.durability
+    if bool(quorum_of(member).state) == (wanted == "quorum"):
+        return
+    if wanted == "quorum":
+        member.call("CONFIG", "SET", "appendonly", "yes")
+    member.call("CONFIG", "SET", "durability", wanted)
+    try:
+        member.call("CONFIG", "REWRITE")
+    except Refused as error:
+        session.print_line(
+            f"*** {member} will lose durability {wanted} at its next restart: {refusal(error)}"
+        )
 
 
 def is_empty(member: Member) -> bool:

@@ -38,7 +38,11 @@ def run_call(session: ClusterSession, words: Sequence[str]) -> int:
                 "primaries" if member.is_primary else "replicas"
             ):
                 continue
-            reply = member.connection.call_each([list(words)])[0]
+            try:
+                reply = member.connection.call_each([list(words)])[0]
+            except Unreachable as error:
+                session.document["answers"] = answers
+                raise Stop(f"[ERR] {error}. The command may or may not have run there.") from None
             session.print_line(f"{member}: {raw_text(reply)}")
             answers[str(member)] = plain(reply)
         session.document["answers"] = answers

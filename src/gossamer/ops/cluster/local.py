@@ -14,7 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.create import run_create
+from gossamer.ops.cluster.create import refuse_few_replicas, run_create
+from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import join_member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable
@@ -27,6 +28,7 @@ START_TIMEOUT_S: Final = 30.0
 STOP_TIMEOUT_S: Final = 60.0
 HEAL_TIMEOUT_S: Final = 60.0
 TRIES: Final = 3
+QUORUM_MARKER: Final = "durability-quorum"
 
 
 def run_up(session: ClusterSession, directory: Path, shards: int, first_port: int, server: str) -> int:
@@ -39,9 +41,10 @@ def run_up(session: ClusterSession, directory: Path, shards: int, first_port: in
     if ports[-1] > PORT_MAX:
         raise Stop(f"[ERR] There are no {len(ports)} ports from {first_port} on.")
     program = [server] if server else [sys.executable, "-m", "gossamer", "serve"]
+    directives = durability_directives(session, directory, is_new, server)
     session.print_line(f">>> {'Starting' if is_new else 'Starting again'} {len(ports)} nodes in {directory}")
     for port in ports:
-        start_node(program, directory / str(port), port)
+        start_node(program, directory / str(port), port, directives)
     addresses = [Address(HOST, port) for port in ports]
     for address in addresses:
         if not wait_for(lambda a=address: process_at(a) != "", START_TIMEOUT_S):  # type: ignore[misc]
@@ -57,7 +60,26 @@ def run_up(session: ClusterSession, directory: Path, shards: int, first_port: in
     return status
 
 
-def start_node(program: Sequence[str], directory: Path, port: int) -> None:
+def durability_directives(session: ClusterSession, directory: Path, is_new: bool, server: str) -> list[str]:
+    """A cluster keeps the durability that it was created with. A file in its directory marks `quorum`."""
+    marker, wanted = directory / QUORUM_MARKER, session.options.durability
+    if is_new and wanted == "quorum":
+        refuse_few_replicas(session.options.replicas)
+        if server and "gossamer" not in Path(server).name:
+            raise Stop(
+                f"[ERR] --durability quorum needs Gossamer nodes, and cannot be used with --server {server}."
+            )
+        check_change(f"start a cluster with durability quorum in {directory}")
+        directory.mkdir(parents=True, exist_ok=True)
+        marker.touch()
+    present = "quorum" if marker.exists() else "async"
+    if wanted not in ("", present):
+        raise Stop(f"[ERR] The cluster in {directory} has durability {present}; choose another --dir.")
+    session.options.durability = ""  # the nodes start with it
+    return ["--appendonly", "yes", "--durability", "quorum"] if present == "quorum" else []
+
+
+def start_node(program: Sequence[str], directory: Path, port: int, directives: Sequence[str] = ()) -> None:
     """Start one node in the background, unless it already runs."""
     if process_at(Address(HOST, port)):
         if process_at(Address(HOST, port)) != pid_in(directory):
@@ -69,7 +91,7 @@ def start_node(program: Sequence[str], directory: Path, port: int) -> None:
     path = directory.resolve()
     words = ["--port", port, "--bind", HOST, "--dir", path, "--cluster-enabled", "yes", "--cluster-port", bus]
     words += ["--daemonize", "yes", "--pidfile", path / "pid", "--logfile", path / "log"]
-    words += ["--repl-diskless-sync-delay", 0]
+    words += ["--repl-diskless-sync-delay", 0, *directives]
     done = subprocess.run([*program, *map(str, words)], stdin=subprocess.DEVNULL, check=False)
     if done.returncode != 0:
         raise Stop(f"[ERR] The node for port {port} did not start; see {path / 'log'}")
@@ -106,7 +128,8 @@ def wait_until_ok(session: ClusterSession) -> int:
 
     def is_whole() -> bool:
         with session.view() as view:
-            return not view.absent and view.agrees() and view.serves()
+            has_quorum = not any(quorum_of(each).is_unavailable for each in view.primaries() if each.me.slots)
+            return not view.absent and view.agrees() and view.serves() and has_quorum
 
     return 0 if wait_for(is_whole, HEAL_TIMEOUT_S) else 1
 

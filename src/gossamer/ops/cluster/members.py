@@ -15,6 +15,13 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
 from gossamer.ops.cluster.move_checks import copy_functions
 from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.quorum_checks import (
+    describe_quorum,
+    quorum_of,
+    refuse_needed_member,
+    wait_for_removal,
+    wait_for_status,
+)
 from gossamer.ops.cluster.search_warnings import warn_before_new_shard
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, join_member, place
@@ -61,6 +68,7 @@ def run_add_node(session: ClusterSession) -> int:
             if problem:
                 session.print_error(problem)
             admit_node(session, others, member, primary)
+            report_membership(session, view, member, primary)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
         finally:
@@ -115,10 +123,34 @@ def admit_node(session: ClusterSession, others: list[Member], new: Member, prima
     replicate(session, new, primary.node_id)
 
 
+def report_membership(
+    session: ClusterSession, view: ClusterView, new: Member, primary: Member | None
+) -> None:
+    """In a cluster with `durability quorum`, wait until a new replica is a member, or say why it is none."""
+    if not quorum_of(new).state:
+        if any(quorum_of(each).state for each in ([primary] if primary else view.primaries())):
+            session.print_line(
+                f"[WARNING] {new} lacks durability quorum. Set it there"
+                + (", or cluster-replica-no-failover yes." if primary else " before it gets slots.")
+            )
+    elif primary is None:
+        session.print_line(f"*** {new} has durability quorum: give it two replicas before it gets slots.")
+    elif quorum_of(primary).group:
+        member_id = quorum_of(new).member_id
+        if wait_for_status(
+            session, primary, lambda status: member_id in [m.member_id for m in status.members]
+        ):
+            session.print_line(f">>> {primary}: {describe_quorum(primary)}")
+        else:
+            session.print_line(f"*** {new} is no member yet: it joins once it has caught up with {primary}.")
+
+
 def give_functions(session: ClusterSession, member: Member, new: Member) -> None:
     """Copy the functions to a new primary: all primaries need the same ones. Older servers have none."""
     if "number_of_libraries" not in member.info("memory"):
         return
+    if quorum_of(new).is_unavailable:
+        return  # it gets them with its first slot
     session.print_line(">>> Getting functions from cluster")
     session.print_line(f">>> Send FUNCTION LIST to {new} to verify there is no functions in it")
     if not set(libraries_of(new)) <= set(libraries_of(member)):
@@ -149,6 +181,7 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
             )
         if member is not None:
             refuse_last_copy(view, member)
+            refuse_needed_member(session, view, member)
         session.document["removed"] = node_id
         if options.dry_run:
             return 0
@@ -159,10 +192,12 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
             session.print_error(problem)
         session.print_line(">>> Sending CLUSTER FORGET messages to the cluster...")
         try:
+            member_id = quorum_of(member).member_id if member is not None else ""
             move_replicas(session, view, full_id)
             forget_everywhere(view, full_id)
             reset_removed(session, view, full_id, member, address)
             stay_away(session, view, [full_id])
+            wait_for_removal(session, view, member_id)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
         journal.end()
@@ -223,6 +258,8 @@ def run_forget(session: ClusterSession, node_ids: list[str]) -> int:
         doomed = dead_nodes(view) if options.dead else [known_node(view, node_id) for node_id in node_ids]
         for node in doomed:
             refuse_needed(session, view, node)
+            if (member := view.find(node.node_id)) is not None:
+                refuse_needed_member(session, view, member)
             session.print_line(f">>> Forgetting {node.node_id} {place(node.address)}")
         session.document["forgotten"] = [node.node_id for node in doomed]
         if not doomed:

@@ -29,11 +29,13 @@ from gossamer.ops.cluster.create import (
 from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
 from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.server_info import expiring_hashes, number_in
 
@@ -135,12 +137,26 @@ def plan(session: ClusterSession, view: ClusterView, new: Sequence[Member]) -> l
     shards = []
     for old, heir in zip(primaries, heirs, strict=True):
         replicas = [replica for replica, primary in attached if primary is heir]
+        refuse_without_quorum(old, [heir, *replicas])
         shards.append(Shard(old.node_id, heir.node_id, [replica.node_id for replica in replicas]))
         used = size_text(int(old.info("memory").get("used_memory", 0)))
         followers = f", replicas {', '.join(map(str, replicas))}" if replicas else ", WITHOUT a replica"
         session.print_line(f"  {old} ({used}, {old.me.slot_count()} slots) -> {heir}{followers}")
     session.document["plan"] = [asdict(shard) for shard in shards]
     return shards
+
+
+def refuse_without_quorum(old: Member, new: Sequence[Member]) -> None:
+    """Raise Stop unless the new nodes of a shard with `durability quorum` can continue its group."""
+    if not quorum_of(old).state:
+        return
+    lacking = [str(member) for member in new if not quorum_of(member).state]
+    if lacking or len(new) < MEMBERS_MIN:
+        reason = f"{', '.join(lacking)} does not" if lacking else "needs three new nodes for each shard"
+        raise Stop(
+            f"[ERR] {old} has durability quorum, and {reason}. To move to Redis, Valkey or fewer nodes, first run "
+            f"`gossamer config set {old} durability async`."
+        )
 
 
 def cannot_load(old: Member, new: Member) -> str:
@@ -200,18 +216,25 @@ def carry_out(
     for shard in shards:
         for node_id in shard.replicas:
             wait_for_data(session, by_id[node_id], by_id[shard.heir])
+            wait_for_membership(session, by_id[node_id], by_id[shard.heir])
     retire(session, view, begun, {member.node_id for member in new})
 
 
 def replace_primary(session: ClusterSession, view: ClusterView, old: Member, heir: Member) -> None:
     """The old primary serves until the new one has all data, then hands over."""
     wait_for_data(session, heir, old)
+    wait_for_membership(session, heir, old)
     refuse_rejecting(heir)
     for voter in uninformed_voters(view, heir):
         heir.cluster("MEET", *voter.bus())  # Redis may let a minute pass before two nodes exchange a PING
     begun_s = time.monotonic()
     hand_over(session, view, old, heir)
     session.print_line(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")
+
+
+def wait_for_membership(session: ClusterSession, replica: Member, primary: Member) -> None:
+    if quorum_of(primary).group and not wait_for_status(session, replica, lambda status: status.is_member):
+        raise Stop(f"[ERR] {replica} has not joined the quorum of {primary}: {describe_quorum(primary)}.")
 
 
 def wait_for_data(session: ClusterSession, replica: Member, primary: Member) -> None:
@@ -259,7 +282,9 @@ def retire(session: ClusterSession, view: ClusterView, begun: dict[str, object],
         forget_everywhere(view, node_id)
     for node_id, address in old.items():
         member = next((member for member in gone if member.node_id == node_id), None)
+        member_id = quorum_of(member).member_id if member is not None else ""
         reset_removed(session, view, node_id, member, str(address), "HARD")
+        wait_for_removal(session, view, member_id)  # several at once could be a majority
     stay_away(session, view, list(old))
     for member in gone:
         member.connection.close()

@@ -14,12 +14,20 @@ from gossamer.base.copies import has_collapsed
 from gossamer.ops.cluster.best_copy import is_volatile, poorer_than, refuse_poorer
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.quorum_checks import (
+    describe_quorum,
+    primary_of,
+    quorum_of,
+    wait_for_spare_member,
+    wait_for_status,
+)
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable, key_count
 from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.quorum import QuorumStatus, quorum_in
 
 
 def run_rolling(session: ClusterSession) -> int:
@@ -41,13 +49,22 @@ def run_rolling(session: ClusterSession) -> int:
                 f"[ERR] A restart would lose the keys of {', '.join(map(str, volatile))}: there is neither a "
                 "replica nor persistence. Add one of them, or pass --allow-loss."
             )
+        for member in order:
+            refuse_unsaved(member)
+            wait_for_spare_member(session, view, member)
         if options.dry_run or not session.agreed("Restart these nodes? (type 'yes' to accept): "):
             return 0 if options.dry_run else 1
         for member in order:
             try:
+                view.reread()
+                wait_for_spare_member(session, view, member)
                 step_down(session, view, member)
+                wait_for_spare_member(session, view, member)  # the members follow another primary now
+                was_member = quorum_of(member).is_member
                 before = key_count(member.info("keyspace"))
                 restart(session, view, member)
+                if was_member:
+                    wait_to_rejoin(session, view, member)
                 after = key_count(member.info("keyspace"))
             except (Refused, Unreachable) as error:
                 raise Stop(f"[ERR] {error}; run the same command again to resume") from None
@@ -61,6 +78,27 @@ def run_rolling(session: ClusterSession) -> int:
         journal.end()
         session.print_line(f"[OK] {len(order)} nodes restarted.")
         return 0
+
+
+def refuse_unsaved(member: Member) -> None:
+    fields = member.info("replication")
+    if fields.get("quorum_is_saved") == "0" and member.info("server").get("config_file"):
+        raise Stop(f"[ERR] {member} would restart without durability quorum: run CONFIG REWRITE on it first.")
+
+
+def wait_to_rejoin(session: ClusterSession, view: ClusterView, member: Member) -> None:
+    """Wait until a restarted member confirms writes again."""
+    primary = primary_of(view, member)
+    if not quorum_of(member).state:
+        raise Stop(f"[ERR] {member} came back without durability quorum, so no other node is restarted.")
+
+    def is_counted(status: QuorumStatus) -> bool:
+        member_id = quorum_of(member).member_id
+        online = [each.member_id for each in status.members if each not in status.offline()]
+        return status.is_serving and member_id in online
+
+    if primary is not None and primary.me.slots and not wait_for_status(session, primary, is_counted):
+        raise Stop(f"[ERR] {member} is back, but confirms no writes: {describe_quorum(primary)}.")
 
 
 def report_order(session: ClusterSession, view: ClusterView, order: list[Member], done: int) -> None:
@@ -84,10 +122,15 @@ def best_replica(view: ClusterView, primary_id: str) -> Member | None:
 
     replicas = view.replicas_of(primary_id)
 
-    def rank(replica: Member) -> tuple[bool, bool, int]:
+    def rank(replica: Member) -> tuple[bool, bool, bool, int]:
         fields = replica.info("replication")
         is_full = not poorer_than(replica, replicas)
-        return is_full, not divergence_in(fields), int(fields.get("slave_repl_offset", 0))
+        return (
+            quorum_in(fields).is_member,
+            is_full,
+            not divergence_in(fields),
+            int(fields.get("slave_repl_offset", 0)),
+        )
 
     return max(replicas, key=rank, default=None)
 

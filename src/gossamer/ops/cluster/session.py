@@ -69,6 +69,7 @@ class ClusterOptions:
     wait_s: float = 60.0
     zones: dict[str, str] = field(default_factory=dict)
     restart_command: str = ""
+    durability: str = ""  # empty: as the nodes are configured
     via: str = ""
     dns: str = ""
     resolver: str = ""

@@ -14,6 +14,7 @@ from typing import Final
 
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, wait_for
 from gossamer.ops.common.client import Refused, text_of
@@ -235,4 +236,6 @@ def hand_over(
     """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost."""
     if not without_primary:
         refuse_diverged(successor)
+        refuse_non_member(successor, [member])
     Takeover(session, view, member, successor, without_primary).run()
+    wait_until_serving(session, successor)

@@ -15,11 +15,12 @@ reused. `is_unrelated` and `is_other_cluster` detect that.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, mode_in, pairs, text_of
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
 
 SLOTS: Final = 16384
@@ -76,6 +77,13 @@ class System:
     shards: list[Shard]
     sentinels: list[Address] = field(default_factory=list)
     sentinel_name: str = ""
+    quorum_members: list[Address] = field(
+        default_factory=list
+    )  # without Sentinel or Cluster; absent ones too
+
+    def seeds(self) -> list[Address]:
+        """The addresses from which the system can be found again."""
+        return self.sentinels or [*(node.address for node in self.nodes()), *self.quorum_members]
 
     def nodes(self) -> list[DiscoveredNode]:
         return [node for shard in self.shards for node in shard.nodes()]
@@ -240,14 +248,34 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
             if is_unrelated(fields, fields_above):
                 break
             top, fields = opened[-1], fields_above
+        if (elected := elected_primary(fields, access, connect)) is not None:
+            opened.append(elected)
+            top, fields = elected, replication_fields(elected)
         root = DiscoveredNode(top.address, "primary" if fields.get("role") == "master" else "replica")
         shard = Shard(root, list(replicas_below(fields, root.address, access, connect, CHAIN_MAX)))
         if connection.address not in [node.address for node in shard.nodes()] and connection is not top:
             shard.replicas.append(DiscoveredNode(connection.address, "replica", primary=str(root.address)))
-        return System("replication" if shard.replicas else "single", [shard])
+        members = [address for each in quorum_in(fields).members if (address := each.parsed_address())]
+        return System("replication" if shard.replicas else "single", [shard], quorum_members=members)
     finally:
         for other in opened:
             other.close()
+
+
+def elected_primary(fields: dict[str, str], access: Access, connect: Connect) -> Connection | None:
+    """If this quorum member does not serve: a connection to the member that does, which it may not have noticed."""
+    own = quorum_in(fields)
+    for member in () if own.is_serving else own.members:
+        address = member.parsed_address()
+        if address is None or member.state in ("self", "online"):
+            continue
+        with suppress(Unreachable, Refused), ExitStack() as unless_found:
+            connection = unless_found.enter_context(connect(address, access))
+            status = quorum_in(replication_fields(connection))
+            if status.is_serving and status.group == own.group:
+                unless_found.pop_all()
+                return connection
+    return None
 
 
 def replication_fields(connection: Connection) -> dict[str, str]:

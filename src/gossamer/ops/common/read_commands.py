@@ -13,7 +13,7 @@ from typing import Final
 READS: Final = frozenset(
     b"""
     asking auth command discard echo exec hello info lastsave lolwut monitor multi ping psubscribe psync pubsub
-    punsubscribe quit readonly readwrite replconf reset role select ssubscribe subscribe sunsubscribe sync time
+    punsubscribe quit readonly readwrite reset role select ssubscribe subscribe sunsubscribe sync time
     unsubscribe unwatch wait waitaof watch
     dbsize digest dump exists expiretime keys object pexpiretime pttl randomkey scan sort_ro touch ttl type
     bitcount bitfield_ro bitpos get getbit getrange lcs mget pfcount strlen substr eval_ro evalsha_ro fcall_ro
@@ -64,6 +64,8 @@ def module_reads() -> frozenset[bytes]:
 def is_read(request: Sequence[bytes]) -> bool:
     """Whether a request is known to change nothing."""
     command = request[0].lower()
+    if command == b"replconf":
+        return len(request) < 2 or request[1].lower() != b"quorum"  # that changes the members
     if command not in READING_SUBCOMMANDS:
         return command in READS or (b"." in command and command in module_reads())
     head = tuple(argument.lower() for argument in request[:3])

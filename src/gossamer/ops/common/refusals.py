@@ -18,6 +18,9 @@ LOGIN: Final = re.compile(
     rb"(WRONGPASS|NOAUTH)\b|(?i:.*(invalid (username-)?password|without any password configured|no password is set"
     rb"|(token|credentials?|authentication)\b.{0,20}\b(expired|failed|required)|(invalid|expired)( \w+)? token))"
 )
+NO_QUORUM: Final = re.compile(
+    rb"(EXECABORT [^:]*: )?(NOREPLICAS|CLUSTERDOWN) No quorum:|NOMASTERLINK Quorum:"
+)
 
 
 def own_words(message: bytes) -> bytes:
@@ -32,3 +35,8 @@ def is_login_error(message: bytes) -> bool:
 def is_denial(message: bytes) -> bool:
     """Whether an error says that the command is not available, as opposed to not now, or not without a login."""
     return TEMPORARY.match(own_words(message)) is None and not is_login_error(message)
+
+
+def lacks_quorum(message: bytes) -> bool:
+    """Whether a server with `durability quorum` refuses for now. The command did not run."""
+    return NO_QUORUM.match(message) is not None

@@ -26,7 +26,7 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.digest import ends_ms
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
-from gossamer.ops.data.router import TRANSIENT, NoDatabase, Router, RouterLink
+from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of, number_in
 from gossamer.ops.data.writer import KeyWriter, is_long_bitmap
 from gossamer.rdb.conversion import Losses
@@ -128,7 +128,7 @@ def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
     try:
         link.call("FUNCTION", "LOAD", *["REPLACE"] * replaces, code)
     except Refused as error:
-        if error.error.code() in TRANSIENT:
+        if is_transient(error.error):
             raise
         reason = text_of(error.error.message).partition(", with args")[0]
         return "" if "already exists" in reason and code in libraries_of(link) else reason

@@ -9,7 +9,7 @@ from typing import Final
 from gossamer.ops.common.client import Refused, Reply, pairs, text_of
 from gossamer.ops.data.dataset import Scope
 from gossamer.ops.data.extras import LOST_MODULE_DATA, Commands, Extras
-from gossamer.ops.data.router import TRANSIENT, Router, RouterLink
+from gossamer.ops.data.router import Router, RouterLink, is_transient
 from gossamer.ops.data.server_info import info_of, search_indexes_of
 from gossamer.rdb.conversion import Losses
 
@@ -49,7 +49,7 @@ def define(commands: Commands, replaces: bool, link: RouterLink) -> str:
             if not run(link, argv, replaces):
                 return CONFLICT
     except Refused as error:
-        if error.error.code() in TRANSIENT:
+        if is_transient(error.error):
             raise
         return text_of(error.error.message).partition(", with args")[0]
     return ""

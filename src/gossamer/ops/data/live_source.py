@@ -10,6 +10,7 @@ from typing import Final, TypeVar
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard
+from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope
 from gossamer.ops.data.replica_snapshot import (
@@ -20,7 +21,7 @@ from gossamer.ops.data.replica_snapshot import (
 )
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_info import databases_of, info_of
-from gossamer.ops.data.shards import Layout, best_first, candidates, is_current
+from gossamer.ops.data.shards import Layout, best_first, candidates, is_current, refuse_unconfirmed
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16
@@ -43,6 +44,10 @@ def is_forbidden(error: Exception) -> bool:
         "disabled",
     )
     return any(word in str(error).lower() for word in words)  # only its text has the server's reply
+
+
+def is_without_quorum(error: Exception) -> bool:
+    return isinstance(error, SnapshotRefused) and lacks_quorum(error.reply)
 
 
 class LiveSource:
@@ -80,7 +85,7 @@ class LiveSource:
                 self.print_line(f"{problem}; reading by SCAN and DUMP, which is not a point-in-time snapshot")
                 self.scans = True
                 return self.read_shard(shard, take)
-        raise problems[-1]
+        raise next((each for each in problems[::-1] if is_without_quorum(each)), problems[-1])
 
     def read_retrying(self, node: DiscoveredNode, take: Callable[[DiscoveredNode, Readable], T]) -> T:
         """A server drops a reader that stalls for `repl-timeout`, as one does that waits for its store."""
@@ -112,6 +117,8 @@ class LiveSource:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect(node.address, self.access))
             self.info = info_of(connection)
+            if "quorum_state" in self.info:
+                refuse_unconfirmed(connection, self.scans)
             snapshot: Readable
             if self.scans:
                 connection.close()

@@ -27,7 +27,7 @@ from gossamer.ops.common.discovery import Connect, DiscoveredNode, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.server_info import info_of, may_mix_databases
-from gossamer.ops.data.shards import best_first, has_other_history, info_if_reachable
+from gossamer.ops.data.shards import best_first, has_other_history, info_if_reachable, refuse_unconfirmed
 
 ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgement of the snapshot
@@ -96,6 +96,8 @@ class ReplicaFeed:
                     raise SnapshotRefused(f"{node.address} does not follow {nodes[-1].address}")
                 if may_mix_databases(self.info):
                     raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")
+                if "quorum_state" in self.info:
+                    refuse_unconfirmed(connection)
                 snapshot = ReplicaSnapshot(connection, True)
             except (Unreachable, Refused, SnapshotRefused) as error:
                 connection.close()

@@ -16,6 +16,7 @@ from typing import Final, Self, TypeVar
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import Connect, System, address_in, discover
+from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.shards import check_coverage, data_shards, own_view, with_nodes
@@ -28,6 +29,11 @@ DROPS_MAX: Final = 5  # a request that loses its connection this often is taken 
 TRANSIENT: Final = frozenset((b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"BUSY", b"MASTERDOWN", b"READONLY"))
 
 T = TypeVar("T")
+
+
+def is_transient(error: ErrorReply) -> bool:
+    """Whether the command did not run, and may succeed later or on another primary."""
+    return error.code() in TRANSIENT or lacks_quorum(error.message)
 
 
 class Interrupted(DataError):
@@ -74,7 +80,7 @@ class RouterLink:
             try:
                 connection.call("SELECT", db_index)
             except Refused as error:
-                if error.error.code() in TRANSIENT:
+                if is_transient(error.error):
                     raise Unreachable(self.address, text_of(error.error.message)) from None
                 raise NoDatabase(f"cannot use database {db_index} of {error}") from None
             self.db_index = db_index
@@ -140,7 +146,7 @@ class Router:
             try:
                 return {address: action(self.link(address)) for address in self.addresses}
             except (Unreachable, Refused) as error:
-                is_final = isinstance(error, Refused) and error.error.code() not in TRANSIENT
+                is_final = isinstance(error, Refused) and not is_transient(error.error)
                 if is_final or time.monotonic() > deadline_s:
                     raise
                 self.link(error.address).close()
@@ -216,7 +222,7 @@ class Router:
                 request.replies.append(asking if is_cause else reply)
             request.asked, request.problem = None, ""
             refusal = request.error()
-            if refusal and (refusal.code() in TRANSIENT or self.redirect(request, refusal, link.address)):
+            if refusal and (is_transient(refusal) or self.redirect(request, refusal, link.address)):
                 request.problem = f"{link.address}: {text_of(refusal.message)}"
 
     def close(self) -> None:

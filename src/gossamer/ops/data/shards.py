@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.common.client import Refused, Unreachable, key_count
+from gossamer.ops.common.client import Connection, Refused, Unreachable, key_count
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     Connect,
@@ -21,12 +21,15 @@ from gossamer.ops.common.discovery import (
     is_other_cluster,
     read_cluster,
 )
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.server_info import info_of, may_mix_databases, number_in, subfields, would_lose
 
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0
+COMMIT_WAIT_S: Final = 3.0
 POLL_S: Final = 0.05
 
 
@@ -79,6 +82,24 @@ def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect
         return is_poorer, -number_in(fields, "master_repl_offset")
 
     return [*sorted(nodes[:-1], key=rank), nodes[-1]]
+
+
+def refuse_unconfirmed(connection: Connection, scans: bool = False) -> None:
+    """Raise SnapshotRefused if a node with `durability quorum` has writes that may still be undone.
+
+    It would withhold its snapshot until they are committed. A replica's keys can include such writes at any time.
+    """
+    deadline_s = time.monotonic() + COMMIT_WAIT_S
+    first = status = quorum_in(info_of(connection, "replication"))
+    if scans and status.is_follower:
+        raise SnapshotRefused(f"{connection.address} is a quorum replica, so only its primary can be scanned")
+    while status.is_unavailable or (status.is_follower and status.commit_offset < first.position[1]):
+        if time.monotonic() > deadline_s:
+            reason = status.problem or "no majority has confirmed its last writes"
+            reply = f"NOMASTERLINK Quorum: {reason}"
+            raise SnapshotRefused(f"{connection.address}: no quorum: {reason}", reply.encode())
+        time.sleep(POLL_S)
+        status = quorum_in(info_of(connection, "replication"))
 
 
 def has_other_history(replica: dict[str, str], primary: dict[str, str]) -> bool:
@@ -175,5 +196,5 @@ class Layout:
 
 def with_nodes(target: Target, system: System) -> Target:
     """The target with all known nodes as further seeds, for when the first one fails."""
-    others = system.sentinels or [node.address for node in system.nodes()]
+    others = system.seeds()
     return replace(target, seeds=tuple(dict.fromkeys([*target.seeds, *others])))

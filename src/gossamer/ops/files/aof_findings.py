@@ -12,7 +12,8 @@ Where a damaged file is cut:
     checksum covers
     other damage        after the last complete unit before the damage
 
-Invariants: `keep_bytes` never ends inside an item or a unit. Bytes that a checksum proves wrong are not kept.
+Invariants: `keep_bytes` never ends inside an item, a unit or a #QUORUM batch. Bytes that a checksum proves
+wrong are not kept.
 """
 
 import re
@@ -24,14 +25,17 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.rdb_findings import RdbFindings, scan_rdb, shown
 from gossamer.persistence.aof_format import (
+    BATCH_MARK,
     CHECKSUM,
     CHECKSUM_LINE_BYTES,
     CHECKSUM_MARK,
     COMMAND,
     DAMAGED_MAX_BYTES,
     NEED_MORE,
+    OTHER_ANNOTATION,
     TIMESTAMP,
     AofScanner,
+    batch_bytes,
     has_checksum_shape,
 )
 from gossamer.rdb.format import MAGIC_VALKEY, begins_snapshot
@@ -48,6 +52,7 @@ SNAPSHOT_NEWER: Final = "snapshot newer"
 _ITEM: Final = re.compile(rb"(?<=\n)(?:\*[1-9][0-9]{0,9}\r\n\$[0-9]|#TS:|#CRC64:)")
 _ITEM_BYTES: Final = 16  # the longest match of _ITEM, with the line end before it
 _CHECKSUM_LINE: Final = re.compile(rb"#CRC64:[0-9a-f]{16}:[0-9a-f]{16}\r\n")
+_BATCH_LINE: Final = re.compile(rb"\n#QUORUM:[0-9]")
 _NAME: Final = re.compile(rb"[A-Za-z][A-Za-z0-9._|-]*\Z")
 
 
@@ -94,6 +99,7 @@ class AofFindings:
     commands: int = 0
     lines: int = 0  # of the complete commands and annotations, an argument counted as one
     units: int = 0  # complete transactions, MULTI ... EXEC
+    batches: int = 0  # #QUORUM batches: the file is the log of a quorum member
     checksum_lines: int = 0
     verified_bytes: int = 0  # the part that checksum lines confirm
     first_timestamp_s: int = -1
@@ -111,6 +117,7 @@ class AofScan:
         self.findings = AofFindings(name, size_bytes)
         self.scanner = AofScanner(0, size_bytes)
         self.in_unit = False
+        self.batch_end = 0
         # The longest complete prefix of the file, and the longest one that a checksum line confirms.
         self.complete_end = 0
         self.complete_commands = 0
@@ -192,6 +199,9 @@ class AofScan:
             if findings.first_timestamp_s < 0:
                 findings.first_timestamp_s = now_s
             findings.last_timestamp_s = now_s
+        elif kind == OTHER_ANNOTATION and scanner.annotation.startswith(BATCH_MARK):
+            findings.batches += 1
+            self.batch_end = int(scanner.end_offset + batch_bytes(scanner.annotation))
         self.record_prefix()
         if kind == CHECKSUM:
             findings.checksum_lines += 1
@@ -200,7 +210,7 @@ class AofScan:
             self.verified_commands = self.complete_commands
 
     def record_prefix(self) -> None:
-        if not self.in_unit:
+        if not self.in_unit and self.scanner.complete_end >= self.batch_end:
             self.complete_end = int(self.scanner.complete_end)
             self.complete_commands = self.findings.commands
 
@@ -264,7 +274,17 @@ class AofScan:
         fault.reason = "The file ends inside a command"
         if scanner.remaining == 0:
             self.file.seek(complete_item_end)
-            if self.file.read(1) == b"#":
+            head = self.file.read(len(BATCH_MARK))
+            if head == BATCH_MARK:
+                fault.reason = "The file ends inside a quorum batch"
+                findings.batches += 1
+                if not any(matches(self.file, complete_item_end + 1, _BATCH_LINE, _ITEM_BYTES)):
+                    # Its commands were never acknowledged. With another batch after it, its length is damaged.
+                    fault.lost_commands += find_commands(
+                        self.file, complete_item_end + 1, findings.size_bytes
+                    ).commands
+                    return fault
+            elif head.startswith(b"#"):
                 fault.reason = "The file ends inside an annotation"
         found = find_commands(self.file, complete_item_end + 1, findings.size_bytes)
         fault.found_commands = found.commands

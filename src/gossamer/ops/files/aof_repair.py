@@ -36,6 +36,25 @@ class CutRequest:
     careful: bool
 
 
+def quorum_state_file(path: str) -> str:
+    """Where a quorum member with this AOF file keeps its identity: see replication/quorum/state_file.py."""
+    names = []
+    for spelling in (os.path.abspath(path), os.path.realpath(path)):
+        directory, name = os.path.split(spelling)
+        names.append(f"{directory}-{PART_SUFFIX.sub('', name)}.quorum")
+    return next(filter(os.path.exists, names), names[0])
+
+
+def retire_state_file(name: str, backup: bool) -> None:
+    """Make the member a new one. Under its old ID it would vote as if it still had what it acknowledged."""
+    check_change(f"remove {name}")
+    if backup:
+        os.rename(name, free_name(name))
+    else:
+        os.unlink(name)
+    sync_directory(name)
+
+
 @contextmanager
 def servers_excluded(path: str) -> Iterator[None]:
     """Hold the lock that a Gossamer server takes on the AOF with this file. Raises CheckError if one has it."""

@@ -16,7 +16,15 @@ from typing import Final
 from gossamer.ops.common.console import ask, print_error, print_line
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings, AofScan
-from gossamer.ops.files.aof_repair import PART_SUFFIX, CutRequest, cut_file, servers_excluded
+from gossamer.ops.files.aof_repair import (
+    PART_SUFFIX,
+    CutRequest,
+    cut_file,
+    quorum_state_file,
+    refuse_change,
+    retire_state_file,
+    servers_excluded,
+)
 from gossamer.ops.files.check_rdb import (
     CheckError,
     checksum_text,
@@ -245,6 +253,8 @@ def content_lines(findings: AofFindings) -> list[str]:
         if findings.units:
             text += f" ({number_of(findings.units, 'transaction')} among them)"
         lines.append(text)
+    if findings.batches:
+        lines.append(f"quorum       {findings.batches:,} batches")
     if findings.checksum_lines:
         text = f"checksums    {number_of(findings.checksum_lines, 'line')}"
         rest = findings.size_bytes - findings.verified_bytes
@@ -394,6 +404,31 @@ def truncate_to_timestamp(
     return True
 
 
+def state_file_to_retire(
+    data_set: DataSet,
+    member: Member,
+    request: CutRequest,
+    options: CheckAofOptions,
+    print_line: Callable[[str], None],
+) -> str:
+    """The state file of a quorum member, if the cut may remove acknowledged writes. A torn end has none."""
+    name = quorum_state_file(member.path)
+    if not request.careful and options.until_s < 0:
+        return ""
+    if os.path.exists(name):
+        print_line(
+            f"This is the log of a quorum member, so {name} is removed too. The server rejoins as a new member, "
+            "and fetches what is cut from the others. After cutting a majority, run `gossamer quorum force`."
+        )
+        return name
+    if any(each.findings is not None and each.findings.batches for each in data_set.members):
+        print_line(
+            f"This is the log of a quorum member. Before it starts on this file, delete {os.path.basename(name)} "
+            "in its `dir`, so that it rejoins as a new member."
+        )
+    return ""
+
+
 def agree_and_cut(
     data_set: DataSet,
     member: Member,
@@ -408,6 +443,7 @@ def agree_and_cut(
         f"This will shrink {request.path} from {request.size_bytes} bytes, with {lost_bytes} bytes, to "
         f"{request.keep_bytes} bytes. No server may be running on it."
     )
+    state_file = state_file_to_retire(data_set, member, request, options, print_line)
     with servers_excluded(request.path):
         if not options.yes:
             answer = (
@@ -416,6 +452,9 @@ def agree_and_cut(
             if answer != "yes" and (request.careful or answer != "y"):
                 print_line("Aborted, nothing was changed")
                 return False
+        if state_file:  # first: a crash in between must not leave the old identity with the shorter log
+            refuse_change(request)
+            retire_state_file(state_file, options.backup)
         kept = cut_file(request)
     print_line(f"Cut to {request.keep_bytes} bytes" + (f"; the file as it was is {kept}" if kept else ""))
     examine(member, 0, -1, Progress(sys.stderr, False))

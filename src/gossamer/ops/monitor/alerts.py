@@ -12,6 +12,7 @@ from typing import Final
 
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.discovery import divergence_in
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.monitor.rows import Row
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
 
@@ -24,6 +25,7 @@ MEMORY_PERCENT: Final = 90
 MEMORY_CRITICAL_PERCENT: Final = 98
 LAG_MIN_BYTES: Final = 1 << 20
 LAG_GROWS_TIMES: Final = 3
+COMMIT_LAG_MS: Final = 1000
 REMEMBER_S: Final = 600.0  # how long a failover or a lost link is shown
 
 
@@ -71,6 +73,7 @@ class AlertEvaluator:
                 alerts += (
                     memory(row, node) + persistence(node) + self.refused(node) + cut_off(node) + self.lag(row)
                 )
+                alerts += quorum(node, kind_of(node, sample))
             if node.role == REPLICA:
                 alerts += self.backlog(node, sample) + diverged(node)
         keys = {(alert.kind, alert.where) for alert in alerts}
@@ -101,7 +104,8 @@ class AlertEvaluator:
         alerts = []
         primaries: dict[tuple[str, int], list[str]] = {}
         for node in sample.nodes:
-            if node.role == PRIMARY and node.fields and kind_of(node, sample) != "single":
+            takes_writes = node.role == PRIMARY and node.fields and not quorum_in(node.fields).is_unavailable
+            if takes_writes and kind_of(node, sample) != "single":
                 primaries.setdefault((node.system, node.shard), []).append(node.address)
         for (system, shard), found in primaries.items():
             if len(found) > 1:
@@ -288,6 +292,37 @@ def diverged(node: NodeSample) -> list[Alert]:
                 CRITICAL, "sync-failed", node.address, "The replica cannot load its primary's snapshot", error
             )
         )
+    return alerts
+
+
+def quorum(node: NodeSample, kind: str) -> list[Alert]:
+    """Alerts for a server with `durability quorum`."""
+    status = quorum_in(node.fields)
+    offline = ", ".join(f"{member.address} is {member.state}" for member in status.offline())
+    members = f"{status.online} of {len(status.members)} members are online" + (offline and f": {offline}")
+    alerts = []
+
+    def add(severity: str, name: str, text: str, why: str) -> None:
+        alerts.append(Alert(severity, f"quorum-{name}", node.address, text, f"{why[:1].upper()}{why[1:]}."))
+
+    if status.state == "conflict":
+        add(CRITICAL, "conflict", "The primary conflicts with its replicas' quorum", status.problem)
+    elif status.is_unavailable:
+        severity = WARNING if kind == "cluster" and not node.slots else CRITICAL
+        why = f"{status.problem}. {members}" if status.group else status.problem
+        add(severity, "lost", "The primary has no quorum and refuses reads and writes", why)
+    elif status.state == "pending":
+        add(WARNING, "pending", "A failover can still lose writes", status.problem)
+    elif status.is_follower and status.problem:
+        add(WARNING, "refused", "The replica cannot take part in its primary's quorum", status.problem)
+    elif status.is_serving:
+        if not status.failures_tolerated:
+            add(WARNING, "at-risk", "One more failure stops writes", members)
+        elif offline:
+            add(WARNING, "absent", "A member of the quorum is missing", members)
+        if status.lag_ms >= COMMIT_LAG_MS:
+            why = f"a reply has waited for {status.lag_ms} ms, and {size(status.lag_bytes)} are not committed"
+            add(WARNING, "lag", "Commits are slow", why)
     return alerts
 
 

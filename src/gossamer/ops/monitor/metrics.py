@@ -61,6 +61,8 @@ GAUGES: Final = names(
     cluster_stats_messages_received=cluster_messages_received_total
     sentinel_masters sentinel_tilt sentinel_running_scripts sentinel_scripts_queue_length
     sentinel_simulate_failure_flags slowlog_length replica_diverged
+    quorum_is_member quorum_term quorum_members quorum_members_online quorum_failures_tolerated quorum_commit_offset
+    quorum_commit_lag_bytes
     """
 )
 COUNTERS: Final = names(
@@ -206,6 +208,10 @@ def add_server(metrics: Exposition, node: NodeSample, row: Row, labels: Labels) 
     metrics.add("instance_info", {**labels, **info, "redis_mode": mode}, 1)
     if "latest_fork_usec" in fields:
         metrics.add("latest_fork_seconds", labels, node.number("latest_fork_usec") / 1e6)
+    if "quorum_commit_lag_ms" in fields:
+        metrics.add("quorum_commit_lag_seconds", labels, node.number("quorum_commit_lag_ms") / 1000)
+    if fields.get("quorum_state", "follower") != "follower":
+        metrics.add("quorum_serving", labels, fields["quorum_state"] == "serving")
     for setting in ("maxclients", "maxmemory"):
         if setting in fields:
             metrics.add(f"config_{setting}", labels, number_of(fields[setting]))

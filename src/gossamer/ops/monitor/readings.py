@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import key_count
+from gossamer.ops.common.quorum import QuorumStatus, quorum_in
 from gossamer.ops.monitor.alerts import Alert, AlertEvaluator
 from gossamer.ops.monitor.command_costs import CommandCost, costliest
 from gossamer.ops.monitor.rows import Number, Row
@@ -173,6 +174,7 @@ class Readings:
         row.blocked = node.number("blocked_clients")
         row.keys = keys_of(node)
         row.answer_ms = node.answer_ms
+        row.quorum = quorum_text(quorum_in(node.fields))
         if node.role == REPLICA:
             row.lag_bytes = lag_of(node, sample)
             row.lag_s = max(0.0, node.number("master_last_io_seconds_ago"))
@@ -230,7 +232,15 @@ def state_of(node: NodeSample) -> str:
         return "syncing"
     if node.role == REPLICA and node.fields.get("master_link_status") == "down":
         return "cut off"
-    return "ok"
+    return "no quorum" if quorum_in(node.fields).is_unavailable else "ok"
+
+
+def quorum_text(status: QuorumStatus) -> str:
+    if status.is_follower:
+        return "member" if status.is_member else "no member"
+    if not status.group:
+        return status.state
+    return f"{status.online}/{len(status.members)} members, term {status.term}, commit lag {status.lag_ms} ms"
 
 
 def primary_of(node: NodeSample, sample: Sample) -> NodeSample | None:

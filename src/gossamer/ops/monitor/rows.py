@@ -15,7 +15,7 @@ class Row:
     system: str
     shard: int
     role: str
-    state: str  # "ok", "loading", "syncing", "cut off" (a replica without its primary) or "down"
+    state: str  # "ok", "loading", "syncing", "cut off" (a replica without its primary), "no quorum" or "down"
     version: str = ""
     uptime_s: float = 0.0
     slots: str = ""  # such as 0-5460 7000
@@ -39,3 +39,4 @@ class Row:
     lag_s: Number = None  # since a replica last received data from its primary
     answer_ms: float = 0.0
     problem: str = ""
+    quorum: str = ""  # a primary's members, term and commit lag, or whether a replica is a member

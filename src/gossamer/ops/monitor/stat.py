@@ -154,7 +154,7 @@ class LinePrinter:
         self.stream.write(f"\033[{colour}m{text}\033[0m\n" if self.colours and colour else text + "\n")
 
     def show(self, reading: Reading) -> None:
-        members = [(row.address, row.role) for row in reading.rows]
+        members = [(row.address, row.role + row.quorum.partition(", commit lag")[0]) for row in reading.rows]
         if members != self.members:
             self.show_members(reading)
             self.members = members
@@ -193,6 +193,7 @@ class LinePrinter:
                     f"{place:9}",
                     row.version or row.problem,
                     row.slots,
+                    row.quorum and f"(quorum: {row.quorum})",
                 ]
                 self.print_line(" ".join(words).rstrip())
         self.print_line(self.rule * (sum(width_of(name) + 1 for name in self.names) - 1))

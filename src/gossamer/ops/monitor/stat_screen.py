@@ -50,6 +50,7 @@ COLOURS: Final = {
     "notice": "cyan",
     "ok": "green",
     "down": "bold red",
+    "no quorum": "bold red",
 }
 
 
@@ -92,6 +93,7 @@ COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...
     ("cpu%", lambda row: share(row.cpu_percent), lambda row: -(row.cpu_percent or 0)),
     ("slots", lambda row: row.slots, lambda row: -row.slot_count),
     ("version", lambda row: row.version or row.problem, lambda row: row.version),
+    ("quorum", lambda row: row.quorum, lambda row: row.quorum),
 )
 CHARTS: Final = (
     ("cmd/s", "commands/s", number),

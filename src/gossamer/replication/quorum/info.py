@@ -46,6 +46,7 @@ def add_quorum_facts(info_fields: InfoFields, service: QuorumService) -> None:
         info_fields[b"quorum_problem"] = problem.replace(b",", b";").replace(b"=", b" ")
     info_fields[b"quorum_id"] = machine.vote.member_id
     info_fields[b"quorum_is_member"] = int(machine.is_member(machine.vote.member_id))
+    info_fields[b"quorum_is_saved"] = int(service.engine.config.saved_durability == b"quorum")
     info_fields[b"quorum_term"] = machine.vote.term
     info_fields[b"quorum_members"] = len(members)
     if membership is None:

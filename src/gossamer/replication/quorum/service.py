@@ -137,6 +137,7 @@ class QuorumService(QuorumHooks):
     def begin(self) -> None:
         """The data set is loaded, and the server has its role. Raises LoadingFailed."""
         self.is_started = True
+        self.engine.config.saved_durability = self.engine.config.settings.durability
         fields = self.persistence.loaded_position
         if not self.is_wanted():
             if fields:

@@ -151,6 +151,7 @@ class Connection(ClientEndpoint):
         self.closed: bool = False
         self.processing: bool = False
         self.read_was_full: bool = False
+        self.is_unwatched: bool = False  # its input has ended, and its output waits for a commit
         client.transport = ConnectionTransport(self)
         client.reply.set_limit(self.may_buffer)
 
@@ -188,6 +189,7 @@ class Connection(ClientEndpoint):
         if not data:
             if is_first and self.client.uncommitted_bytes != 0:
                 self.client.close_soon()  # it may have closed only its sending side
+                self.unwatch()
             elif is_first:
                 self.close()
             return False
@@ -362,8 +364,22 @@ class Connection(ClientEndpoint):
         if client.uncommitted_bytes > self.loop.reply_watch_bytes:
             self.check_output_limit()
 
+    def unwatch(self) -> None:
+        """The end of the input stays readable, so the loop would spin until the commit."""
+        if self.unsent.size > 0:
+            self.loop.poller.set(self.descriptor, WRITE, True)
+        elif not self.is_unwatched:
+            self.is_unwatched = True
+            self.loop.poller.remove(self.descriptor)
+
+    def watch_again(self) -> None:
+        if self.is_unwatched:
+            self.is_unwatched = False
+            self.loop.poller.set(self.descriptor, READ, False)
+
     def send_released(self, pieces: list[bytes]) -> None:
         client = self.client
+        self.watch_again()
         for piece in pieces:
             if piece and not is_closed(self):
                 self.send(piece if self.tls is None else self.tls.send(piece))
@@ -520,6 +536,7 @@ class Connection(ClientEndpoint):
             except OSError:
                 pass  # the peer is gone or not reading, so close_notify does not matter
         self.closed = True
+        self.watch_again()
         self.loop.remove(self.descriptor)
         self.engine.free_client(self.client)
         self.unsent.clear()

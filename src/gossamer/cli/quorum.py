@@ -1,0 +1,66 @@
+"""Declares the subcommands of `gossamer quorum`. The work is done in `ops/admin/quorum.py`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.options import YES, Arguments, Option
+from gossamer.cli.session import JSON, WAIT, options_of, run_session
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.ops.admin.quorum import run_force, run_remove, run_status
+
+
+def status(arguments: Arguments) -> int:
+    target = target_of(arguments, arguments.target)
+    return run_session(options_of(arguments), lambda session: run_status(session, target))
+
+
+def remove(arguments: Arguments) -> int:
+    target = target_of(arguments, arguments.target, writes=True)
+    return run_session(options_of(arguments), lambda session: run_remove(session, target, arguments.member))
+
+
+def force(arguments: Arguments) -> int:
+    target = target_of(arguments, arguments.target, writes=True)
+    return run_session(options_of(arguments), lambda session: run_force(session, target))
+
+
+TARGET: Final = Option("target", help=TARGET_HELP)
+SUBCOMMANDS: Final = (
+    Subcommand(
+        "quorum status",
+        "show the members, term and commit lag of each shard",
+        status,
+        [TARGET, JSON],
+        Writes.NOTHING,
+        ["gossamer quorum status @orders"],
+        needs=DISCOVERY,
+        exit_status="0 all members are online; 1 error; 2 usage error; 3 a shard lacks members or does not serve",
+    ),
+    Subcommand(
+        "quorum remove",
+        "remove a member that was stopped for good",
+        remove,
+        [
+            TARGET,
+            Option("member", help="its HOST:PORT or ID, as `quorum status` shows them"),
+            WAIT,
+            YES,
+            JSON,
+        ],
+        Writes.SERVERS,
+        ["gossamer quorum remove @orders 10.0.0.4:6379"],
+        needs=f"{DISCOVERY} replconf",
+    ),
+    Subcommand(
+        "quorum force",
+        "continue with the survivors when a majority is gone for good",
+        force,
+        [TARGET, WAIT, YES, JSON],
+        Writes.SERVERS,
+        ["gossamer quorum force 10.0.0.3:6379 --dry-run"],
+        needs=f"{DISCOVERY} replconf replicaof config|rewrite cluster|failover",
+        details="Acknowledged writes that only the missing members had are lost. Those members must stay down.",
+    ),
+)

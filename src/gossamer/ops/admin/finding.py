@@ -1,0 +1,15 @@
+"""What the doctor reports."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One problem. `kind` is an identifier for programs and for --ignore."""
+
+    severity: str
+    kind: str
+    where: str
+    text: str
+    why: str
+    remedy: str

@@ -1,0 +1,213 @@
+"""`gossamer quorum`: shows the members of shards with `durability quorum`, removes one, and forces a new group."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Final
+
+from gossamer.ops.admin.failover import agreed, declined, write_down
+from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
+from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, address_named, open_system
+from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_status
+from gossamer.ops.cluster.session import ClusterSession, Stop
+from gossamer.ops.cluster.view import wait_for
+from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumMember, QuorumStatus
+from gossamer.ops.common.targets import Target, TargetError, parse_address
+
+UNHEALTHY: Final = 3
+
+
+def find_groups(session: ClusterSession, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
+    groups = groups_in(session, target, opened)
+    if not groups:
+        raise Stop(f"[ERR] No reachable server of {target} has durability quorum.")
+    return groups
+
+
+def run_status(session: ClusterSession, target: Target) -> int:
+    with open_system(target, session.connect) as opened:
+        groups = find_groups(session, target, opened)
+        shards = [report_group(session, group) for group in groups]
+        for shard in opened.system.shards:
+            if all(group.shard is not shard for group in groups) and shard.primary.slots:
+                session.print_line(
+                    f"[WARNING] {shard.primary.address}: no reachable server has durability quorum"
+                )
+                shards.append({"primary": str(shard.primary.address), "state": "off", "healthy": False})
+        session.document["shards"] = shards
+        return 0 if all(shard["healthy"] for shard in shards) else UNHEALTHY
+
+
+def report_group(session: ClusterSession, group: QuorumGroup) -> dict[str, object]:
+    primaries = [each for each in group.participants if each.status.state not in ("", "follower")]
+    best = max(primaries, key=lambda each: each.status.is_serving, default=group.best())
+    status = best.status
+    is_healthy = status.is_serving and not status.offline()
+    if not primaries:
+        session.print_line(f"[ERR] The primary of {best.server} does not answer, or lacks durability quorum")
+    else:
+        mark = "[OK]" if is_healthy else "[ERR]" if status.is_unavailable else "[WARNING]"
+        session.print_line(f"{mark} {best.server}: {status.summary()}")
+        if status.problem:
+            session.print_line(f"    {status.problem}")
+        elif not status.failures_tolerated:
+            session.print_line("    one more failure stops writes")
+        session.print_line(f"    commit lag: {status.lag_bytes} bytes, {status.lag_ms} ms")
+    answering = {each.status.member_id: each.status for each in group.participants}
+    members = []
+    for member in status.members:
+        own = answering.get(member.member_id)
+        state = "primary" if member.state == "self" else member.state
+        if not primaries:
+            state = "answers" if own else "absent"
+        log = ", log at term {}, offset {}".format(*own.position) if own else ""
+        session.print_line(f"    {member.member_id} {member.address} {state}{log}")
+        members.append(asdict(member) | {"state": state, "position": own.position if own else None})
+    ids = [member.member_id for member in status.members]
+    others = [each for each in group.participants if each.status.member_id not in ids and each is not best]
+    for each in others:
+        reason = each.status.problem or (
+            "has not joined yet" if each.status.state else "lacks durability quorum"
+        )
+        session.print_line(f"    {each.server} is no member: {reason}")
+    return {
+        "primary": str(best.server) if primaries else None,
+        "state": status.state if primaries else "no primary",
+        "healthy": is_healthy,
+        "problem": status.problem,
+        "term": status.term,
+        "failures_tolerated": status.failures_tolerated,
+        "commit_lag_bytes": status.lag_bytes,
+        "commit_lag_ms": status.lag_ms,
+        "members": members,
+        "non_members": [str(each.server) for each in others],
+    }
+
+
+# -- remove -------------------------------------------------------------------------------------------------
+
+
+def is_named(member: QuorumMember, name: str) -> bool:
+    address = member.parsed_address()
+    try:
+        return name == member.member_id or bool(address and address_named(parse_address(name), [address]))
+    except TargetError:
+        return False
+
+
+def run_remove(session: ClusterSession, target: Target, name: str) -> int:
+    with open_system(target, session.connect) as opened:
+        primaries = [group.best() for group in find_groups(session, target, opened)]
+        named = [(each, m) for each in primaries for m in each.status.members if is_named(m, name)]
+        if len(named) != 1:
+            raise Stop(
+                f"[ERR] {len(named)} members are named {name}: `gossamer quorum status` lists their IDs."
+            )
+        primary, member = named[0]
+        left = len(primary.status.members) - 1
+        if not primary.status.is_serving:
+            raise Stop("[ERR] Only a primary that serves can remove a member: see `gossamer quorum status`.")
+        if member.state != "absent":
+            raise Stop(f"[ERR] {member.address} is attached, and would join again: stop it first.")
+        if left < MEMBERS_MIN:
+            raise Stop("[ERR] Three members must remain: start another replica first.")
+        if not agreed(session, f"{primary.server} removes {member.address}; {left} members remain"):
+            return declined(session)
+        primary.server.call("REPLCONF", "QUORUM", "REMOVE", member.member_id)
+        offset = quorum_of(primary.server).position[1]
+
+        def is_committed(status: QuorumStatus) -> bool:
+            is_listed = any(each.member_id == member.member_id for each in status.members)
+            return status.commit_offset >= offset and not is_listed
+
+        if not wait_for_status(session, primary.server, is_committed):
+            raise Stop(f"[ERR] No majority has confirmed the removal: {describe_quorum(primary.server)}.")
+        session.document["removed"] = member.member_id
+        session.print_line(f"[OK] {primary.server}: {describe_quorum(primary.server)}")
+        return 0
+
+
+# -- force --------------------------------------------------------------------------------------------------
+
+
+def run_force(session: ClusterSession, target: Target) -> int:
+    with open_system(target, session.connect) as opened:
+        groups = [
+            group
+            for group in find_groups(session, target, opened)
+            if group.best().status.group and not group.best().status.is_serving and not group.has_majority()
+        ]
+        if not groups:
+            raise Stop(
+                "[ERR] No shard has lost the majority of its members, so nothing needs to be forced. "
+                "`gossamer failover` replaces a primary without loss."
+            )
+        is_cluster = opened.system.kind == "cluster"
+        return max(force_group(session, group, is_cluster) for group in groups)
+
+
+def choose_survivor(group: QuorumGroup) -> Participant:
+    """A primary keeps its role, which Sentinels would restore. It fetches a longer log from its replicas."""
+    best = group.best()
+    primaries = [
+        e for e in group.participants if e.status.is_unavailable and e.status.group == best.status.group
+    ]
+    return max(primaries, key=lambda each: (each.server.is_primary, each.status.position), default=best)
+
+
+def force_group(session: ClusterSession, group: QuorumGroup, is_cluster: bool) -> int:
+    longest = group.best().status
+    survivor = choose_survivor(group).server
+    missing = [member.address for member in group.missing()]
+    session.document.setdefault("abandoned", missing)
+    session.print_line(
+        f"*** {len(group.members())} of {len(longest.members)} members answer, and {longest.majority()} are needed."
+    )
+    session.print_line(
+        "*** The longest log ends at term {}, offset {}. ".format(*longest.position)
+        + f"Acknowledged writes after that are LOST. Only these members can have any: {', '.join(missing)}."
+    )
+    session.print_line("*** They must stay down: if they still run, they go on accepting writes.")
+    if not agreed(session, f"{survivor} founds a new quorum group with that log"):
+        return declined(session)
+    others = [] if is_cluster else group.point_at(survivor)
+    if is_cluster and quorum_of(survivor).is_follower:
+        survivor.call("CLUSTER", "FAILOVER", "TAKEOVER")
+    if not wait_for_status(session, survivor, lambda s: not s.is_follower and s.position >= longest.position):
+        raise Stop(f"[ERR] {survivor} has not received the longest log, and nothing was forced: see its log.")
+    session.print_line(f">>> {send_force(session, survivor)}")
+    for server in [] if is_cluster else [survivor, *others]:
+        write_down(session, server)
+    count = sum(bool(each.status.state) for each in group.participants)
+    if not wait_for_status(
+        session, survivor, lambda s: s.online >= count and (s.is_serving or count < MEMBERS_MIN)
+    ):
+        raise Stop(
+            f"[ERR] The group is founded, but not all survivors have joined: {describe_quorum(survivor)}."
+        )
+    if count >= MEMBERS_MIN:
+        session.print_line(f"[OK] {survivor}: {describe_quorum(survivor)}")
+    else:
+        session.print_line(
+            f"[OK] {survivor} leads a new group. It serves once it has two replicas, or after "
+            f"CONFIG SET durability async."
+        )
+    return 0
+
+
+def send_force(session: ClusterSession, survivor: InspectedServer) -> str:
+    """Repeated only after a refusal, which means that it did not run."""
+    replies: list[str] = []
+
+    def is_accepted() -> bool:
+        try:
+            replies.append(text_of(survivor.call("REPLCONF", "QUORUM", "FORCE")))
+        except Refused as error:
+            if error.is_denial():
+                raise
+        return bool(replies)
+
+    if not wait_for(is_accepted, session.options.wait_s):
+        raise Stop(f"[ERR] {survivor} is still fetching writes, and nothing was forced.")
+    return replies[0]

@@ -1,0 +1,95 @@
+"""The doctor's rules for the settings of a shard with `durability quorum`. Current problems are in `alerts.py`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from gossamer.ops.admin.finding import Finding
+from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, WARNING
+from gossamer.ops.monitor.samples import PRIMARY, NodeSample
+
+QUORUM_KINDS: Final = (
+    "quorum-off", "quorum-unsaved", "quorum-promotable", "quorum-eviction", "quorum-even", "quorum-same-host",
+)  # fmt: skip
+
+
+def quorum_findings(
+    nodes: Sequence[NodeSample], settings: Mapping[str, Mapping[str, str]]
+) -> Iterator[Finding]:
+    shards: dict[tuple[str, int], list[NodeSample]] = {}
+    for node in nodes:
+        shards.setdefault((node.system, node.shard), []).append(node)
+    for shard in shards.values():
+        if any("quorum_state" in node.fields for node in shard):
+            for node in shard:
+                if "quorum_state" not in node.fields:
+                    yield from without_directive(node, settings.get(node.address, {}))
+                    continue
+                yield from with_directive(node)
+                if node.role == PRIMARY:
+                    yield from membership(node)
+
+
+def without_directive(node: NodeSample, settings: Mapping[str, str]) -> Iterator[Finding]:
+    if node.role == PRIMARY:
+        yield Finding(
+            CRITICAL, "quorum-off", node.address, "The primary lacks durability quorum, which its replicas have",
+            "It acknowledges writes that a failover can lose.", "`gossamer config set TARGET durability quorum`",
+        )  # fmt: skip
+        return
+    if "gossamer_version" in node.fields:
+        yield Finding(
+            WARNING, "quorum-off", node.address, "This replica lacks durability quorum",
+            "It receives the writes, but does not count as a member.",
+            "`gossamer config set TARGET durability quorum`; for a mere read replica --ignore quorum-off.",
+        )  # fmt: skip
+    if node.fields.get("cluster_enabled") == "1":
+        is_promotable, remedy = (
+            settings.get("cluster-replica-no-failover") == "no",
+            "cluster-replica-no-failover yes",
+        )
+    else:
+        is_promotable, remedy = node.number("slave_priority") > 0, "replica-priority 0"
+    if is_promotable:
+        yield Finding(
+            CRITICAL, "quorum-promotable", node.address, "A replica that is no member can be promoted",
+            "It may lack acknowledged writes, and the members would refuse to follow it.",
+            f"Set `{remedy}` on this server.",
+        )  # fmt: skip
+
+
+def with_directive(node: NodeSample) -> Iterator[Finding]:
+    if node.fields.get("quorum_is_saved") == "0":
+        yield Finding(
+            WARNING, "quorum-unsaved", node.address, "durability quorum is not in the configuration file",
+            "It was set by CONFIG SET only. After a restart this server is no member.",
+            "Run CONFIG REWRITE, or add the directive to the server's command line.",
+        )  # fmt: skip
+    policy = node.fields.get("maxmemory_policy", "noeviction")
+    if policy != "noeviction" and node.number("maxmemory"):
+        yield Finding(
+            WARNING, "quorum-eviction", node.address, "Acknowledged writes can be evicted",
+            f"At maxmemory, the policy {policy} deletes keys on all members.",
+            "`gossamer config set TARGET maxmemory-policy noeviction`",
+        )  # fmt: skip
+
+
+def membership(primary: NodeSample) -> Iterator[Finding]:
+    status = quorum_in(primary.fields)
+    count = len(status.members)
+    if count > 2 and count % 2 == 0:
+        yield Finding(
+            NOTICE, "quorum-even", primary.address, f"The quorum has {count} members",
+            f"They tolerate no more failures than {count - 1}, and each write waits for one more.",
+            "Add a replica, or stop one and run `gossamer quorum remove`.",
+        )  # fmt: skip
+    hosts = Counter(member.address.rpartition(":")[0] for member in status.members)
+    for host, held in hosts.items():
+        if held < count and count - held < status.majority():  # all on one host is `same-host`
+            yield Finding(
+                WARNING, "quorum-same-host", primary.address, "The failure of one host stops writes",
+                f"{held} of the {count} members are on {host}.", "Move a member to another host.",
+            )  # fmt: skip

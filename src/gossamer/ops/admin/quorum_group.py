@@ -1,0 +1,106 @@
+"""The servers of one quorum group, with or without a primary that serves, and how to give them a new primary."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, address_named
+from gossamer.ops.cluster.quorum_checks import quorum_of
+from gossamer.ops.cluster.session import ClusterSession
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import DiscoveredNode, Shard
+from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
+from gossamer.ops.common.targets import Address, Target
+
+
+@dataclass
+class Participant:
+    """A server of the shard that answers. It need not be a member."""
+
+    server: InspectedServer
+    status: QuorumStatus
+
+
+@dataclass
+class QuorumGroup:
+    shard: Shard
+    participants: list[Participant]
+
+    def best(self) -> Participant:
+        """The primary that serves; else the server with the longest log, which has the latest membership."""
+        return max(
+            self.participants,
+            key=lambda each: (
+                each.status.is_serving,
+                each.status.position,
+                bool(each.status.state),
+                not each.status.is_follower,
+            ),
+        )
+
+    def members(self) -> list[Participant]:
+        """The members that answer."""
+        ids = [member.member_id for member in self.best().status.members]
+        return [each for each in self.participants if each.status.member_id in ids]
+
+    def missing(self) -> list[QuorumMember]:
+        """The members that do not answer, or have lost their identity."""
+        ids = [each.status.member_id for each in self.participants]
+        return [member for member in self.best().status.members if member.member_id not in ids]
+
+    def has_majority(self) -> bool:
+        return len(self.members()) >= self.best().status.majority()
+
+    def find(self, address: Address) -> Participant | None:
+        found = address_named(address, [each.server.node.address for each in self.participants])
+        return next((each for each in self.participants if each.server.node.address == found), None)
+
+    def point_at(self, primary: InspectedServer) -> list[InspectedServer]:
+        """Outside a cluster: make this server the primary, and the others its replicas. Returns those."""
+        others = [each.server for each in self.participants if each.server is not primary]
+        primary.call("REPLICAOF", "NO", "ONE")
+        for other in others:
+            other.call("REPLICAOF", primary.node.address.host, primary.node.address.port)
+        return others
+
+
+def groups_in(session: ClusterSession, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
+    """The shards in which a server has the directive. Further connections are added to `opened`."""
+    groups = []
+    for shard in opened.system.shards:
+        servers = [server for server in opened.servers if server.node in shard.nodes()]
+        group = QuorumGroup(shard, [Participant(server, quorum_of(server)) for server in servers])
+        if any(each.status.state for each in group.participants):
+            if opened.system.kind != "cluster":
+                add_unlisted(session, target, opened, group)
+            groups.append(group)
+    return groups
+
+
+def add_unlisted(session: ClusterSession, target: Target, opened: OpenSystem, group: QuorumGroup) -> None:
+    """Without their primary, the replicas know each other only from the membership."""
+    name = group.best().status.group
+    tried = [node.address for node, _ in opened.absent]
+    seeds = () if opened.system.sentinels else target.seeds
+    for address in [*(member.parsed_address() for member in group.missing()), *seeds] if name else ():
+        if address is None or address in tried or group.find(address):
+            continue
+        tried.append(address)
+        with suppress(Unreachable, Refused):
+            server = InspectedServer(
+                DiscoveredNode(address, "replica"), session.connect(address, target.access)
+            )
+            opened.servers.append(server)
+            fields = server.info("replication")
+            status = quorum_of(server)
+            is_known = status.member_id in [
+                each.status.member_id for each in group.participants if each.status.state
+            ]
+            if not is_known and (status.group == name or follows_member(fields, group)):
+                group.participants.append(Participant(server, status))
+
+
+def follows_member(fields: dict[str, str], group: QuorumGroup) -> bool:
+    primary = f"{fields.get('master_host')}:{fields.get('master_port')}"
+    return any(member.address == primary for member in group.best().status.members)

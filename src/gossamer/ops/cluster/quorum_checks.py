@@ -1,0 +1,109 @@
+"""The checks and waits with which the tools keep a shard with `durability quorum` serving.
+
+Each does nothing for a shard without the directive.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+from gossamer.ops.cluster.session import ClusterSession, Stop
+from gossamer.ops.cluster.view import ClusterView, Member, wait_for
+from gossamer.ops.common.client import Refused
+from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumStatus, quorum_in
+from gossamer.ops.data.server_info import ServerInfo, info_of
+
+
+def quorum_of(server: ServerInfo) -> QuorumStatus:
+    return quorum_in(info_of(server, "replication"))
+
+
+def wait_for_status(
+    session: ClusterSession, server: ServerInfo, condition: Callable[[QuorumStatus], bool]
+) -> bool:
+    return wait_for(
+        lambda: condition(quorum_of(server)), 0 if session.options.dry_run else session.options.wait_s
+    )
+
+
+def describe_quorum(primary: ServerInfo) -> str:
+    status = quorum_of(primary)
+    parts = [
+        status.summary(),
+        status.problem,
+        *(f"{each.address} is {each.state}" for each in status.offline()),
+    ]
+    return "; ".join(filter(None, parts))
+
+
+def wait_until_serving(session: ClusterSession, primary: ServerInfo) -> None:
+    if not wait_for_status(session, primary, lambda status: not status.is_unavailable):
+        raise Stop(f"[ERR] {primary} is the primary, but has no quorum: {describe_quorum(primary)}.")
+
+
+def wait_for_members(session: ClusterSession, primary: ServerInfo, count: int) -> None:
+    """Wait until the primary serves, and so many members confirm its writes."""
+    if not wait_for_status(session, primary, lambda status: status.is_serving and status.online >= count):
+        raise Stop(
+            f"[ERR] The quorum of {primary} is not complete after {session.options.wait_s:.0f} s (--wait): "
+            f"{describe_quorum(primary)}."
+        )
+
+
+def refuse_non_member(successor: ServerInfo, others: Iterable[ServerInfo]) -> None:
+    """`others`: its primary, or the other replicas if that is down."""
+    if not quorum_of(successor).is_member and any(quorum_of(other).group for other in others):
+        raise Stop(
+            f"[ERR] {successor} is not a member of the shard's quorum, so it may lack acknowledged writes. "
+            "Promote a member, or first run `gossamer config set TARGET durability async`."
+        )
+
+
+def primary_of(view: ClusterView, member: Member) -> Member | None:
+    return member if member.is_primary else view.find(member.me.primary)
+
+
+def wait_for_spare_member(session: ClusterSession, view: ClusterView, member: Member) -> None:
+    """Wait until the shard can serve without this node. Raises Stop."""
+    primary = primary_of(view, member)
+    own = quorum_of(member)
+    if primary is None or not primary.me.slots or not own.is_member:
+        return
+
+    def can_spare(status: QuorumStatus) -> bool:
+        is_offline = any(each.member_id == own.member_id for each in status.offline())
+        return not status.group or (status.is_serving and (is_offline or status.failures_tolerated > 0))
+
+    if not wait_for_status(session, primary, can_spare):
+        raise Stop(
+            f"[ERR] Without {member}, the shard of {primary} would have no quorum: {describe_quorum(primary)}."
+        )
+
+
+def refuse_needed_member(session: ClusterSession, view: ClusterView, member: Member) -> None:
+    """Raise Stop unless the shard can do without this running node for good."""
+    primary = primary_of(view, member)
+    if primary is None or not primary.me.slots or not quorum_of(member).is_member:
+        return
+    if len(quorum_of(primary).members) == MEMBERS_MIN:
+        raise Stop(
+            f"[ERR] {member} is one of the three members of the quorum of {primary}. Add another replica first."
+        )
+    wait_for_spare_member(session, view, member)
+
+
+def wait_for_removal(session: ClusterSession, view: ClusterView, member_id: str) -> None:
+    """Wait until no primary counts the member with this ID, which the cluster has forgotten."""
+
+    def is_removed(status: QuorumStatus) -> bool:
+        return len(status.members) <= MEMBERS_MIN or all(
+            each.member_id != member_id for each in status.members
+        )
+
+    for primary in view.primaries() if member_id else ():
+        with suppress(Refused):  # it has become a replica, and loads
+            if primary.me.slots and not wait_for_status(session, primary, is_removed):
+                raise Stop(
+                    f"[ERR] {primary} still counts the removed node as a member: {describe_quorum(primary)}."
+                )

@@ -1,0 +1,160 @@
+"""`gossamer cluster` and `gossamer failover` on clusters with `durability quorum`."""
+
+import threading
+from contextlib import ExitStack
+
+import pytest
+
+from support.data_path import at, fails, succeeds, tool
+from support.quorum import AOF, QUORUM, Writer, await_fields, await_group, call, info
+from support.servers import PACKAGE_ROOT, can_bind, free_port, wait_until
+from support.tool_runs import Cluster, Server
+
+SETTINGS = ["--repl-diskless-sync-delay", "0"]
+
+
+class Nodes(ExitStack):
+    def start(self, options=QUORUM, kind="gossamer"):
+        bus = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
+        return self.enter_context(Server(kind, [*SETTINGS, *bus, *options]))
+
+    def shard(self):
+        """A cluster of one shard."""
+        options = [*SETTINGS, *QUORUM, "--cluster-node-timeout", "15000"]
+        members = self.enter_context(Cluster(["gossamer"], 1, 2, options)).nodes
+        await_group(members[0])
+        return members
+
+
+@pytest.fixture
+def nodes(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.setenv("PYTHONPATH", str(PACKAGE_ROOT))
+    with Nodes() as started:
+        yield started
+
+
+def node_id(node):
+    return call(node, "CLUSTER", "MYID").decode()
+
+
+def serving(servers):
+    return next(server for server in servers if info(server).get("quorum_state") == "serving")
+
+
+def test_create_sets_the_directive_and_failover_replaces_a_dead_primary_without_force(nodes):
+    started = [nodes.start([]) for _ in range(9)]
+    assert "--replicas 2" in fails("cluster", "create", *started, "--durability", "quorum", "--yes")
+    succeeds("cluster", "create", *started, "--durability", "quorum", "--replicas", 2, "--yes")
+    assert [info(node).get("quorum_members_online") for node in started[:3]] == ["3"] * 3
+    assert all("durability quorum" in (node.directory / "server.conf").read_text() for node in started)
+    assert succeeds("cluster", "check", started[0]).count("serving, 3 of 3 members online") == 3
+    old, first, second = shard = [
+        each for each in started if info(each)["quorum_group"] == info(started[0])["quorum_group"]
+    ]
+    with Writer(shard, "{b}") as writer:
+        succeeds("failover", old, "--step-down", "--yes")
+        heir = serving([first, second])
+        writer.await_more()
+        heir.crash()
+        succeeds("failover", old, "--to", old, "--yes")
+        assert info(old)["quorum_state"] == "serving"
+        writer.await_more()
+    assert not writer.lost_on(old)
+    assert "One more failure stops writes" in succeeds("cluster", "check", old)
+
+
+def test_up_keeps_the_durability_and_the_data_across_down(nodes):
+    port = free_port()
+    while not all(can_bind(port + offset + bus) for offset in range(9) for bus in (0, 10_000)):
+        port = free_port()
+    up = ["cluster", "up", "--dir", "local", "--port", port]
+    assert "--replicas 2" in fails(*up, "--replicas", 1, "--durability", "quorum")
+    nodes.callback(tool, "cluster", "down", "--dir", "local")
+    succeeds(*up, "--replicas", 2, "--durability", "quorum")
+    succeeds("cli", "-c", "-p", port, "SET", "a", "kept")
+    succeeds("cluster", "down", "--dir", "local")
+    assert "has durability quorum" in fails(*up, "--durability", "async")
+    succeeds(*up)
+    assert "kept" in succeeds("cli", "-c", "-p", port, "GET", "a")
+    assert tool("quorum", "status", f"127.0.0.1:{port}")[1].count(": serving") == 3
+
+
+def test_a_member_is_deleted_only_after_another_was_added(nodes):
+    primary, first, second = nodes.shard()
+    call(primary, "FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('a', function() return 1 end)")
+    for verb in ("del-node", "forget"):
+        assert "Add another replica first" in fails("cluster", verb, primary, node_id(second))
+    new, outsider = nodes.start(), nodes.start(AOF)
+    with Writer([primary]) as writer:
+        succeeds("cluster", "add-node", new, primary, "--replica")
+        assert info(primary)["quorum_members"] == "4"
+        succeeds("cluster", "del-node", primary, node_id(second))
+        assert info(primary)["quorum_members"] == "3"
+        assert "lacks durability quorum" in succeeds("cluster", "add-node", outsider, primary, "--replica")
+        assert "not a member" in fails("failover", primary, "--to", outsider, "--yes")
+        assert "two replicas before" in succeeds("cluster", "add-node", nodes.start(), primary)
+        first.crash()
+        writer.await_more()
+    assert not writer.lost_on(primary)
+
+
+def test_rolling_keeps_a_majority_up(nodes, tmp_path):
+    members = nodes.shard()
+    command = "touch restart-{port}; while test -e restart-{port}; do sleep 0.1; done"
+    rolling = ["cluster", "rolling", members[0], "--restart-command", command, "--yes", "--journal", "none"]
+    call(members[2], "CONFIG", "SET", "durability", "async")
+    await_fields(members[0], quorum_failures_tolerated=0)
+    assert "would have no quorum" in fails(*rolling, "--wait", 1)
+    call(members[2], "CONFIG", "SET", "durability", "quorum")
+    await_group(members[0])
+    tolerated = []
+
+    def restart_each():
+        for _ in members:
+            wait_until(lambda: list(tmp_path.glob("restart-*")), 120, "a restart command")
+            request = next(tmp_path.glob("restart-*"))
+            node = next(each for each in members if request.name == f"restart-{each.port}")
+            tolerated.append(info(serving(members))["quorum_failures_tolerated"])
+            node.crash()
+            node.start()
+            request.unlink()
+
+    restarter = threading.Thread(target=restart_each, daemon=True)
+    restarter.start()
+    with Writer(members) as writer:
+        succeeds(*rolling)
+        writer.await_more()
+    assert tolerated == ["1"] * 3 and not writer.lost_on(serving(members))
+
+
+@pytest.mark.peers
+def test_move_keeps_the_quorum_and_leads_out_to_valkey(nodes):
+    old, new = nodes.shard(), [nodes.start() for _ in range(3)]
+    valkey = nodes.start([], "valkey-server")
+    assert "three new nodes" in fails("cluster", "move", old[0], "--to", *new[:2], "--yes")
+    with Writer([*old, *new, valkey]) as writer:
+        succeeds("cluster", "move", old[0], "--to", *new, "--yes")
+        assert "3 of 3 members online" in succeeds("quorum", "status", new[0])
+        writer.await_more()
+        advice = f"gossamer config set {at(serving(new))} durability async"
+        assert advice in fails("cluster", "move", new[0], "--to", valkey, "--yes")
+        succeeds(*advice.split()[1:], "--yes")
+        succeeds("cluster", "move", new[0], "--to", valkey, "--yes")
+        writer.await_more()
+    assert not writer.lost_on(valkey)
+
+
+def test_force_recovers_a_shard_from_one_replica(nodes):
+    primary, first, survivor = nodes.shard()
+    call(primary, "SET", "kept", 1)
+    await_fields(survivor, quorum_log_offset=info(primary)["quorum_log_offset"])
+    primary.crash()
+    first.crash()
+    succeeds("quorum", "force", survivor, "--yes")
+    assert "has no quorum" in fails("cluster", "check", survivor)
+    for _ in range(2):
+        succeeds("cluster", "add-node", nodes.start(), survivor, "--replica")
+    await_group(survivor)
+    assert call(survivor, "GET", "kept") == b"1"
