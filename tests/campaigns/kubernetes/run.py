@@ -87,7 +87,7 @@ def run_variant(kube: Kube, variant: str, given: argparse.Namespace, setting: Se
         [["install", *(name for name in names if name != "upgrade")]] if given.scenarios != "upgrade" else []
     )
     if "upgrade" in names and "durability" not in VARIANTS[variant]:
-        runs.append(["upgrade"])
+        runs.append(["upgrade"] if variant == "standalone" else ["upgrade", "adopt"])
     return all([run_in_namespace(kube, variant, each, given.image, setting) for each in runs])
 
 

@@ -248,7 +248,7 @@ def two_releases(release: Release, other: Release) -> str:
 
 
 def upgrade(release: Release, setting: Setting) -> str:
-    """From the last release's image and manifests to today's manifests, and from those to the chart."""
+    """From the last release's image and manifests to today's manifests; a single server, to the chart."""
     kube = release.kube
     with tempfile.TemporaryDirectory() as directory:
         if release.topology == "standalone":
@@ -278,10 +278,14 @@ def upgrade(release: Release, setting: Setting) -> str:
         if keep_route:
             wait(lambda: kube.get("pods", "-l", "gossamer/role=primary")["items"], "a labelled primary")
             apply_kustomization(release, Path(directory) / "today", release.image)
-        figures = release.verify(begun_s)
+        return release.verify(begun_s)
+
+
+def adopt(release: Release, setting: Setting) -> str:
+    """From the manifests to the chart."""
     begun_s = time.time()
     release.helm({"auth": {"existingSecret": "redis"}}, "--take-ownership", "--force-conflicts")
-    return f"{figures}; to Helm: {release.verify(begun_s)}"
+    return release.verify(begun_s)
 
 
 def service_spec(selector: dict[str, str]) -> dict[str, object]:
