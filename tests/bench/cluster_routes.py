@@ -19,7 +19,7 @@ from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
 from support.wire import Argument, Reply, WireClient, encode
 
-HEARS_WITHIN_S: Final = 5.0  # a client without a reply by then counts as hanging
+REPLY_WITHIN_S: Final = 5.0  # a client without a reply by then counts as hanging
 CACHED_SLOTS: Final = (21, 22)
 CACHED: Final = [f"{{{tag_of(slot)}}}{number}" for slot in CACHED_SLOTS for number in range(6)]
 
@@ -44,7 +44,7 @@ class Mover:
         reply = self.clients[index].call("CLUSTER", "SETSLOT", self.slot, *words)
         assert reply.raw == b"+OK\r\n", reply
 
-    def go_on(self) -> None:
+    def next_step(self) -> None:
         """Do the next step."""
         source, target = self.source, self.target
         if self.step == 0:
@@ -63,22 +63,22 @@ class Mover:
             if (
                 self.is_patient
             ):  # the real servers announce a claim late; one that the next move overtakes loses the slot
-                wait_until(self.epochs_agree, HEARS_WITHIN_S, "nodes that know of the move", 0.001)
+                wait_until(self.epochs_agree, REPLY_WITHIN_S, "nodes that know of the move", 0.001)
             self.source, self.target = target, source
         self.step = (self.step + 1) % 3
 
     def move(self) -> None:
         """All steps."""
-        self.go_on()
+        self.next_step()
         while self.step:
-            self.go_on()
+            self.next_step()
 
     def close(self) -> None:
         for client in self.clients:
             client.close()
 
 
-def of_makes(size: Size, full: int, share_of_real: float) -> list[tuple[str, int]]:
+def by_implementation(size: Size, full: int, share_of_real: float) -> list[tuple[str, int]]:
     """Each implementation and its number of rounds."""
     return [(make, size.of(int(full * (1 if make == OURS else share_of_real)))) for make in MAKES]
 
@@ -140,7 +140,7 @@ def race(make: str, moves: int) -> tuple[int, int, int]:
 
 
 def transactions(size: Size) -> list[Measure]:
-    rounds = of_makes(size, 1000, 0.2)
+    rounds = by_implementation(size, 1000, 0.2)
     results = side_by_side([functools.partial(race, make, moves) for make, moves in rounds])
     measures = []
     for (make, moves), (halves, done, refused) in zip(rounds, results, strict=True):
@@ -186,11 +186,11 @@ class Blocking:
             lambda: blocked in self.watch.call("INFO", "clients").raw, 10.0, "clients that wait", 0.0005
         )
 
-    def hear(self, since: float) -> None:
+    def collect_replies(self, since: float) -> None:
         """Each one's answer."""
         for index, client in enumerate(self.clients):
             try:
-                reply = client.read(HEARS_WITHIN_S)
+                reply = client.read(REPLY_WITHIN_S)
             except TimeoutError:
                 self.hanging += 1
                 client.close()
@@ -224,12 +224,12 @@ def waits(make: str, moves: int) -> tuple[float, int, set[bytes]]:
             if number % 9 == 8:  # eight moves later: at the first node again
                 since = time.monotonic()
                 assert mover.clients[0].call("CLUSTER", "DELSLOTS", missed).raw == b"+OK\r\n"
-                crowd.hear(since)
+                crowd.collect_replies(since)
                 assert mover.clients[0].call("CLUSTER", "ADDSLOTS", missed).raw == b"+OK\r\n"
                 wait_until(cluster.agrees, 10.0, "a cluster that is up again")
                 continue
             mover.move()
-            crowd.hear(time.monotonic())
+            crowd.collect_replies(time.monotonic())
         times = [took for crowd in crowds for took in crowd.times_s]
         hanging = sum(crowd.hanging for crowd in crowds)
         mover.close()
@@ -250,7 +250,7 @@ def demotions(make: str, count: int) -> tuple[float, int, set[bytes]]:
             crowd.begin()
             assert cluster.call(replica, "CLUSTER", "FAILOVER") == b"+OK\r\n"
             wait_until(functools.partial(crowd.sees, b"role:slave"), 10.0, "a replica", 0.001)  # fmt: skip
-            crowd.hear(time.monotonic())
+            crowd.collect_replies(time.monotonic())
             wait_until(cluster.agrees, 30.0, "a cluster that is whole again", 0.05)
         for crowd in crowds.values():
             crowd.close()
@@ -263,7 +263,7 @@ def demotions(make: str, count: int) -> tuple[float, int, set[bytes]]:
 
 
 def waiting_clients(size: Size) -> list[Measure]:
-    rounds = of_makes(size, 1000, 0.02)
+    rounds = by_implementation(size, 1000, 0.02)
     tasks = [functools.partial(waits, make, count) for make, count in rounds]
     # The real servers refuse a third failover within two node timeouts.
     ends = [(make, size.of(20 if make == OURS else 2)) for make in MAKES]
@@ -306,7 +306,7 @@ class CachingClient:
         node.send(*words)
         return self.answer(node)
 
-    def hear(self) -> None:
+    def collect_replies(self) -> None:
         """Everything that was sent so far."""
         for node in self.nodes.values():
             self.ask(node, "PING")
@@ -320,7 +320,7 @@ class CachingClient:
     def request(self, *words: str) -> Reply:
         node = next(iter(self.nodes.values()))
         reply = self.ask(node, *words)
-        deadline = time.monotonic() + HEARS_WITHIN_S
+        deadline = time.monotonic() + REPLY_WITHIN_S
         while reply.is_error:
             if time.monotonic() > deadline:
                 raise TimeoutError(f"each node says that the other has the slot: {reply!r}")
@@ -358,10 +358,10 @@ def read_cached(make: str, reads: int) -> tuple[int, int]:
                 writer.request("DEL", name)
             elif chance < 0.25:
                 mover = rng.choice(movers)
-                mover.go_on()
+                mover.next_step()
                 moves += mover.step == 0
             if chance < 0.25:
-                reader.hear()
+                reader.collect_replies()
             stale += reader.read(name) != truth[name]
         for client in (reader, writer):
             client.close()
@@ -371,7 +371,7 @@ def read_cached(make: str, reads: int) -> tuple[int, int]:
 
 
 def caches(size: Size) -> list[Measure]:
-    rounds = of_makes(size, 100_000, 0.2)
+    rounds = by_implementation(size, 100_000, 0.2)
     results = side_by_side([functools.partial(read_cached, make, reads) for make, reads in rounds])
     return [
         Measure(make, f"old of {reads} cached reads in {moves} moves", stale, 0 if make == OURS else None)

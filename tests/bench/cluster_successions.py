@@ -119,7 +119,7 @@ def many(make: str, end: End, load: Load, runs: int, clusters: int) -> list[Call
     return [functools.partial(play, number, count) for number, count in enumerate(shares(runs, clusters))]
 
 
-def of_makes(
+def by_implementation(
     end: End, load: Load, runs: dict[str, int], clusters: dict[str, int]
 ) -> dict[str, list[Succession]]:
     """The failovers of each implementation; all clusters run side by side."""
@@ -134,7 +134,7 @@ def of_makes(
 
 
 def killed_primaries(size: Size) -> list[Measure]:
-    found = of_makes(kill, Load(), dict.fromkeys(MAKES, size.of(100)), dict.fromkeys(MAKES, 3))
+    found = by_implementation(kill, Load(), dict.fromkeys(MAKES, size.of(100)), dict.fromkeys(MAKES, 3))
     times = {make: [each.took_s for each in found[make]] for make in MAKES}
     best_s = min(percentile(times[make], 0.5) for make in REAL)
     measures = []
@@ -150,7 +150,7 @@ def killed_primaries(size: Size) -> list[Measure]:
 
 def ended_primaries(size: Size) -> list[Measure]:
     runs = {OURS: size.of(50), **dict.fromkeys(REAL, size.of(10))}
-    found = of_makes(terminate, Load(1000.0, 5), runs, {OURS: 3, **dict.fromkeys(REAL, 1)})
+    found = by_implementation(terminate, Load(1000.0, 5), runs, {OURS: 3, **dict.fromkeys(REAL, 1)})
     measures = []
     for make in MAKES:
         is_ours = make == OURS
@@ -165,7 +165,7 @@ def ended_primaries(size: Size) -> list[Measure]:
 
 def failovers_by_hand(size: Size) -> list[Measure]:
     runs = {OURS: size.of(100), **dict.fromkeys(REAL, size.of(25))}
-    found = of_makes(by_hand, Load(5000.0, 50), runs, dict.fromkeys(MAKES, 1))
+    found = by_implementation(by_hand, Load(5000.0, 50), runs, dict.fromkeys(MAKES, 1))
     measures = []
     for make in MAKES:
         is_ours = make == OURS

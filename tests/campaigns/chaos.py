@@ -162,9 +162,9 @@ class World:
                 parent is None and self.rng.random() < 0.5
             ):  # before any replica attaches: these keys are not propagated
                 node.call("DEBUG", "POPULATE", str(FILLER_KEYS), "filler", str(self.rng.choice((10, 500))))
-        self.tell(self.shape())
+        self.log_event(self.shape())
 
-    def tell(self, what: str) -> None:
+    def log_event(self, what: str) -> None:
         line = f"{time.monotonic() - self.began:7.2f} {what}"
         self.story.append(line)
         if self.plan.verbose:
@@ -192,53 +192,53 @@ class World:
 
     def do_cut(self) -> None:
         node = self.some_replica()
-        self.tell(f"cut {node.name}")
+        self.log_event(f"cut {node.name}")
         node.link.cut(hard=self.rng.random() < 0.5)
 
     def do_cut_after(self) -> None:
         node, count = self.some_replica(), self.rng.choice((10, 100, 1000, 10_000, 100_000, 400_000))
         count += self.rng.randrange(count)
-        self.tell(f"cut {node.name} behind {count} bytes")
+        self.log_event(f"cut {node.name} behind {count} bytes")
         node.link.cut_after(count)
         if self.rng.random() < 0.5:
             node.link.cut()
 
     def do_stall(self) -> None:
         node, seconds = self.some_replica(), self.rng.choice((0.3, 1.0, REPL_TIMEOUT_S + 2.0))
-        self.tell(f"stall {node.name} for {seconds} s")
+        self.log_event(f"stall {node.name} for {seconds} s")
         node.link.stall(seconds)
 
     def do_throttle(self) -> None:
         node = self.some_replica()
         node.link.bytes_per_s = self.rng.choice((0, 0, 20_000, 200_000, 2_000_000))
-        self.tell(f"{node.link.bytes_per_s or 'any number of'} bytes/s to {node.name}")
+        self.log_event(f"{node.link.bytes_per_s or 'any number of'} bytes/s to {node.name}")
 
     def do_refuse(self) -> None:
         node = self.some_replica()
         node.link.refuses = not node.link.refuses
-        self.tell(f"{'refuse' if node.link.refuses else 'accept'} {node.name}")
+        self.log_event(f"{'refuse' if node.link.refuses else 'accept'} {node.name}")
         if node.link.refuses:
             node.link.cut()
 
     def do_disconnect(self) -> None:
         node = self.rng.choice(self.nodes)
         kind = self.rng.choice(("replica", "master"))
-        self.tell(f"CLIENT KILL TYPE {kind} on {node.name}")
+        self.log_event(f"CLIENT KILL TYPE {kind} on {node.name}")
         node.call("CLIENT", "KILL", "TYPE", kind, timeout_s=1.0)
 
     def do_crash(self) -> None:
         node = self.rng.choice(self.nodes)
         if node.is_up():
-            self.tell(f"kill -9 {node.name}")
+            self.log_event(f"kill -9 {node.name}")
             node.server.crash()
         else:
-            self.tell(f"start {node.name} again")
+            self.log_event(f"start {node.name} again")
             node.start()
 
     def do_restart(self) -> None:
         node = self.rng.choice(self.nodes)
         if node.is_up():
-            self.tell(f"end and start {node.name}")
+            self.log_event(f"end and start {node.name}")
             node.resume()
             try:
                 node.server.terminate(TERMINATE_WITHIN_S)
@@ -249,10 +249,10 @@ class World:
     def do_pause(self) -> None:
         node = self.rng.choice(self.nodes)
         if node.paused:
-            self.tell(f"resume {node.name}")
+            self.log_event(f"resume {node.name}")
             node.resume()
         elif node.is_up():
-            self.tell(f"pause {node.name}")
+            self.log_event(f"pause {node.name}")
             node.pause()
 
     def do_promote(self) -> None:
@@ -263,7 +263,7 @@ class World:
         top = tree[0][0]
         lags = top is not self.top and self.rng.random() < 0.5
         if lags:  # the others are to know more of the old top than the new one does
-            self.tell(f"{top.name} is to be on top, and lags")
+            self.log_event(f"{top.name} is to be on top, and lags")
             top.link.stall(2 * LAG_S)
             time.sleep(LAG_S)
         self.top = top
@@ -276,7 +276,7 @@ class World:
                 node.take_place()
             if lags and node is top:
                 time.sleep(LAG_S)  # and it resumes by itself before they query it
-        self.tell(f"new tree: {self.shape()}")
+        self.log_event(f"new tree: {self.shape()}")
 
     def do_failover(self) -> None:
         """FAILOVER to a replica of the top; what becomes of it may take until the next faults."""
@@ -287,7 +287,7 @@ class World:
         if not choice or not top.is_up() or top.paused:
             return
         node = self.rng.choice(choice)
-        self.tell(f"FAILOVER from {top.name} to {node.name}")
+        self.log_event(f"FAILOVER from {top.name} to {node.name}")
         top.call("FAILOVER", "TO", "127.0.0.1", str(node.server.port), "TIMEOUT", "1000", timeout_s=2.0)
         deadline = time.monotonic() + FAILOVER_WITHIN_S
         while time.monotonic() < deadline:
@@ -298,7 +298,7 @@ class World:
                 node.parent, top.parent, self.top = None, node, node
                 top.follow(node)  # by way of a link again
                 self.counts["failed over"] += 1
-                self.tell(f"new tree: {self.shape()}")
+                self.log_event(f"new tree: {self.shape()}")
                 return
             time.sleep(0.02)
         with contextlib.suppress(OSError):
@@ -317,7 +317,7 @@ class World:
             if other is not node and may_stand_under(node.kind, other.kind) and depth_of(other) < DEEPEST
         ]  # fmt: skip
         parent = self.rng.choice(places)
-        self.tell(f"{node.name} to {parent.name}")
+        self.log_event(f"{node.name} to {parent.name}")
         node.follow(parent)
 
     def do_configure(self) -> None:
@@ -328,19 +328,19 @@ class World:
             ("repl-backlog-size", "1048576"), ("appendonly", "yes"), ("appendonly", "no"),
             ("repl-diskless-sync-delay", "0"),
         ))  # fmt: skip
-        self.tell(f"{name} {value} on {node.name}")
+        self.log_event(f"{name} {value} on {node.name}")
         node.call("CONFIG", "SET", name, value, timeout_s=2.0)
 
     def do_save(self) -> None:
         node = self.rng.choice(self.nodes)
         command = self.rng.choice(("BGSAVE", "BGREWRITEAOF"))
-        self.tell(f"{command} on {node.name}")
+        self.log_event(f"{command} on {node.name}")
         node.call(command, timeout_s=1.0)
 
     # -- what must hold -----------------------------------------------------------------------------------
 
     def heal(self) -> None:
-        self.tell("heal")
+        self.log_event("heal")
         for node in self.nodes:
             node.resume()
             node.link.heal()
@@ -467,7 +467,7 @@ def run(plan: Plan) -> Counter[str]:
             world.compare()
             world.look_at_logs()
             world.counts["comparisons"] += 1
-            world.tell("all are equal")
+            world.log_event("all are equal")
             if time.monotonic() >= deadline:
                 break
         world.count_synchronizations()

@@ -66,7 +66,7 @@ class ClusterGroup(Group):
             self.cluster = HostedCluster(machines, kinds, compat, options)
             nodes = self.cluster.hosted
             self.servers = [nodes[index] for index in self.cluster.members(shard)]
-            self.judges = [node for node in nodes[:SHARDS] if node not in self.servers]
+            self.voters = [node for node in nodes[:SHARDS] if node not in self.servers]
             self.bystanders = [node for node in nodes[SHARDS:] if node not in self.servers]
         except BaseException:
             self.close()

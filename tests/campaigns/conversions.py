@@ -177,7 +177,7 @@ class Content:
                 self.expiring.add(key)
 
 
-def both_tell(one: dict[bytes, Any], other: dict[bytes, Any]) -> list[Any]:
+def common_fields(one: dict[bytes, Any], other: dict[bytes, Any]) -> list[Any]:
     """What both servers report about a stream, side by side: versions differ in their fields."""
     groups = zip(one.get(b"groups", []), other.get(b"groups", []), strict=True)
     pairs = [(one, other), *groups]
@@ -193,7 +193,7 @@ def differences(before: Content, after: Content, account: str) -> Iterator[str]:
         if before.keys.get(name) != after.keys.get(name):
             yield f"{name}: {before.keys.get(name)!r:.300} became {after.keys.get(name)!r:.300}"
         elif name in before.streams:
-            for one, other in both_tell(before.streams[name], after.streams[name]):
+            for one, other in common_fields(before.streams[name], after.streams[name]):
                 if one != other:
                     yield f"{name}: {one} became {other}"
     lost = re.search(r"lost: \d+ hashes whose fields no longer expire: (.*)", account)

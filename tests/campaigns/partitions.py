@@ -123,15 +123,15 @@ def split_quorum(group: Group, rng: random.Random) -> int:
     return 1
 
 
-def unheard_primary(group: Group, rng: random.Random) -> int:
+def primary_replies_lost(group: Group, rng: random.Random) -> int:
     """The primary's replies do not reach the voters; all other machines get them."""
-    group.network.cut([group.primary().machine], [judge.machine for judge in group.judges])
+    group.network.cut([group.primary().machine], [judge.machine for judge in group.voters])
     time.sleep(rng.uniform(3, 5))
     return 1
 
 
-def one_deaf_judge(group: Group, rng: random.Random) -> int:
-    group.network.cut([group.primary().machine], [rng.choice(group.judges).machine])
+def one_voter_cut_off(group: Group, rng: random.Random) -> int:
+    group.network.cut([group.primary().machine], [rng.choice(group.voters).machine])
     time.sleep(rng.uniform(3, 5))
     return 0
 
@@ -152,7 +152,7 @@ def all_at_once(group: Group, rng: random.Random) -> int | None:
     """Cuts of any shape that overlap, with a server and a Sentinel stopped meanwhile."""
     machines = group.network.machines
     group.pause(rng.choice(group.servers))
-    group.pause(rng.choice(group.judges))
+    group.pause(rng.choice(group.voters))
     for _ in range(8):
         some = rng.sample(machines, rng.randrange(1, 4))
         others = [machine for machine in machines if machine not in some]
@@ -172,13 +172,13 @@ def all_at_once(group: Group, rng: random.Random) -> int | None:
 FAULTS: Final[dict[str, Fault]] = {
     "quick restart": quick_restart,
     "short pause": short_pause,
-    "one deaf judge": one_deaf_judge,
+    "one deaf judge": one_voter_cut_off,
     "flapping link": flapping_link,
     "crash": crash,
     "long pause": long_pause,
     "isolated primary": isolated_primary,
     "split quorum": split_quorum,
-    "unheard primary": unheard_primary,
+    "unheard primary": primary_replies_lost,
     "all at once": all_at_once,
 }
 
@@ -239,7 +239,7 @@ class Round:
         began = time.monotonic()
         self.needed = FAULTS[self.fault](group, rng)
         mending = time.monotonic()  # it takes a while, and meanwhile clients reach the successor
-        group.mend()
+        group.end_fault()
         mended = time.monotonic()
         wait_until(group.is_settled, SETTLED_WITHIN_S, "a group that agrees again")
         self.settled_s = time.monotonic() - mended

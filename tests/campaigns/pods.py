@@ -84,14 +84,14 @@ class Service(NameServer):
         self.shown: tuple[str, ...] = ()
         self.shown_at = 0.0
         self.is_over = threading.Event()
-        self.teller = threading.Thread(target=self.tell, daemon=True)
+        self.teller = threading.Thread(target=self.publish_addresses, daemon=True)
         self.teller.start()
 
     def set(self, addresses: Sequence[str]) -> None:
         """These are the pods from now on; DNS shows them once its cached answer expires."""
         self.history.append((time.monotonic(), tuple(addresses)))
 
-    def tell(self) -> None:
+    def publish_addresses(self) -> None:
         while not self.is_over.wait(0.05):
             due = [addresses for at, addresses in self.history if at <= time.monotonic() - self.stale_s]
             if due and due[-1] != self.shown:
@@ -99,7 +99,7 @@ class Service(NameServer):
                 self.shown_at = time.monotonic()
                 self.shown = due[-1]
 
-    def wait_until_told(self) -> float:
+    def wait_until_published(self) -> float:
         """When the last change was shown."""
         while self.shown != self.history[-1][1]:
             time.sleep(0.02)
@@ -242,7 +242,7 @@ class Round:
             self.expect("grown")
             victim = self.rng.choice(self.pods)
             self.pods.remove(victim)
-            self.tell()
+            self.publish_addresses()
             victim.die()
             died = time.monotonic()
             self.expect("bereaved", lambda: died + self.grace_s)
@@ -258,7 +258,7 @@ class Round:
             time.sleep(self.rng.choice((0.0, 0.0, self.rng.uniform(0, 1))))
             pod.start()
             self.pods.append(pod)
-            self.tell()
+            self.publish_addresses()
 
     def renumber(self) -> None:
         """Delete all pods; they come back with their disks and other addresses."""
@@ -266,14 +266,14 @@ class Round:
             list(pool.map(Pod.delete, self.pods))
         for pod in self.rng.sample(self.pods, len(self.pods)):
             pod.start()
-            self.tell()
+            self.publish_addresses()
 
-    def tell(self) -> None:
+    def publish_addresses(self) -> None:
         self.service.set([pod.machine.address for pod in self.pods if pod.server is not None])
 
     def expect(self, what: str, since: Callable[[], float] | None = None) -> None:
         """The cluster is healthy in time."""
-        began = since() if since is not None else self.service.wait_until_told()
+        began = since() if since is not None else self.service.wait_until_published()
         limit_s = 2 * self.timeout_ms / 1000 + SPARE_S * (3 if self.kills else 1)
         while True:
             problem = self.illness()

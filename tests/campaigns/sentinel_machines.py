@@ -76,7 +76,7 @@ class MachineGroup(Group):
     ) -> None:
         super().__init__()
         self.sentinels: list[HostedSentinel] = []
-        self.judges = self.sentinels
+        self.voters = self.sentinels
         try:
             machines = [self.network.machine(f"server{number}") for number in range(len(servers))]
             watching = [self.network.machine(f"sentinel{number}") for number in range(len(sentinels))]

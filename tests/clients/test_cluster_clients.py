@@ -45,7 +45,7 @@ class Counter(threading.Thread):
             for number in self.numbers():
                 key = f"sync:{number % KEYS}"
                 try:
-                    self.note(key, client.incr(key))
+                    self.record_count(key, client.incr(key))
                 except redis.RedisError:
                     self.told.pop(key, None)  # it may have counted or not
 
@@ -54,7 +54,7 @@ class Counter(threading.Thread):
             for number in self.numbers():
                 key = f"async:{number % KEYS}"
                 try:
-                    self.note(key, await client.incr(key))
+                    self.record_count(key, await client.incr(key))
                 except redis.RedisError:
                     self.told.pop(key, None)
 
@@ -67,7 +67,7 @@ class Counter(threading.Thread):
     def passed(self, progress: int) -> bool:
         return self.progress > progress
 
-    def note(self, key: str, count: int) -> None:
+    def record_count(self, key: str, count: int) -> None:
         self.told[key] = count
         self.progress += 1
 
@@ -97,24 +97,24 @@ def test_clients_keep_working_while_slots_move_and_primaries_change(tmp_path: Pa
             for counter in counters:
                 counter.start()
 
-            def all_go_on(after: str) -> None:
+            def all_make_progress(after: str) -> None:
                 for counter in counters:
                     wait_until(
                         partial(counter.passed, counter.progress + KEYS), LONG_S, f"a client after {after}"
                     )
 
-            all_go_on("its start")
+            all_make_progress("its start")
             words = ("SLOTSRANGE", 0, 1000, "NODE", cluster.node_id(1))
             assert cluster.call(0, "CLUSTER", "MIGRATESLOTS", *words) == b"+OK\r\n"
             wait_until(
                 lambda: b"success" in cluster.call(0, "CLUSTER", "GETSLOTMIGRATIONS"), LONG_S, "the move"
             )
-            all_go_on("a move of slots")
+            all_make_progress("a move of slots")
             assert cluster.call(4, "CLUSTER", "FAILOVER") == b"+OK\r\n"
             wait_until(
                 lambda: b"role:master" in cluster.call(4, "INFO", "replication"), LONG_S, "the failover"
             )
-            all_go_on("a failover")
+            all_make_progress("a failover")
         finally:
             for counter in counters:
                 counter.ends = True

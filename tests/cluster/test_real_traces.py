@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.cluster.nodes_file import read_file
-from support.cluster_trace import NODES, Stand, load, view
+from support.cluster_trace import NODES, ReplayedNode, load, view
 
 TRACES = Path(__file__).with_name("traces")
 
@@ -22,7 +22,7 @@ def test_the_machine_decides_as_the_real_nodes_did(name: str) -> None:
     votes = 0
     candidates = 0
     for index in range(NODES):
-        stand = Stand(trace, index)
+        stand = ReplayedNode(trace, index)
         before = view(stand.state)
         stand.run()
         votes += len(stand.votes)

@@ -46,11 +46,11 @@ class Move:
         exports.jobs[self.source].export(
             [(MOVED, MOVED)], self.source.state.nodes[self.target.state.myself.node_id]
         )
-        while not jobs.is_taking():
+        while not jobs.is_claiming():
             self.wait(1)
         cuts = [(TARGET, process.index) for process in world.processes if process.index not in hearers]
         world.change_cut(cuts, 1)
-        while jobs.is_taking():
+        while jobs.is_claiming():
             self.wait(1)
         assert self.target.state.myself.owns(MOVED)
         if ends:
@@ -149,7 +149,7 @@ def test_writes_wait_for_the_source_but_not_for_long(has_acknowledged: bool) -> 
 def test_the_file_keeps_the_claim_and_a_damaged_one_is_refused() -> None:
     text = Move(()).target.disk
     state = read_file(text, 1)
-    assert state is not None and state.is_in_doubt()
+    assert state is not None and state.is_verifying_claim()
     assert file_text(state).splitlines()[-1] == text.splitlines()[-1]
     with pytest.raises(ConfigError, match="a claim that is none"):
         read_file(text[:-100], 1)
@@ -184,7 +184,7 @@ def test_verification_waits_for_a_source_without_address_and_for_its_successor(s
         source = move.target.state.nodes[move.source.state.myself.node_id]
         membership.lose_address(move.target.machine.core, source)
     move.wait(6000)
-    assert move.target.state.is_in_doubt()
+    assert move.target.state.is_verifying_claim()
     move.world.cuts.clear()
     assert move.owner_in_the_end().index == server
 
@@ -195,6 +195,6 @@ def test_verification_waits_while_the_data_set_loads(monkeypatch: pytest.MonkeyP
     move.target.start()
     monkeypatch.setattr(move.target.machine.core.backend, "is_loading", lambda: True)
     move.wait(5000)
-    assert move.target.state.is_in_doubt()
+    assert move.target.state.is_verifying_claim()
     monkeypatch.undo()
     assert move.owner_in_the_end() is move.source

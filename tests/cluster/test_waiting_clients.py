@@ -23,7 +23,7 @@ WAITS: tuple[tuple[Argument, ...], ...] = (
 )
 
 
-def told_when_a_slot_leaves(node: StillNode) -> list[bytes]:
+def replies_when_a_slot_leaves(node: StillNode) -> list[bytes]:
     """What each client receives when SLOT goes to another node, and then when the cluster goes down."""
     waiting = [node.server.client() for _ in WAITS]
     for client, command in zip(waiting, WAITS, strict=True):
@@ -50,7 +50,7 @@ def told_when_a_slot_leaves(node: StillNode) -> list[bytes]:
     return told
 
 
-def told_when_a_key_goes_ahead(node: StillNode) -> list[bytes]:
+def replies_when_a_key_migrates(node: StillNode) -> list[bytes]:
     """What a blocked consumer receives when its stream is migrated ahead of its slot."""
     stream = TAG + "s"
     told = [node.client.call("XGROUP", "CREATE", stream, "g", "$", "MKSTREAM").raw]
@@ -73,7 +73,7 @@ def test_a_blocked_consumer_is_redirected_when_its_stream_migrates(compat: str) 
     with twins:
         twins.configure("cluster-require-full-coverage", "no")
         twins.await_state(b"ok")
-        assert told_when_a_key_goes_ahead(twins.ours) == told_when_a_key_goes_ahead(twins.real)
+        assert replies_when_a_key_migrates(twins.ours) == replies_when_a_key_migrates(twins.real)
 
 
 @pytest.mark.parametrize("compat", PEERS)
@@ -85,4 +85,4 @@ def test_blocked_clients_are_redirected_when_their_slot_leaves(compat: str) -> N
         pytest.skip(f"{absent} is absent")
     with twins:
         twins.await_state(b"ok")
-        assert told_when_a_slot_leaves(twins.ours) == told_when_a_slot_leaves(twins.real)
+        assert replies_when_a_slot_leaves(twins.ours) == replies_when_a_slot_leaves(twins.real)

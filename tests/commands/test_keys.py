@@ -58,7 +58,7 @@ EFFECTS = [
 ]
 
 
-def say(caller: Caller, line: str) -> None:
+def run_line(caller: Caller, line: str) -> None:
     words = line.split(" ")
     if words[0] == "OBJECT":
         caller.listener.events.clear()
@@ -73,7 +73,7 @@ def test_each_command_replies_like_the_real_server() -> None:
     caller = Caller(GROUPS, REDIS_70)
     caller.state.notify_mask = NOTIFY_ALL | NOTIFY_NEW | NOTIFY_KEY_MISS
     for line, events, propagated in EFFECTS:
-        say(caller, line)
+        run_line(caller, line)
         said = ", ".join(f"{event.decode()} {key.decode()}" for event, key in caller.events)
         assert (line, said) == (line, events)
         sent = None if caller.propagated is None else [b" ".join(argv).decode() for argv in caller.propagated]

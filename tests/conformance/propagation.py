@@ -76,7 +76,7 @@ class Recorder(WriteFeed):
         else:
             self.effects.append(END)
 
-    def take(self) -> list[Effect]:
+    def pop_effects(self) -> list[Effect]:
         """What was fed since the last call."""
         taken, self.effects = self.effects, []
         return taken
@@ -93,7 +93,7 @@ class AofReader:
     def close(self) -> None:
         self.file.close()
 
-    def take(self) -> list[Effect]:
+    def pop_effects(self) -> list[Effect]:
         """What was appended since the last call."""
         effects: list[Effect] = []
         for argv in parse(self.file.read()):
@@ -222,11 +222,11 @@ class Listening:
         for target in (self.ours, self.theirs):
             prepare(target, group)
             target.settle()
-        self.our_feed.take()
-        self.their_aof.take()
+        self.our_feed.pop_effects()
+        self.their_aof.pop_effects()
         play(self.ours, group, steps)
         play(self.theirs, group, steps)
-        return self.our_feed.take(), self.their_aof.take()
+        return self.our_feed.pop_effects(), self.their_aof.pop_effects()
 
     def assert_same_streams(self, group: Group, snippets: Sequence[Snippet]) -> None:
         steps = [step for part in snippets for step in part.steps]

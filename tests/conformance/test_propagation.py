@@ -69,16 +69,16 @@ def removals(
     told: tuple[list[Effect], list[Effect]] = ([], [])
     for target in (listening.ours, listening.theirs):
         target.control().pipeline([("FLUSHALL",), ("SELECT", "0")])
-    listening.our_feed.take()
-    listening.their_aof.take()
+    listening.our_feed.pop_effects()
+    listening.their_aof.pop_effects()
     for target in (listening.ours, listening.theirs):
         target.control().pipeline(commands)
 
     def complete() -> bool:
         listening.ours.server.cron.expire()  # no timers run in process
         listening.ours.settle()
-        told[0].extend(listening.our_feed.take())
-        told[1].extend(listening.their_aof.take())
+        told[0].extend(listening.our_feed.pop_effects())
+        told[1].extend(listening.their_aof.pop_effects())
         return all(sum(is_removal(effect) for effect in stream) >= 2 * len(KEYS) for stream in told)
 
     wait_until(complete, what="every key to be removed")

@@ -108,5 +108,5 @@ def test_a_newer_payload_is_propagated_in_the_version_of_the_release(servers):
     engine.effects.feeds.append(feed := Recorder())
     assert EngineClient(engine).answer("RESTORE", "k", 0, payload, "REPLACE") == b"OK"
     with servers.get("peer", "redis:7.2").client() as replica:
-        assert replica.call(*feed.take()[0].argv).value == b"OK"
+        assert replica.call(*feed.pop_effects()[0].argv).value == b"OK"
         assert replica.call("LRANGE", "k", 0, -1).plain() == [b"a"]

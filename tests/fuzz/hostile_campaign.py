@@ -194,17 +194,17 @@ class Campaign:
         try:
             primary.accept(SILENCE_S)
             while True:
-                request = primary.hear()
+                request = primary.read_request()
                 if request[0] == b"PSYNC":
                     break
-                primary.say(self.words.answer(rng, request))
+                primary.send_raw(self.words.answer(rng, request))
             said = self.words.resynchronisation(rng, request)
             self.counts["synchronisations"] += 1
             self.counts["bytes"] += len(said)
             cut = rng.randrange(len(said) + 1)
-            primary.say(said[:cut])
+            primary.send_raw(said[:cut])
             if rng.random() < 0.8:
-                primary.say(said[cut:])
+                primary.send_raw(said[cut:])
                 self.counts["heard out"] += 1
         except TimeoutError:
             self.counts["silent replicas"] += 1
@@ -223,7 +223,7 @@ class Campaign:
         while True:
             try:
                 primary.await_psync()
-                primary.say(full_answer(snapshot(5), offset) + told)
+                primary.send_raw(full_answer(snapshot(5), offset) + told)
                 primary.await_acknowledgement(offset + len(told))
                 break
             except (ConnectionError, TimeoutError):

@@ -98,7 +98,7 @@ def test_full_sync(ours, load):
         with ScriptedPrimary() as primary:
             do(ours, ["REPLICAOF", "127.0.0.1", primary.port])
             primary.await_psync()
-            primary.say(full_answer(data))
+            primary.send_raw(full_answer(data))
             wait_until(lambda: b"master_link_status:up" in do(ours, "INFO replication"))
             assert content(ours) == expected
             do(ours, "REPLICAOF NO ONE")

@@ -157,12 +157,12 @@ def test_no_data_set_is_replaced_under_a_script(mode: str) -> None:
         words = ["--replicaof", f"127.0.0.1 {primary.port}", "--busy-reply-threshold", "50"]
         with ServerProcess("gossamer", [*words, "--repl-diskless-load", mode]) as replica:
             primary.await_psync()
-            primary.say(full_answer(snapshot(3)))
+            primary.send_raw(full_answer(snapshot(3)))
             primary.await_acknowledgement(0)
             primary.await_psync()
             with replica.client(timeout_s=60.0) as client, replica.client() as other:
                 begin_slow_script(client, other)
-                primary.say(full_answer(snapshot(7), 0, b"6" * 40))
+                primary.send_raw(full_answer(snapshot(7), 0, b"6" * 40))
                 assert client.read(60.0).plain() == [3, 3]
                 primary.await_acknowledgement(0)
                 assert other.call("DBSIZE").plain() == 7
@@ -174,12 +174,12 @@ def test_commands_received_before_the_link_broke_apply_once_the_script_ends() ->
         words = ["--replicaof", f"127.0.0.1 {primary.port}", "--busy-reply-threshold", "50"]
         with ServerProcess("gossamer", words) as replica:
             primary.await_psync()
-            primary.say(full_answer(snapshot(0), 100))
+            primary.send_raw(full_answer(snapshot(0), 100))
             primary.await_acknowledgement(100)
             with replica.client(timeout_s=60.0) as client, replica.client() as other:
                 begin_slow_script(client, other)
                 told = stream_of(("SELECT", "0"), ("INCR", "n"), ("INCR", "n"))
-                primary.say(told)
+                primary.send_raw(told)
                 primary.hang_up()
                 assert client.read(60.0).plain() == [0, 0]
                 asked = primary.await_psync()

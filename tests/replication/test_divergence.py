@@ -31,14 +31,14 @@ def synced(server):
     with ScriptedPrimary() as primary, redis.Redis(port=server.port) as client:
         client.replicaof("127.0.0.1", primary.port)
         primary.await_psync()
-        primary.say(full_answer(snapshot()))
+        primary.send_raw(full_answer(snapshot()))
         primary.await_acknowledgement(0)
         yield primary, client
 
 
 def resync(primary, data):
     primary.await_psync()
-    primary.say(full_answer(data))
+    primary.send_raw(full_answer(data))
 
 
 @pytest.fixture(scope="module")
@@ -55,10 +55,10 @@ def test_a_failed_write_is_never_acknowledged_and_a_full_sync_repairs_it(server,
     commands = ["MULTI", "SET a 1", write, "EXEC"] if in_transaction else [write]
     with synced(server) as (primary, client):
         offset = client.info()["slave_repl_offset"]
-        primary.say(stream_of(*map(str.split, [*commands, "SET later 1", "REPLCONF GETACK *"])))
+        primary.send_raw(stream_of(*map(str.split, [*commands, "SET later 1", "REPLCONF GETACK *"])))
         with pytest.raises(ConnectionError):
             while True:
-                assert int(primary.hear()[2]) <= offset
+                assert int(primary.read_request()[2]) <= offset
         info = client.info()
         assert (info["replica_diverged"], info["slave_priority"], info["master_link_status"]) == (
             1,
@@ -71,7 +71,7 @@ def test_a_failed_write_is_never_acknowledged_and_a_full_sync_repairs_it(server,
         with server.client() as former_primary:
             assert b"diverged" in former_primary.call("PSYNC", REPLICATION_ID, offset + 1, "FAILOVER").raw
         assert primary.await_psync() == [b"PSYNC", b"?", b"-1"]
-        primary.say(full_answer(snapshot(b"new")))
+        primary.send_raw(full_answer(snapshot(b"new")))
         primary.await_acknowledgement(0)
         assert client.get("k") == b"new"
         assert client.info()["slave_priority"] == 100 and "replica_diverged" not in client.info()
@@ -83,7 +83,7 @@ def test_a_lower_proto_max_bulk_len_does_not_apply_to_the_primary():
         ServerProcess("gossamer", ["--proto-max-bulk-len", "1mb"]) as server,
         synced(server) as (primary, client),
     ):
-        primary.say(stream_of(["SET", "k", large], ["APPEND", "k", "y"], ["SET", "later", "1"]))
+        primary.send_raw(stream_of(["SET", "k", large], ["APPEND", "k", "y"], ["SET", "later", "1"]))
         wait_until(lambda: client.get("later"), 30)
         assert client.strlen("k") == len(large) + 1
 
@@ -97,12 +97,12 @@ def restart(server, primary):
 def test_a_divergence_survives_a_restart_until_a_full_sync():
     with ServerProcess("gossamer") as server, synced(server) as (primary, client), ScriptedPrimary() as other:
         client.save()
-        primary.say(stream_of(("LPUSH", "k", "x")))
+        primary.send_raw(stream_of(("LPUSH", "k", "x")))
         wait_until(lambda: "replica_diverged" in client.info())
         restart(server, other)
         assert client.info()["slave_priority"] == 0 and "lpush" in client.info()["replica_diverged_reason"]
         assert other.await_psync() == [b"PSYNC", b"?", b"-1"]
-        other.say(full_answer(snapshot(b"new")))
+        other.send_raw(full_answer(snapshot(b"new")))
         other.await_acknowledgement(0)
         restart(server, other)
         assert client.info()["slave_priority"] == 100
@@ -115,11 +115,11 @@ def test_writes_of_a_newer_primary_mean_the_same_after_a_partial_sync_and_in_the
         client.save()
         restart(server, other)
         other.await_psync()
-        other.say(b"+CONTINUE\r\n")
+        other.send_raw(b"+CONTINUE\r\n")
         client.config_set("appendonly", "yes")
         wait_until(lambda: not client.info()["aof_rewrite_in_progress"], 30)
         stream = stream_of(*map(str.split, ["XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD 9", "ARSET a 0 x"]))
-        other.say(stream)
+        other.send_raw(stream)
         other.await_acknowledgement(len(stream))
         assert client.xinfo_groups("s")[0]["entries-read"] == 0
         server.terminate()
@@ -131,7 +131,7 @@ def test_writes_of_a_newer_primary_mean_the_same_after_a_partial_sync_and_in_the
 def test_a_failed_command_that_changes_no_data_is_no_divergence(server):
     with synced(server) as (primary, client):
         stream = stream_of(("CLUSTER", "SETSLOT", "1", "STABLE"), ("SET", "k", "new"))
-        primary.say(stream)
+        primary.send_raw(stream)
         primary.await_acknowledgement(len(stream))
         assert client.get("k") == b"new"
 
@@ -189,7 +189,7 @@ def test_panic_ends_the_replica(behavior):
         ServerProcess("gossamer", ["--propagation-error-behavior", behavior]) as server,
         synced(server) as (primary, _),
     ):
-        primary.say(stream_of(("LPUSH", "k", "x")))
+        primary.send_raw(stream_of(("LPUSH", "k", "x")))
         assert server.process.wait(30) == 1
         assert "propagation-error-behavior" in server.log_tail() and "Traceback" not in server.log_tail()
 
@@ -201,9 +201,9 @@ def test_a_replica_that_cannot_persist_continues_only_if_configured_to():
         (server.directory / "dump.rdb").mkdir()
         client.bgsave()
         wait_until(lambda: client.info()["rdb_last_bgsave_status"] == "err")
-        primary.say(stream_of(("SET", "k", "new")))
+        primary.send_raw(stream_of(("SET", "k", "new")))
         wait_until(lambda: client.get("k") == b"new")
         assert "unable to write to disk" in server.log_tail()
         client.config_set("replica-ignore-disk-write-errors", "no")
-        primary.say(stream_of(("SET", "k", "newer")))
+        primary.send_raw(stream_of(("SET", "k", "newer")))
         assert server.process.wait(30) == 1

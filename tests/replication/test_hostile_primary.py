@@ -39,7 +39,7 @@ def serve_well(primary: ScriptedPrimary, replica: ServerProcess) -> None:
         except ConnectionError:
             continue
     told = stream_of(("SELECT", 3), ("SET", "k", "v"))
-    primary.say(full_answer(snapshot(2), 500) + told)
+    primary.send_raw(full_answer(snapshot(2), 500) + told)
     primary.await_acknowledgement(500 + len(told))
     with replica.client() as client:
         assert client.call("DBSIZE").plain() == 2
@@ -73,10 +73,10 @@ def test_a_snapshot_that_cannot_be_loaded_ends_nothing_but_the_attempt(
     half = len(snapshot_sent) // 2
     answer = full_answer(snapshot_sent)
     begun = len(answer) - half
-    primary.say(answer[:begun])
+    primary.send_raw(answer[:begun])
     wait_until(lambda: "sync: receiving" in replica.log_tail(), 20, "the beginning of the snapshot")
     with contextlib.suppress(OSError):  # it may have seen enough, and left
-        primary.say(answer[begun:])
+        primary.send_raw(answer[begun:])
     serve_well(primary, replica)
 
 
@@ -93,10 +93,10 @@ def test_a_function_library_that_does_not_compile_ends_nothing_but_the_attempt(
     )
     primary.await_psync()
     told = stream_of(("FUNCTION", "LOAD", library), ("SET", "old", "1"))
-    primary.say(full_answer(snapshot(0)) + told)
+    primary.send_raw(full_answer(snapshot(0)) + told)
     primary.await_acknowledgement(len(told))
     primary.await_psync()
-    primary.say(full_answer(snapshot(0, functions=(LIBRARY,)), 0, b"6" * 40))
+    primary.send_raw(full_answer(snapshot(0, functions=(LIBRARY,)), 0, b"6" * 40))
     wait_until(lambda: "Failed trying to load" in replica.log_tail(), 20, "the refusal")
     with replica.client() as client:
         assert client.call("EXISTS", "old").plain() == 1
@@ -123,7 +123,7 @@ def test_a_bad_reply_only_closes_the_connection(stack: ExitStack, lie: str) -> N
     primary = stack.enter_context(ScriptedPrimary())
     replica = follows(stack, primary)
     primary.await_psync()
-    primary.say(LIES[lie]())
+    primary.send_raw(LIES[lie]())
     serve_well(primary, replica)
 
 
@@ -136,7 +136,7 @@ def test_a_file_with_an_invalid_history_loads_without_one(stack: ExitStack, tmp_
     assert primary.await_psync()[1] == b"?"
     with replica.client() as client:
         assert client.call("DBSIZE").plain() == 3
-    primary.say(full_answer(snapshot(1), 5) + stream_of(("SET", "k", "v")))
+    primary.send_raw(full_answer(snapshot(1), 5) + stream_of(("SET", "k", "v")))
     wait_until(lambda: REPLICATION_ID.decode() in replica.log_tail(), 20, "the honest history")
 
 

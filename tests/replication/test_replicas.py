@@ -50,7 +50,7 @@ class Chance(EngineHooks):
         return bytes([self.drawn]) * count
 
 
-class House:
+class FakePrimary:
     """A primary with its fake environment."""
 
     def __init__(self) -> None:
@@ -66,7 +66,7 @@ class House:
         replica.knows_eof, replica.knows_psync2 = eof, psync2
         return client
 
-    def said_to(self, client: Client) -> bytes:
+    def sent_to(self, client: Client) -> bytes:
         said: bytes = client.reply.out.getvalue()
         client.reply.out.truncate(0)
         return said
@@ -77,55 +77,55 @@ class House:
         replica = self.replicas.replica_of(client)
         self.transfers.running = False
         self.replicas.transferred(replica, False)
-        self.said_to(client)
+        self.sent_to(client)
         return client
 
-    def tell(self, count: int) -> None:
+    def write_keys(self, count: int) -> None:
         for _ in range(count):
             self.replicas.stream.feed(0, [b"INCR", b"k"])
         self.replicas.stream.seal()
 
 
 @pytest.fixture
-def house() -> House:
-    return House()
+def house() -> FakePrimary:
+    return FakePrimary()
 
 
-def test_the_first_replica_begins_a_history_of_its_own(house: House) -> None:
+def test_the_first_replica_begins_a_history_of_its_own(house: FakePrimary) -> None:
     client = house.client()
     assert house.engine.effects.feeds == []
     house.replicas.synchronize(client, b"?", -1, True)
-    assert house.said_to(client) == b"+FULLRESYNC " + b"01" * 20 + b" 0\r\n"
+    assert house.sent_to(client) == b"+FULLRESYNC " + b"01" * 20 + b" 0\r\n"
     assert house.engine.effects.feeds == [house.replicas.stream]
 
 
-def test_a_replica_joins_a_transfer_by_file_and_takes_over_its_offset(house: House) -> None:
+def test_a_replica_joins_a_transfer_by_file_and_takes_over_its_offset(house: FakePrimary) -> None:
     first, second = house.client(), house.client()
     house.replicas.synchronize(first, b"?", -1, True)
-    house.tell(3)
+    house.write_keys(3)
     house.replicas.synchronize(second, b"?", -1, True)
     assert len(house.transfers.started) == 1
-    assert house.said_to(second) == house.said_to(first)
+    assert house.sent_to(second) == house.sent_to(first)
     assert house.replicas.replica_of(second).position == house.replicas.replica_of(first).position == 1
     assert house.replicas.needed() == 1
 
 
-def test_a_replica_waits_for_a_transfer_of_its_own_where_it_cannot_join(house: House) -> None:
+def test_a_replica_waits_for_a_transfer_of_its_own_where_it_cannot_join(house: FakePrimary) -> None:
     house.engine.config.put("repl-diskless-sync", True)
     house.engine.config.put("repl-diskless-sync-delay", 0)
     first, second = house.client(), house.client()
     house.replicas.synchronize(first, b"?", -1, True)
-    house.tell(3)
+    house.write_keys(3)
     house.replicas.synchronize(second, b"?", -1, True)
     waiting = house.replicas.replica_of(second)
-    assert waiting.state == WAIT_START and house.said_to(second) == b""
+    assert waiting.state == WAIT_START and house.sent_to(second) == b""
     house.transfers.running = False
     house.replicas.each_second()
     assert waiting.state == WAIT_END
     assert waiting.position == house.replicas.stream.offset() + 1
 
 
-def test_a_diskless_transfer_waits_for_more_replicas(house: House) -> None:
+def test_a_diskless_transfer_waits_for_more_replicas(house: FakePrimary) -> None:
     house.engine.config.put("repl-diskless-sync", True)
     house.engine.config.put("repl-diskless-sync-delay", 5)
     client = house.client()
@@ -136,15 +136,15 @@ def test_a_diskless_transfer_waits_for_more_replicas(house: House) -> None:
     assert house.transfers.started[0][1] is False
 
 
-def test_a_replica_without_capa_eof_is_served_from_a_file(house: House) -> None:
+def test_a_replica_without_capa_eof_is_served_from_a_file(house: FakePrimary) -> None:
     house.engine.config.put("repl-diskless-sync", True)
     house.replicas.synchronize(house.client(eof=False), b"?", -1, True)
     assert house.transfers.started[0][1] is True
 
 
-def test_every_backlog_offset_allows_a_partial_resync_and_no_other(house: House) -> None:
+def test_every_backlog_offset_allows_a_partial_resync_and_no_other(house: FakePrimary) -> None:
     house.synchronized()
-    house.tell(10)
+    house.write_keys(10)
     end = int(house.replicas.stream.offset())
     own_id = house.replicas.stream.replication_id
     for offset in range(end + 4):
@@ -153,7 +153,7 @@ def test_every_backlog_offset_allows_a_partial_resync_and_no_other(house: House)
         replica = house.replicas.replica_of(client)
         if 1 <= offset <= end + 1:
             assert replica.state == ONLINE and replica.position == offset
-            assert house.said_to(client) == b"+CONTINUE " + own_id + b"\r\n"
+            assert house.sent_to(client) == b"+CONTINUE " + own_id + b"\r\n"
         else:
             assert replica.state in (WAIT_START, WAIT_END)
         house.engine.free_client(client)
@@ -161,35 +161,35 @@ def test_every_backlog_offset_allows_a_partial_resync_and_no_other(house: House)
     assert house.engine.statistics.sync_partial == end + 1
 
 
-def test_an_unknown_history_gets_no_partial_resync(house: House) -> None:
+def test_an_unknown_history_gets_no_partial_resync(house: FakePrimary) -> None:
     house.synchronized()
-    house.tell(10)
+    house.write_keys(10)
     client = house.client()
     house.replicas.synchronize(client, b"ff" * 20, 5, True)
     assert house.engine.statistics.sync_partial == 0 and house.engine.statistics.sync_partial_refused == 1
 
 
-def test_a_failed_snapshot_ends_the_attempt(house: House) -> None:
+def test_a_failed_snapshot_ends_the_attempt(house: FakePrimary) -> None:
     house.transfers.fails = True
     client = house.client()
     house.replicas.synchronize(client, b"?", -1, True)
-    assert client.close_after_reply and house.said_to(client).startswith(b"-ERR")
+    assert client.close_after_reply and house.sent_to(client).startswith(b"-ERR")
 
 
-def test_a_replicas_requirements_are_kept_until_it_disconnects(house: House) -> None:
+def test_a_replicas_requirements_are_kept_until_it_disconnects(house: FakePrimary) -> None:
     client = house.synchronized()
     replica = house.replicas.replica_of(client)
     replica.state = BULK
-    house.tell(5)
+    house.write_keys(5)
     assert house.replicas.needed() == replica.position
     house.engine.free_client(client)
     assert house.transfers.lost == [replica]
     assert house.replicas.needed() == house.replicas.stream.offset() + 1
 
 
-def test_acknowledgements_count_for_offsets_and_never_fall(house: House) -> None:
+def test_acknowledgements_count_for_offsets_and_never_fall(house: FakePrimary) -> None:
     client = house.synchronized()
-    house.tell(1)
+    house.write_keys(1)
     offset = house.replicas.stream.offset()
     assert house.replicas.count_at(offset) == 0
     house.replicas.acknowledge(client, offset, -1)
@@ -198,7 +198,7 @@ def test_acknowledgements_count_for_offsets_and_never_fall(house: House) -> None
     assert house.replicas.count_durable_at(offset) == 0
 
 
-def test_writes_are_refused_once_replicas_are_silent_too_long(house: House) -> None:
+def test_writes_are_refused_once_replicas_are_silent_too_long(house: FakePrimary) -> None:
     house.engine.config.put("min-replicas-to-write", 1)
     client = house.synchronized()
     assert not house.engine.server_flags.bits & SERVER_TOO_FEW_REPLICAS
@@ -209,7 +209,7 @@ def test_writes_are_refused_once_replicas_are_silent_too_long(house: House) -> N
     assert not house.engine.server_flags.bits & SERVER_TOO_FEW_REPLICAS
 
 
-def test_an_unused_backlog_is_freed_with_its_history(house: House) -> None:
+def test_an_unused_backlog_is_freed_with_its_history(house: FakePrimary) -> None:
     house.engine.config.put("repl-backlog-ttl", 10)
     client = house.synchronized()
     old_id, offset = house.replicas.stream.replication_id, house.replicas.stream.offset()
@@ -221,7 +221,7 @@ def test_an_unused_backlog_is_freed_with_its_history(house: House) -> None:
     assert house.replicas.stream.offset() == offset
 
 
-def synchronize_and_leave(house: House, acknowledge: bool, port: int = 6379) -> int:
+def synchronize_and_leave(house: FakePrimary, acknowledge: bool, port: int = 6379) -> int:
     """The version that a replica at this port was sent, before it went with or without a word."""
     client = house.client()
     replica = house.replicas.replica_of(client)
@@ -235,19 +235,19 @@ def synchronize_and_leave(house: House, acknowledge: bool, port: int = 6379) -> 
     return replica.version
 
 
-def test_a_replica_that_disconnects_after_a_snapshot_is_sent_an_older_version(house: House) -> None:
+def test_a_replica_that_disconnects_after_a_snapshot_is_sent_an_older_version(house: FakePrimary) -> None:
     assert synchronize_and_leave(house, acknowledge=False) == 10
     assert synchronize_and_leave(house, acknowledge=True) == 9
     assert synchronize_and_leave(house, acknowledge=True) == 9
     assert synchronize_and_leave(house, acknowledge=True, port=6380) == 10
 
 
-def test_nothing_is_learned_about_a_replica_without_a_listening_port(house: House) -> None:
+def test_nothing_is_learned_about_a_replica_without_a_listening_port(house: FakePrimary) -> None:
     assert synchronize_and_leave(house, acknowledge=False, port=0) == 10
     assert synchronize_and_leave(house, acknowledge=False, port=0) == 10
 
 
-def test_replicas_of_different_versions_share_no_snapshot(house: House) -> None:
+def test_replicas_of_different_versions_share_no_snapshot(house: FakePrimary) -> None:
     synchronize_and_leave(house, acknowledge=False)
     old, new = house.client(), house.client()
     house.replicas.replica_of(old).port = 6379
@@ -260,11 +260,11 @@ def test_replicas_of_different_versions_share_no_snapshot(house: House) -> None:
     assert house.replicas.replica_of(new).state == WAIT_START
 
 
-def test_memory_held_by_lagging_replicas_is_reported_and_statistics_reset(house: House) -> None:
+def test_memory_held_by_lagging_replicas_is_reported_and_statistics_reset(house: FakePrimary) -> None:
     house.synchronized()
     backlog = house.replicas.stream.backlog
     assert backlog is not None
-    house.tell(10)
+    house.write_keys(10)
     backlog.size_bytes = 100
     held = int(house.replicas.stream.offset() - backlog.first + 1)
     assert held > 100
@@ -281,7 +281,7 @@ def test_memory_held_by_lagging_replicas_is_reported_and_statistics_reset(house:
 
 @pytest.mark.parametrize("is_quick", [True, False])
 def test_an_acknowledgement_before_the_end_of_the_child_starts_the_stream(
-    house: House, is_quick: bool
+    house: FakePrimary, is_quick: bool
 ) -> None:
     client = house.client()
     house.replicas.synchronize(client, b"?", -1, True)

@@ -404,7 +404,7 @@ def test_sentinels_recover_a_group_whose_primary_and_one_replica_lost_their_disk
         good.terminate()
         lose_disk(emptied)
         lose_disk(primary)
-        wait_until(lambda: monitor.said("-failover-abort-no-good-slave"), 60, "a failover that fails")
+        wait_until(lambda: monitor.has_logged("-failover-abort-no-good-slave"), 60, "a failover that fails")
         if primary_kind == "gossamer":
             primary.arguments += ["--safe-start-replicas", "2"]
         for server in (emptied, primary, good):

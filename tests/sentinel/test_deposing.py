@@ -26,7 +26,7 @@ def switched(voted: tuple[int, ...] = (4, 4)) -> tuple[Bench, Instance]:
 
 def report_last_votes(bench: Bench, *epochs: int) -> list[list[bytes]]:
     """Answer the questions with the epochs of last votes; what was asked."""
-    asked = bench.take(REQUEST_IS_DOWN)
+    asked = bench.pop_sent(REQUEST_IS_DOWN)
     for (connection, _, request), epoch in zip(asked, epochs, strict=False):
         bench.machine.on_reply(connection, request, [0, b"*", epoch], bench.now)
     return [argv for _, argv, _ in asked]
@@ -45,7 +45,7 @@ def test_it_is_demoted_as_soon_as_a_majority_has_voted_for_no_later_leader() -> 
     bench.pass_ms(100)
     assert orders(bench) == [b"SLAVEOF 10.0.0.2 6379"]
     assert bench.events(b"+convert-to-slave")
-    assert bench.take(REQUEST_INFO)  # whether it obeyed is asked at once
+    assert bench.pop_sent(REQUEST_INFO)  # whether it obeyed is asked at once
 
 
 @pytest.mark.parametrize("epochs", [(), (0, 0), (4, 5), (5, 5)])

@@ -26,7 +26,7 @@ def bench() -> Bench:
 
 def orders(bench: Bench, to: Instance) -> list[list[bytes]]:
     """The transactions' commands that a server was sent."""
-    sent = [argv for _, argv, request in bench.take(REQUEST_IGNORED) if request.instance is to]
+    sent = [argv for _, argv, request in bench.pop_sent(REQUEST_IGNORED) if request.instance is to]
     return [argv for argv in sent if argv[:2] != [b"CLIENT", b"SETNAME"] and argv[0] != b"SUBSCRIBE"]
 
 
@@ -43,7 +43,10 @@ def test_the_choice_waits_for_fresh_info_from_the_replicas(bench: Bench) -> None
     assert bench.events(
         b"+failover-state-select-slave", b"+selected-slave", b"-failover-abort-no-good-slave"
     ) == [b"+failover-state-select-slave master main 10.0.0.1 6379"]
-    assert {request.instance.name for _, _, request in bench.take(REQUEST_INFO)} >= {second.name, third.name}
+    assert {request.instance.name for _, _, request in bench.pop_sent(REQUEST_INFO)} >= {
+        second.name,
+        third.name,
+    }
     bench.report_info(second, bench.replica_info(b"10.0.0.1", offset=10))
     assert bench.events(b"+selected-slave") == []
     bench.report_info(third, bench.replica_info(b"10.0.0.1", offset=20))
@@ -57,7 +60,7 @@ def test_a_manual_failover_from_the_first_event_to_the_last(bench: Bench) -> Non
     bench.report_info(third, bench.replica_info(b"10.0.0.1", offset=500))
     bench.backend.events.clear()
     assert bench.ask(b"failover", b"main") == b"+OK\r\n"
-    bench.take(REQUEST_IGNORED)
+    bench.pop_sent(REQUEST_IGNORED)
     bench.pass_ms(400)
     assert orders(bench, third) == [
         [b"MULTI"],

@@ -18,12 +18,12 @@ def bench() -> Bench:
 
 
 def test_a_hello_message_has_the_address_and_the_configuration(bench: Bench) -> None:
-    bench.take(REQUEST_PUBLISH)
+    bench.pop_sent(REQUEST_PUBLISH)
     bench.state.current_epoch = 7
     bench.primary.config_epoch = 5
     bench.state.port = 5000
     bench.pass_ms(3000)
-    argv = bench.take(REQUEST_PUBLISH)[0][1]
+    argv = bench.pop_sent(REQUEST_PUBLISH)[0][1]
     assert argv == [b"PUBLISH", b"__sentinel__:hello", b"10.9.9.9,5000," + MY_ID + b",7,main,10.0.0.1,6379,5"]
 
 
@@ -151,10 +151,10 @@ def test_a_promotion_is_announced_when_redis_sentinels_can_handle_it(
     bench.report_vote(other, 1, MY_ID, bench.primary.failover_epoch)
     bench.report_info(replica, bench.replica_info(b"10.0.0.1"))
     bench.pass_ms(100)
-    bench.take(REQUEST_PUBLISH)
+    bench.pop_sent(REQUEST_PUBLISH)
     bench.report_info(replica, b"role:master\r\n")
     promoted = bench.now
-    while not any(b"10.0.0.2,6379,1" in argv[2] for _, argv, _ in bench.take(REQUEST_PUBLISH)):
+    while not any(b"10.0.0.2,6379,1" in argv[2] for _, argv, _ in bench.pop_sent(REQUEST_PUBLISH)):
         bench.pass_ms(50)
         assert bench.now - promoted < 1000
     assert bench.now - promoted <= told_after_ms

@@ -48,7 +48,7 @@ def test_ping_every_second_and_info_every_ten() -> None:
         bench.pass_ms(100, answers=False)
         pings += len([each for each in bench.backend.sent if each[2].kind == REQUEST_PING])
         bench.answer_pings()
-        for connection, _, request in bench.take(REQUEST_INFO):
+        for connection, _, request in bench.pop_sent(REQUEST_INFO):
             infos += 1
             bench.machine.on_reply(connection, request, b"role:master\r\n", bench.now)
     assert 26 <= pings <= 30
@@ -69,7 +69,7 @@ def test_only_loading_and_masterdown_errors_are_valid_ping_replies() -> None:
         bench = Bench()
         for _ in range(60):
             bench.pass_ms(100, answers=False)
-            for connection, _, request in bench.take(REQUEST_PING):
+            for connection, _, request in bench.pop_sent(REQUEST_PING):
                 bench.machine.on_reply(connection, request, ErrorReply(text), bench.now)
         assert bool(bench.primary.flags & SUBJECTIVELY_DOWN) == is_down, text
 
@@ -78,9 +78,9 @@ def test_a_script_that_keeps_the_server_busy_is_killed_once() -> None:
     bench = Bench()
     for _ in range(80):
         bench.pass_ms(100, answers=False)
-        for connection, _, request in bench.take(REQUEST_PING):
+        for connection, _, request in bench.pop_sent(REQUEST_PING):
             bench.machine.on_reply(connection, request, ErrorReply(b"BUSY a script"), bench.now)
-    kills = [argv for _, argv, _ in bench.take(REQUEST_IGNORED) if argv == [b"SCRIPT", b"KILL"]]
+    kills = [argv for _, argv, _ in bench.pop_sent(REQUEST_IGNORED) if argv == [b"SCRIPT", b"KILL"]]
     assert len(kills) == 1
 
 
@@ -173,7 +173,7 @@ def test_hello_is_sent_every_two_seconds() -> None:
     published = 0
     for _ in range(100):
         bench.pass_ms(100)
-        for connection, _, request in bench.take(3):
+        for connection, _, request in bench.pop_sent(3):
             published += 1
             bench.machine.on_reply(connection, request, 1, bench.now)
     assert 4 <= published <= 5

@@ -30,7 +30,7 @@ def group(*sentinels: str, **options: Any) -> Iterator[SentinelGroup]:
 
 
 def leaders_of(sentinels: Sequence[SentinelProcess]) -> list[str]:
-    return [each.kind for each in sentinels if each.said("+elected-leader")]
+    return [each.kind for each in sentinels if each.has_logged("+elected-leader")]
 
 
 def test_three_gossamer_sentinels_fail_over_and_demote_the_old_primary() -> None:
@@ -49,15 +49,16 @@ def test_three_gossamer_sentinels_fail_over_and_demote_the_old_primary() -> None
             made.wait_following(port)
             assert read_from(old, "ROLE").plain()[:3] == [b"slave", b"127.0.0.1", port]
             wait_until(
-                lambda: any(each.said("+convert-to-slave") for each in made.sentinels), what="a demotion"
+                lambda: any(each.has_logged("+convert-to-slave") for each in made.sentinels),
+                what="a demotion",
             )
             # The leader announces the switch when the other replica follows, which may be after that.
-            wait_until(lambda: made.sentinels[1].said("+switch-master"), what="the end of the failover")
+            wait_until(lambda: made.sentinels[1].has_logged("+switch-master"), what="the end of the failover")
             heard = [listener.read().plain()[2:]]
             while heard[-1][0] != b"+switch-master":
                 heard.append(listener.read().plain()[2:])
         # The others may learn of the new primary before they have agreed on the end of the old one.
-        assert all(any(each.said(event) for each in made.sentinels) for event in ("+sdown", "+odown"))
+        assert all(any(each.has_logged(event) for each in made.sentinels) for event in ("+sdown", "+odown"))
         switch = next(text for channel, text in heard if channel == b"+switch-master")
         assert switch == f"{NAME} 127.0.0.1 {old.port} 127.0.0.1 {port}".encode()
         assert len({each.state("SENTINEL", "MASTER", NAME)["config-epoch"] for each in made.sentinels}) == 1
@@ -76,7 +77,7 @@ def test_a_mixed_quorum_fails_over_whoever_leads(leader: str) -> None:
         epochs = {each.state("SENTINEL", "MASTER", NAME)["config-epoch"] for each in made.sentinels}
         assert len(epochs) == 1
         assert all(
-            each.said("+config-update-from") for each in made.sentinels if each is not made.sentinels[0]
+            each.has_logged("+config-update-from") for each in made.sentinels if each is not made.sentinels[0]
         )
 
 
@@ -100,9 +101,9 @@ def test_no_failover_without_a_majority() -> None:
         made.sentinels[1].crash()
         made.sentinels[2].crash()
         made.servers[0].crash()
-        wait_until(lambda: made.sentinels[0].said("+try-failover"), what="an attempt")
+        wait_until(lambda: made.sentinels[0].has_logged("+try-failover"), what="an attempt")
         with pytest.raises(AssertionError):
-            wait_until(lambda: made.sentinels[0].said("+elected-leader"), 2.0)
+            wait_until(lambda: made.sentinels[0].has_logged("+elected-leader"), 2.0)
         assert made.sentinels[0].primary_port() == made.servers[0].port
         made.sentinels[1].start()  # its state is in its file
         made.wait_switch(made.servers[0].port, made.sentinels[:2])
@@ -133,8 +134,8 @@ def test_a_simulated_failure_ends_the_process() -> None:
             process = sentinel.process
             assert process is not None
             assert process.wait(10.0) == 99
-        assert sentinel.said("+elected-leader")
-        assert not sentinel.said("+promoted-slave")
+        assert sentinel.has_logged("+elected-leader")
+        assert not sentinel.has_logged("+promoted-slave")
 
 
 def test_scripts_receive_events_and_the_new_address(tmp_path: Path) -> None:

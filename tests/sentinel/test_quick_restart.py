@@ -73,4 +73,4 @@ def test_a_killed_primary_that_is_back_at_once_is_not_failed_over() -> None:
         primary.start()
         group.wait_ready()  # every Sentinel sees it again
         assert {sentinel.primary_port() for sentinel in group.sentinels} == {primary.port}
-        assert not any(sentinel.said("+sdown master") for sentinel in group.sentinels)
+        assert not any(sentinel.has_logged("+sdown master") for sentinel in group.sentinels)

@@ -19,7 +19,7 @@ def followed(bench: Bench, server: Instance) -> list[list[bytes]]:
     """The REPLICAOF orders that a server was sent."""
     return [
         argv
-        for _, argv, request in bench.take(REQUEST_IGNORED)
+        for _, argv, request in bench.pop_sent(REQUEST_IGNORED)
         if request.instance is server and argv[0] == b"SLAVEOF"
     ]
 
@@ -75,7 +75,7 @@ def test_another_run_id_is_a_reboot(bench: Bench) -> None:
     for _ in range(20):
         bench.now += 100
         bench.machine.tick(bench.now)
-        for connection, _, request in bench.take(1):
+        for connection, _, request in bench.pop_sent(1):
             bench.machine.on_reply(
                 connection, request, b"LOADING" if request.instance is bench.primary else b"", bench.now
             )
@@ -125,9 +125,9 @@ def test_renamed_commands_are_used(bench: Bench) -> None:
     bench.report_info(replica, b"role:master\r\n")
     bench.pass_ms(8200)
     bench.report_info(bench.primary, b"role:master\r\n")
-    bench.take(REQUEST_IGNORED)
+    bench.pop_sent(REQUEST_IGNORED)
     bench.report_info(replica, b"role:master\r\n")
-    sent = [argv[0] for _, argv, _ in bench.take(REQUEST_IGNORED)]
+    sent = [argv[0] for _, argv, _ in bench.pop_sent(REQUEST_IGNORED)]
     assert sent == [b"MULTI", b"hidden", b"CONFIG", b"CLIENT", b"CLIENT", b"EXEC"]
 
 

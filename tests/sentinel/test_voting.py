@@ -68,9 +68,9 @@ def test_a_reply_has_a_vote_only_if_one_was_requested(bench: Bench) -> None:
 def test_the_others_are_asked_once_the_primary_is_down(bench: Bench) -> None:
     bench.meet(2)
     bench.pass_ms(1500)
-    assert bench.take(REQUEST_IS_DOWN) == []
+    assert bench.pop_sent(REQUEST_IS_DOWN) == []
     down(bench)
-    argv = bench.take(REQUEST_IS_DOWN)[0][1]
+    argv = bench.pop_sent(REQUEST_IS_DOWN)[0][1]
     assert argv == [b"SENTINEL", b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"0", b"*"]
 
 
@@ -136,21 +136,21 @@ def test_votes_are_asked_for_in_the_epoch_of_the_failover(bench: Bench) -> None:
     other = bench.meet(2)
     bench.pass_ms(1500)
     down(bench)
-    bench.take(REQUEST_IS_DOWN)
+    bench.pop_sent(REQUEST_IS_DOWN)
     bench.report_vote(other, 1, b"*", 0)
     bench.pass_ms(100, answers=False)
     assert bench.primary.flags & FAILOVER_IN_PROGRESS
-    assert bench.take(REQUEST_IS_DOWN)[0][1][4:] == [b"1", MY_ID]
+    assert bench.pop_sent(REQUEST_IS_DOWN)[0][1][4:] == [b"1", MY_ID]
     bench.state.current_epoch = 9
     bench.pass_ms(1500, answers=False)
-    assert bench.take(REQUEST_IS_DOWN)[-1][1][4:] == [b"1", MY_ID]
+    assert bench.pop_sent(REQUEST_IS_DOWN)[-1][1][4:] == [b"1", MY_ID]
 
 
 def test_a_down_report_about_the_old_primary_does_not_apply_to_the_new_one(bench: Bench) -> None:
     other = bench.meet(2)
     bench.pass_ms(1500)
     down(bench)
-    connection, _, question = bench.take(REQUEST_IS_DOWN)[0]
+    connection, _, question = bench.pop_sent(REQUEST_IS_DOWN)[0]
     bench.report_vote(other, 1, b"*", 0)
     bench.hello(b"10.0.1.2,26379,%s,4,main,10.0.0.2,6379,4" % (b"2" * 40))
     assert not other.flags & PRIMARY_DOWN

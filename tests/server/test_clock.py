@@ -124,8 +124,8 @@ def test_a_sentinel_whose_wall_clock_is_set_finds_a_dead_primary(
         sentinel = group.sentinels[0]
         group.servers[0].crash()
         set_wall_clock(tmp_path, moved_s)
-        wait_until(lambda: sentinel.said("+odown"), 20.0, "the primary to be found dead")
-        assert not sentinel.said("+tilt")
+        wait_until(lambda: sentinel.has_logged("+odown"), 20.0, "the primary to be found dead")
+        assert not sentinel.has_logged("+tilt")
         assert 2000 <= int(sentinel.state("SENTINEL", "MASTER", NAME)["last-ok-ping-reply"]) < 60_000
         told_us = sentinel.call("INFO", "server").plain().split(b"server_time_usec:")[1].split()[0]
         assert abs(int(told_us) / 1_000_000 - time.time() - moved_s) < 60

@@ -61,7 +61,7 @@ class Taps(threading.Thread):
     def packets(self) -> list[bytes]:
         return [event.packet for event in list(self.events) if event.packet]
 
-    def note(self, link: int, node: int, kind: int, packet: bytes = b"") -> None:
+    def record_event(self, link: int, node: int, kind: int, packet: bytes = b"") -> None:
         self.events.append(Event(time.time_ns() // 1_000_000, link, node, kind, packet))
 
     def run(self) -> None:
@@ -81,7 +81,7 @@ class Taps(threading.Thread):
             caller.close()  # the node is down
             return
         self.links += 1
-        self.note(self.links, node, OPENED)
+        self.record_event(self.links, node, OPENED)
         for own, other, kind in ((caller, target, TO_NODE), (target, caller, FROM_NODE)):
             self.selector.register(own, selectors.EVENT_READ, End(self.links, node, own, other, kind))
 
@@ -92,9 +92,9 @@ class Taps(threading.Thread):
         except OSError:
             data = b""
         for packet in end.reader.feed(data) if data else []:
-            self.note(end.link, end.node, end.kind, packet)
+            self.record_event(end.link, end.node, end.kind, packet)
         if not data:
-            self.note(end.link, end.node, CLOSED)
+            self.record_event(end.link, end.node, CLOSED)
             for each in (end.own, end.other):
                 self.selector.unregister(each)
                 each.close()

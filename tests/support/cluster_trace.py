@@ -3,7 +3,7 @@
     PYTHONPATH=src:tests python -m support.cluster_trace tests/cluster/traces/redis.xz redis-server
 
 records a trace: six nodes, every packet with its time, and what each node knew at the beginning and in the
-end. Owns the file, and `Stand`, which feeds a state machine one node's packets and records its decisions.
+end. Owns the file, and `ReplayedNode`, which feeds a state machine one node's packets and records its decisions.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ def record(kinds: list[str]) -> Trace:
 # -- one node's place ---------------------------------------------------------------------------------------
 
 
-class Stand(ClusterBackend):
+class ReplayedNode(ClusterBackend):
     """Our state machine in place of a real node: it gets that node's packets, and its own go nowhere."""
 
     def __init__(self, trace: Trace, index: int) -> None:
@@ -158,10 +158,10 @@ class Stand(ClusterBackend):
                 self.machine.tick(next_tick_ms)
                 next_tick_ms += TICK_MS
             self.now_ms = at_ms
-            self.take(event)
+            self.apply_event(event)
             self.machine.settle(at_ms)
 
-    def take(self, event: Event) -> None:
+    def apply_event(self, event: Event) -> None:
         """What this node noticed of an event."""
         caller = self.callers.get(event.link, -1)
         if event.node == self.index:

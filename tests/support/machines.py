@@ -66,7 +66,7 @@ class Group:
         self.servers: list[
             HostedServer
         ] = []  # one of them has the data that clients write, the others copies
-        self.judges: Sequence[Hosted] = []  # the voters that choose the primary
+        self.voters: Sequence[Hosted] = []  # the voters that choose the primary
         self.writers: list[SteadyWriter] = []
         self.paused: list[ServerProcess] = []
         self.isolated_s = 0.0  # when a fault cut the primary off from most of the others
@@ -115,7 +115,7 @@ class Group:
             self.paused.remove(process)
             process.resume()
 
-    def mend(self) -> None:
+    def end_fault(self) -> None:
         """End all faults."""
         self.network.heal()
         for process in list(self.paused):

@@ -198,7 +198,7 @@ class Network:
         """What any of the sources sends to any of the targets is silently dropped from now on."""
         self.change(sources, list(targets), 1)
 
-    def mend(self, sources: Iterable[Machine], targets: Iterable[Machine]) -> None:
+    def end_fault(self, sources: Iterable[Machine], targets: Iterable[Machine]) -> None:
         """Undo one `cut`."""
         self.change(sources, list(targets), -1)
 
@@ -209,8 +209,8 @@ class Network:
 
     def join(self, some: Sequence[Machine], others: Sequence[Machine]) -> None:
         """Undo one `separate`."""
-        self.mend(some, others)
-        self.mend(others, some)
+        self.end_fault(some, others)
+        self.end_fault(others, some)
 
     def change(self, sources: Iterable[Machine], targets: Sequence[Machine], by: int) -> None:
         with self.lock:
@@ -276,7 +276,7 @@ def main() -> None:
     show()
     network.cut([a], [b])
     show()
-    network.mend([a], [b])
+    network.end_fault([a], [b])
     show()
     network.separate([a], [b])
     network.cut([a], [b])

@@ -46,7 +46,7 @@ class ScriptedPrimary:
             self.connection.close()
             self.connection = None
 
-    def hear(self) -> list[bytes]:
+    def read_request(self) -> list[bytes]:
         """The next request of the replica; ConnectionError where it has left."""
         connection = self.connection
         assert connection is not None
@@ -61,7 +61,7 @@ class ScriptedPrimary:
                 raise ConnectionError("the replica left")
             self.parser.feed(data)
 
-    def say(self, data: bytes) -> None:
+    def send_raw(self, data: bytes) -> None:
         assert self.connection is not None
         self.connection.sendall(data)
 
@@ -69,16 +69,16 @@ class ScriptedPrimary:
         """Take a connection and be a good primary until the replica asks for the stream; what it asks for."""
         self.accept()
         while True:
-            request = self.hear()
+            request = self.read_request()
             if request[0] == b"PSYNC":
                 return request
-            self.say(b"+PONG\r\n" if request[0] == b"PING" else b"+OK\r\n")
+            self.send_raw(b"+PONG\r\n" if request[0] == b"PING" else b"+OK\r\n")
 
     def await_acknowledgement(self, offset: int) -> None:
         """Ask the replica how far it is, until it is as far as this."""
-        self.say(encode(("REPLCONF", "GETACK", "*")))
+        self.send_raw(encode(("REPLCONF", "GETACK", "*")))
         while True:
-            request = self.hear()
+            request = self.read_request()
             if request[:2] == [b"REPLCONF", b"ACK"] and int(request[2]) >= offset:
                 return
 

@@ -112,22 +112,22 @@ class Bench:
         while self.now < end:
             self.now = min(self.now + 100, end)
             self.machine.tick(self.now)
-            self.take_connections()
+            self.accept_connections()
             if answers:
                 self.answer_pings()
 
-    def take_connections(self) -> None:
+    def accept_connections(self) -> None:
         """Complete every pending connection, unless nothing listens there."""
         for connection in self.backend.opened:
             if not connection.made and connection.instance not in self.absent:
                 self.machine.on_connected(connection, self.now)
 
     def answer_pings(self, but: Instance | None = None) -> None:
-        for connection, _, request in self.take(REQUEST_PING):
+        for connection, _, request in self.pop_sent(REQUEST_PING):
             if request.instance is not but and request.instance not in self.absent:
                 self.machine.on_reply(connection, request, b"PONG", self.now)
 
-    def take(self, kind: int) -> list[tuple[Connection, list[bytes], Request]]:
+    def pop_sent(self, kind: int) -> list[tuple[Connection, list[bytes], Request]]:
         """Remove and return the unanswered requests of a kind."""
         found = [each for each in self.backend.sent if each[2].kind == kind]
         self.backend.sent = [each for each in self.backend.sent if each[2].kind != kind]
@@ -135,7 +135,7 @@ class Bench:
 
     def report_info(self, instance: Instance, text: bytes) -> None:
         """Answer INFO whether it was asked or not."""
-        self.take(REQUEST_INFO)
+        self.pop_sent(REQUEST_INFO)
         connection = instance.link.commands
         assert connection is not None
         instance.link.pending_commands += 1

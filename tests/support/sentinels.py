@@ -65,7 +65,7 @@ class SentinelProcess(ServerProcess):
         address = self.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME).plain()
         return int(address[1])
 
-    def said(self, event: str) -> bool:
+    def has_logged(self, event: str) -> bool:
         """Whether its log has a line of this event."""
         return f" {event}" in self.log.read_text(errors="replace")
 

@@ -72,9 +72,9 @@ class StillNode:
         program = "gossamer" if kind == "gossamer" else PEERS[compat]
         self.server = ServerProcess(program, [*options, *arguments], directory=directory)
         self.client = self.server.client()
-        self.heard = [self.bring_to_hear(nodes, bus_port)] if kind == "gossamer" else []
+        self.heard = [self.send_first_pongs(nodes, bus_port)] if kind == "gossamer" else []
 
-    def bring_to_hear(self, nodes: str, bus_port: int) -> socket.socket:
+    def send_first_pongs(self, nodes: str, bus_port: int) -> socket.socket:
         """Send one PONG from every primary, which then stays silent: Gossamer serves nothing before it has
         seen a majority.
         """

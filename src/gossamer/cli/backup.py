@@ -44,7 +44,7 @@ def failures() -> tuple[type[Exception], ...]:
     return FAILURES
 
 
-def take(arguments: Arguments) -> int:
+def run_backup(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
     from gossamer.ops.backup.create import BackupOptions
 
@@ -56,7 +56,7 @@ def take(arguments: Arguments) -> int:
         arguments.allow_shrink,
         arguments.allow_loss,
     )
-    return jobs.take(target_of(arguments, arguments.source), arguments.store, options)
+    return jobs.run_backup(target_of(arguments, arguments.source), arguments.store, options)
 
 
 def check(arguments: Arguments) -> int:
@@ -148,7 +148,7 @@ SUBCOMMANDS: Final = (
     Subcommand(
         "backup",
         "back up a server, replication group or cluster, from replicas where possible",
-        take,
+        run_backup,
         [
             SOURCE,
             STORE,

@@ -14,10 +14,10 @@ from gossamer.ops.common.targets import parse_address
 
 def failover(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target, writes=True)
-    wish = FailoverRequest(
+    request = FailoverRequest(
         parse_address(arguments.to) if arguments.to else None, arguments.step_down, arguments.force
     )
-    return run_session(options_of(arguments), lambda session: run_failover(session, target, wish))
+    return run_session(options_of(arguments), lambda session: run_failover(session, target, request))
 
 
 SUBCOMMANDS: Final = (

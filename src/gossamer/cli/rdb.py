@@ -106,9 +106,11 @@ def report(arguments: Arguments) -> None:
     progress = Progress(sys.stderr, arguments.progress)
     selection = selection_of(arguments)
     if arguments.command is None:
-        wish = ReportRequest(selection, os.fsencode(arguments.separators), arguments.top, arguments.sizes_of)
+        request = ReportRequest(
+            selection, os.fsencode(arguments.separators), arguments.top, arguments.sizes_of
+        )
         shown = arguments.by or SHOWN_BY_DEFAULT
-        rdb_tool.report(sources, wish, shown, arguments.json, arguments.html, progress, arguments.jobs)
+        rdb_tool.report(sources, request, shown, arguments.json, arguments.html, progress, arguments.jobs)
         return
     for name, command in ONLY_FOR_COMMAND.items():
         if name in arguments.given and arguments.command != command:

@@ -95,10 +95,10 @@ def clusterscan(client: Caller, argv: list[bytes]) -> None:
     if argv[1] == START:
         following = cursor_at(START, max(wanted, 0), 0)
     else:
-        said, slot, place = parse_cursor(argv[1])
+        cursor_fingerprint, slot, place = parse_cursor(argv[1])
         if wanted not in (-1, slot):
             raise CommandError(b"ERR Cursor slot mismatch with SLOT argument")
-        if said != fingerprint:
+        if cursor_fingerprint != fingerprint:
             place = 0
         steps: i64 = SLOTS_A_CALL
         following = START

@@ -104,8 +104,8 @@ class Core:
         self.durable_epochs: tuple[i64, i64] = (-1, -1)  # on disk: last_vote_epoch, own config_epoch
         self.is_durable: bool = False  # the last write of nodes.conf was synced
         self.save_failed: bool = False
-        self.look_at_state: bool = False
-        self.look_at_failover: bool = False
+        self.state_check_due: bool = False
+        self.failover_check_due: bool = False
         # Counters for CLUSTER INFO.
         self.sent: list[int] = [0] * TYPE_COUNT
         self.received: list[int] = [0] * TYPE_COUNT
@@ -120,14 +120,14 @@ class Core:
         failed over meanwhile. As after a start, it accepts no writes until it has received packets from a
         majority. Packets buffered on its links may predate the stall, so the links are closed.
         """
-        stood_ms: i64 = now_ms - self.now_ms
+        stalled_ms: i64 = now_ms - self.now_ms
         self.now_ms = now_ms
-        if stood_ms <= max(self.state.settings.node_timeout_ms, STALL_MIN_MS):
-            self.late_ms = max(self.late_ms, stood_ms - LATE_MS)
+        if stalled_ms <= max(self.state.settings.node_timeout_ms, STALL_MIN_MS):
+            self.late_ms = max(self.late_ms, stalled_ms - LATE_MS)
             return True
-        self.log(LOG_WARNING, b"This node stood still for %d milliseconds." % stood_ms)
+        self.log(LOG_WARNING, b"This node stood still for %d milliseconds." % stalled_ms)
         self.started_ms = now_ms
-        self.look_at_state = True
+        self.state_check_due = True
         for node in self.state.order:
             node.data_received_ms = 0
             if node.is_in_handshake():
@@ -184,7 +184,7 @@ class Core:
     def changed(self) -> None:
         """Mark the state as changed: it must be saved, and cluster_state recomputed."""
         self.unsaved = True
-        self.look_at_state = True
+        self.state_check_due = True
 
     # -- links --------------------------------------------------------------------------------------------
 
@@ -236,7 +236,7 @@ class Core:
         message.current_epoch = state.current_epoch
         message.config_epoch = state.epoch_of(primary)
         message.offset = self.backend.offset()
-        message.slots = state.without_doubted(myself.slots) if primary is myself else primary.slots
+        message.slots = state.without_unverified(myself.slots) if primary is myself else primary.slots
         if myself.primary is not None:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark

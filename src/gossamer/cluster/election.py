@@ -23,7 +23,7 @@ from gossamer.cluster.wire import AUTH_REQUEST, FORCE_ACK, NO_FAILOVER, NO_SLOTS
 
 ATTEMPT_MIN_MS: Final = 2000
 FIXED_DELAY_MAX_MS: Final = 500
-SLOWEST_MAKE_MS: Final = 1200  # Redis 7 and Valkey 8 wait up to a second, and a tick before and after it
+SLOWEST_PEER_MS: Final = 1200  # Redis 7 and Valkey 8 wait up to a second, and a tick before and after it
 RELOG_MS: Final = 10_000
 
 TOO_OLD: Final = (
@@ -48,7 +48,7 @@ def attempt_ms(core: Core) -> i64:
     return max(core.state.settings.node_timeout_ms * 2, ATTEMPT_MIN_MS)
 
 
-def may_stand(core: Core) -> bool:
+def may_request_votes(core: Core) -> bool:
     """Whether this node is a replica that may replace its primary now."""
     myself = core.state.myself
     primary = myself.primary
@@ -81,7 +81,7 @@ def validity_ms(core: Core) -> i64:
     return settings.repl_ping_period_ms + settings.node_timeout_ms * settings.replica_validity_factor
 
 
-def could_stand(core: Core, replica: Node) -> bool:
+def is_electable(core: Core, replica: Node) -> bool:
     """Whether another replica's data is recent enough for election, assuming it has this node's settings."""
     if replica.flags & NO_FAILOVER:
         return False
@@ -117,7 +117,7 @@ def head_start_ms(core: Core) -> i64:
     wait_ms: i64 = 0
     for replica in replicas_before_me(core):
         wait_ms += (
-            SLOWEST_MAKE_MS if replica.offset > offset and not replica.is_in_group else delay_ms(core) * 2
+            SLOWEST_PEER_MS if replica.offset > offset and not replica.is_in_group else delay_ms(core) * 2
         )
     return wait_ms
 
@@ -135,8 +135,8 @@ def rank_of_shard(core: Core) -> i64:
 
 def advance(core: Core) -> None:
     """Run the next step of a failover, if one is due."""
-    core.look_at_failover = False
-    if not may_stand(core):
+    core.failover_check_due = False
+    if not may_request_votes(core):
         core.election.logged_reason = b""
         return
     if not has_recent_data(core) and not core.manual.can_start:
@@ -172,7 +172,7 @@ def has_won(core: Core) -> bool:
     state = core.state
     votes = core.election.voters
     if state.settings.has_voters:
-        return quorum.are_most(state, [node for node in state.order if node.node_id in votes])
+        return quorum.is_majority(state, [node for node in state.order if node.node_id in votes])
     return i64(len(votes)) >= failure.majority(core)
 
 
@@ -205,7 +205,7 @@ def begin(core: Core, tries: i64) -> None:
             election.start_ms += unit_ms + rank_of_shard(core) * min(unit_ms, core.pace.shard_delay_ms)
     text = b"Start of election delayed for %d milliseconds (rank #%d, offset %d)."
     core.log(LOG_WARNING, text % (election.start_ms - core.now_ms, rank, core.backend.offset()))
-    core.look_at_failover = True
+    core.failover_check_due = True
     notify_shard(core)
 
 
@@ -258,7 +258,7 @@ def on_vote(core: Core, message: Message, sender: Node) -> None:
     election = core.election
     if election.asked and quorum.has_vote(core.state, sender) and message.current_epoch >= election.epoch:
         election.voters[sender.node_id] = None
-        core.look_at_failover = True
+        core.failover_check_due = True
 
 
 def win(core: Core) -> None:

@@ -83,7 +83,7 @@ def resolve_collision(core: Core, sender: Node, claimed: bytes) -> None:
     myself = core.state.myself
     if not (myself.is_primary() and sender.is_primary()) or sender.config_epoch != myself.config_epoch:
         return
-    if not wins_collision(myself, sender, claimed) or core.state.is_in_doubt():
+    if not wins_collision(myself, sender, claimed) or core.state.is_verifying_claim():
         return
     next_for_me(core)
     core.save_now()

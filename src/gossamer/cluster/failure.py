@@ -46,7 +46,7 @@ def watch(core: Core, node: Node) -> None:
         core.suspects += 1
         core.suspect_entries = b""
         core.new_suspects.append(node)
-        core.look_at_state = True
+        core.state_check_due = True
         update_failure_flags(core, node)
 
 
@@ -71,7 +71,7 @@ def update_failure_flags(core: Core, node: Node) -> None:
     """Turn PFAIL into FAIL only if a majority agrees (scene a_minority_suspects_a_primary)."""
     if node.flags & PFAIL == 0 or node.flags & FAILED:
         return
-    if not most_suspect(core, node):
+    if not majority_suspects(core, node):
         return
     core.log(LOG_NOTICE, b"Marking node %b as failing (quorum reached)." % node.node_id)
     mark_failed(core, node)
@@ -80,11 +80,11 @@ def update_failure_flags(core: Core, node: Node) -> None:
     core.broadcast(message)
 
 
-def most_suspect(core: Core, node: Node) -> bool:
+def majority_suspects(core: Core, node: Node) -> bool:
     """Whether a majority reports the node as unreachable."""
     state = core.state
     if state.settings.has_voters:
-        return quorum.are_most(state, [state.myself, *reporters(core, node)])
+        return quorum.is_majority(state, [state.myself, *reporters(core, node)])
     agreeing: i64 = 1 if state.myself.votes() else 0
     if node.reports is not None and agreeing + node.reports.count >= majority(core):
         for sender in reporters(core, node):
@@ -109,7 +109,7 @@ def mark_failed(core: Core, node: Node) -> None:
     node.flags = node.flags & ~PFAIL | FAILED
     core.suspect_entries = b""
     node.failed_ms = core.now_ms
-    core.look_at_failover = True
+    core.failover_check_due = True
     core.changed()
 
 
@@ -154,38 +154,43 @@ def clear_failure(core: Core, node: Node) -> None:
 
 def update_state(core: Core) -> None:
     """Recompute whether the cluster is up."""
-    core.look_at_state = False
+    core.state_check_due = False
     state = core.state
     reachable: i64 = 0
-    heard: i64 = 0  # primaries seen since the start: without a majority this node may be partitioned
+    seen: i64 = 0  # primaries seen since the start: without a majority this node may be partitioned
     served: i64 = 0  # slots
     state.size = 0
     for node in state.order:
         if node.votes():
             state.size += 1
             if node.data_received_ms or node is state.myself:
-                heard += 1
+                seen += 1
             if node.flags & FAILED == 0:
                 served += node.slot_count
                 if node.flags & PFAIL == 0:
                     reachable += 1
-    reaches_most: bool = reachable >= majority(core)
-    heard_most: bool = heard >= majority(core)
+    reaches_majority: bool = reachable >= majority(core)
+    seen_majority: bool = seen >= majority(core)
     if state.settings.has_voters:
-        reaches_most = quorum.are_most(state, [node for node in state.order if not is_suspect(node)])
+        reaches_majority = quorum.is_majority(state, [node for node in state.order if not is_suspect(node)])
         known = [node for node in state.order if node.data_received_ms or node is state.myself]
-        heard_most = quorum.are_most(state, known)
-        quorum.drop_former(core, reaches_most)
+        seen_majority = quorum.is_majority(state, known)
+        quorum.drop_former(core, reaches_majority)
     is_ok: bool = not state.settings.require_full_coverage or served == SLOT_COUNT
-    if not reaches_most:
+    if not reaches_majority:
         is_ok = False
         if state.size or core.now_ms - core.started_ms > WRITABLE_DELAY_MS:  # otherwise it is just a new node
             core.in_minority_ms = core.now_ms
-    elif not heard_most:
+    elif not seen_majority:
         is_ok = is_ok and state.myself.is_replica()  # a replica accepts no writes, so it may serve reads
         if core.now_ms - core.started_ms > WRITABLE_DELAY_MS:
             core.in_minority_ms = core.now_ms
-    if core.is_silent or core.is_restoring or state.is_in_doubt() or core.now_ms < core.refused_until_ms:
+    if (
+        core.is_silent
+        or core.is_restoring
+        or state.is_verifying_claim()
+        or core.now_ms < core.refused_until_ms
+    ):
         is_ok = False
     if is_ok == state.is_ok or (is_ok and state.myself.is_primary() and must_wait(core)):
         return

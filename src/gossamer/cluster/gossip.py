@@ -43,7 +43,7 @@ from gossamer.cluster.wire import (
     PING,
     PONG,
     PONG_AT,
-    TAKES_LIGHT,
+    SUPPORTS_LIGHT,
     Extension,
     Message,
     entry_at,
@@ -106,10 +106,10 @@ def notify_successors(core: Core) -> None:
     suspects.sort(key=id_of)
     left: i64 = SUCCESSORS_NOTIFIED_MAX
     for node in suspects:
-        for heir in node.replicas:
-            if left > 0 and heir.link is not None and heir.flags & (PFAIL | FAILED) == 0:
+        for successor in node.replicas:
+            if left > 0 and successor.link is not None and successor.flags & (PFAIL | FAILED) == 0:
                 left -= 1
-                send_heartbeat(core, heir.link, PING)
+                send_heartbeat(core, successor.link, PING)
 
 
 def id_of(node: Node) -> bytes:
@@ -199,7 +199,7 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
         found.append(Extension(EXT_SHARD_ID, myself.shard_id))
         if core.state.forgotten:
             found += [Extension(EXT_FORGOTTEN, data) for data in membership.forgotten_to_gossip(core)]
-    is_valkey: bool = node.flags & TAKES_LIGHT != 0
+    is_valkey: bool = node.flags & SUPPORTS_LIGHT != 0
     if is_valkey and myself.client_ipv4:
         found.append(text_extension(EXT_CLIENT_IPV4, myself.client_ipv4))
     if is_valkey and myself.client_ipv6:
@@ -222,7 +222,7 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
         return
     state = core.state
     nodes = state.nodes
-    judges: bool = sender.is_primary() or quorum.has_vote(state, sender)
+    reports_count: bool = sender.is_primary() or quorum.has_vote(state, sender)
     latest_ms: i64 = core.now_ms + FUTURE_MS
     entries = message.gossip
     position: i64 = 0
@@ -234,10 +234,10 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
             if flags & NO_ADDRESS == 0 and not membership.is_forgotten(core, node_id):
                 membership.add_from_gossip(core, entry_at(entries, position))
         elif flags & (FAILED | PFAIL):
-            if judges and node.flags & MYSELF == 0:
+            if reports_count and node.flags & MYSELF == 0:
                 read_report(core, node, sender, True)
         elif node.flags & MYSELF == 0:
-            if judges and node.reports is not None:
+            if reports_count and node.reports is not None:
                 read_report(core, node, sender, False)
             is_unreported: bool = node.reports is None or node.reports.count == 0
             # A failed node must become due for a PING: only its own PONG clears the flag.
@@ -296,7 +296,7 @@ def read_extensions(core: Core, message: Message, sender: Node) -> None:
             shard_id = extension.data
         elif kind == EXT_FORGOTTEN:
             membership.read_forgotten(core, sender, extension.data)
-    if sender.flags & TAKES_LIGHT and message.extensions:
+    if sender.flags & SUPPORTS_LIGHT and message.extensions:
         read_client_address(core, message, sender)
     if (
         is_name(hostname)

@@ -49,7 +49,7 @@ from gossamer.cluster.wire import (
     PONG,
     PUBLISH,
     PUBLISHSHARD,
-    TAKES_LIGHT,
+    SUPPORTS_LIGHT,
     UPDATE,
     Message,
 )
@@ -78,7 +78,7 @@ class Cluster:
         """Called once, after nodes.conf was read."""
         self.core.now_ms = now_ms
         self.core.started_ms = now_ms
-        self.core.look_at_state = True
+        self.core.state_check_due = True
         self.core.random.seed(self.backend.random_below(SEEDS))
 
     def tick(self, now_ms: i64) -> None:
@@ -87,7 +87,7 @@ class Cluster:
         core.begin_event(now_ms)
         self.ticks += 1
         left_keys.forget_emptied(core, self.ticks)
-        stepping_down.look_at_data(core)
+        stepping_down.check_for_lost_data(core)
         unconfirmed.advance(core)
         handover.advance(core, True)
         if self.ticks % TICKS_A_SECOND == 0:
@@ -107,19 +107,19 @@ class Cluster:
         if myself.is_replica() and self.ticks % TICKS_A_SECOND == 0:  # not if it has just won
             replica_migration.look(core)
         if not self.state.is_ok or self.state.settings.former_voters is not None:
-            core.look_at_state = True
+            core.state_check_due = True
         self.settle(now_ms)
 
     def settle(self, now_ms: i64) -> None:
         """Do the work that earlier calls deferred, once for all of them."""
         core = self.core
         core.now_ms = now_ms
-        if core.look_at_failover:
+        if core.failover_check_due:
             manual_failover.advance(core)
             if self.state.myself.is_replica():
                 election.advance(core)
-            core.look_at_failover = False
-        if core.look_at_state:
+            core.failover_check_due = False
+        if core.state_check_due:
             failure.update_state(core)
         if core.unsaved:
             core.save()
@@ -146,7 +146,7 @@ class Cluster:
             ):
                 continue  # the common case: a healthy node
             if node.flags & (MYSELF | NO_ADDRESS | HANDSHAKE) == 0:
-                self.look_after(node)
+                self.check_node(node)
                 if node.link is None:
                     without_link += 1
                 if node.flags & PFAIL:
@@ -203,7 +203,7 @@ class Cluster:
         if chosen is not None and chosen.link is not None:
             gossip.send_heartbeat(self.core, chosen.link, self.greeting(chosen))
 
-    def look_after(self, node: Node) -> None:
+    def check_node(self, node: Node) -> None:
         """Ping a node when due, reconnect if its link seems dead, and flag it PFAIL if it does not answer."""
         core = self.core
         now_ms: i64 = core.now_ms
@@ -382,8 +382,8 @@ class Cluster:
     def on_member(self, link: Link, message: Message, sender: Node) -> None:
         """Apply a known node's heartbeat: its address, role, slots, epoch and gossip."""
         core = self.core
-        told: i64 = NO_FAILOVER | TAKES_LIGHT
-        sender.flags = sender.flags & ~told | message.flags & told
+        copied_flags: i64 = NO_FAILOVER | SUPPORTS_LIGHT
+        sender.flags = sender.flags & ~copied_flags | message.flags & copied_flags
         if message.kind == PING:
             membership.read_address(core, link, message, sender)
         gossip.read_group(message, sender)

@@ -27,7 +27,7 @@ def begin(core: Core, forced: bool) -> None:
     roles.end_manual_failover(core)
     core.election = Election()
     core.manual.end_ms = core.now_ms + core.state.settings.manual_failover_ms
-    core.look_at_failover = True
+    core.failover_check_due = True
     primary = core.state.myself.primary
     assert primary is not None
     if forced:
@@ -69,7 +69,7 @@ def read_offset(core: Core, message: Message, sender: Node) -> None:
         and core.state.myself.primary is sender
     ):
         manual.offset = message.offset
-        core.look_at_failover = True
+        core.failover_check_due = True
         text = b"Received replication offset for paused master manual failover: %d"
         core.log(LOG_WARNING, text % message.offset)
 
@@ -86,6 +86,6 @@ def advance(core: Core) -> None:
     offset: i64 = core.backend.offset()
     if offset >= manual.offset:
         manual.can_start = True
-        core.look_at_failover = True
+        core.failover_check_due = True
         text = b"All master replication stream processed, manual failover can start."
         core.log(LOG_WARNING, text)

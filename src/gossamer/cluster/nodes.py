@@ -231,7 +231,7 @@ class UnconfirmedClaim:
         self.sources: set[bytes] = set()
         self.made_ms: i64 = 0
         # used after a restart
-        self.in_doubt: bool = False
+        self.is_verifying: bool = False
         self.hides_epoch: bool = False
         self.answered: set[bytes] = set()
         self.replicas: list[Node] = []  # this node's replicas according to nodes.conf
@@ -398,16 +398,16 @@ class State:
             self.importing[slot] = claimant
             self.reclaimable.add(slot)
 
-    def is_in_doubt(self) -> bool:
+    def is_verifying_claim(self) -> bool:
         """Whether this node has restarted with an unconfirmed claim and is still verifying it."""
-        return self.unconfirmed is not None and self.unconfirmed.in_doubt
+        return self.unconfirmed is not None and self.unconfirmed.is_verifying
 
-    def without_doubted(self, bitmap: bytes) -> bytes:
+    def without_unverified(self, bitmap: bytes) -> bytes:
         """These slots, minus those of a claim that is being verified or is not committed."""
         if self.unannounced is not NO_SLOTS:
             bitmap = without(bitmap, self.unannounced)
         claim = self.unconfirmed
-        return without(bitmap, claim.slots) if claim is not None and claim.in_doubt else bitmap
+        return without(bitmap, claim.slots) if claim is not None and claim.is_verifying else bitmap
 
     def epoch_of(self, node: Node) -> i64:
         """A node's effective config epoch: this node's former one during the first round of verifying a claim."""

@@ -235,7 +235,7 @@ def claim_of(text: bytes, number: int) -> UnconfirmedClaim:
     claim = UnconfirmedClaim(epoch_of(words[0], number))
     claim.slots = read_bitmap(words[1])
     claim.sources = set(words[2:])
-    claim.in_doubt = True
+    claim.is_verifying = True
     claim.hides_epoch = True
     return claim
 

@@ -43,7 +43,7 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         apply_claim(core, sender, message.config_epoch, message.slots)
         succession.defend(core, sender, message.slots)
         for owner in succession.outranked_owners(core.state, sender, message.slots):
-            if owner is not core.state.myself or not core.state.is_in_doubt():
+            if owner is not core.state.myself or not core.state.is_verifying_claim():
                 send_update(core, sender, owner, REFUSES_CLAIM)
     if primary.slots != message.slots:
         answer_old_claim(core, message, sender)
@@ -95,9 +95,9 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
     myself = state.myself
     if node is myself:
         return
-    if state.is_in_doubt() and config_epoch <= myself.config_epoch:
-        doubted = without(myself.slots, state.without_doubted(myself.slots))
-        claimed = without(claimed, doubted)  # migration/unconfirmed.py decides on these
+    if state.is_verifying_claim() and config_epoch <= myself.config_epoch:
+        unverified = without(myself.slots, state.without_unverified(myself.slots))
+        claimed = without(claimed, unverified)  # migration/unconfirmed.py decides on these
     taken = slots_won(state, node, succession.claim_epoch(node, config_epoch), claimed)
     if not taken:
         return
@@ -232,7 +232,7 @@ def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
         owner = core.state.owners[slot]
         if owner is None or owner is sender or slot in core.state.not_claimed:
             continue
-        if owner is core.state.myself and core.state.is_in_doubt():
+        if owner is core.state.myself and core.state.is_verifying_claim():
             continue
         if owner.config_epoch > message.config_epoch:
             text = b"Node %b has old slots configuration, sending an UPDATE message about %b"

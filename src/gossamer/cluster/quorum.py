@@ -40,12 +40,12 @@ def name_voters(state: State, names: list[bytes], now_ms: i64) -> None:
     settings.has_voters = bool(names) or now_ms != 0
 
 
-def drop_former(core: Core, reaches_most: bool) -> None:
+def drop_former(core: Core, reaches_majority: bool) -> None:
     """Drop the previous list once a majority has been reachable for long enough to know the new one."""
     settings = core.state.settings
     if settings.former_voters is None:
         return
-    if not reaches_most:
+    if not reaches_majority:
         settings.voters_changed_ms = core.now_ms
     elif core.now_ms - settings.voters_changed_ms > settings.node_timeout_ms * KEPT_TIMEOUTS:
         settings.former_voters = None
@@ -69,26 +69,26 @@ def has_vote(state: State, node: Node) -> bool:
     return node.node_id in names if names else node.votes()
 
 
-def are_most(state: State, nodes: list[Node]) -> bool:
+def is_majority(state: State, nodes: list[Node]) -> bool:
     """Whether these nodes form a majority, with or without cluster-voters."""
     settings = state.settings
     serving: i64 = 0
     for node in nodes:
         if node.votes():
             serving += 1
-    serve_most: bool = serving > state.size // 2
+    has_primary_majority: bool = serving > state.size // 2
     for names in (settings.voters, settings.former_voters):
         if names is None:
             continue
-        if not names and not serve_most:
+        if not names and not has_primary_majority:
             return False
         named = [node for node in nodes if node.node_id in names]
         if names and len(named) <= len(names) // 2:
             return False
-    return serve_most or all_count_alike(state)
+    return has_primary_majority or have_same_voter_list(state)
 
 
-def all_count_alike(state: State) -> bool:
+def have_same_voter_list(state: State) -> bool:
     """Whether every primary with slots is known to have this node's list."""
     for node in state.order:
         if node.votes() and node is not state.myself and node.voters_mark != state.settings.voters_mark:
@@ -99,7 +99,7 @@ def all_count_alike(state: State) -> bool:
 def on_mark(core: Core, sender: Node, mark: bytes) -> None:
     """Record the hash of the sender's voter list."""
     sender.voters_mark = mark
-    core.look_at_state = True
+    core.state_check_due = True
     compare_mark(core, sender)
 
 

@@ -24,7 +24,7 @@ class Reports:
 
     def __init__(self) -> None:
         self.begun_ms: i64 = 0
-        self.told: vec[u8] = vec[u8]()  # by reporter: 0, or 1 + the time since `begun_ms` in parts
+        self.times: vec[u8] = vec[u8]()  # by reporter: 0, or 1 + the time since `begun_ms` in parts
         self.count: i64 = 0
 
     def add(self, number: i64, now_ms: i64, lasts_ms: i64) -> bool:
@@ -37,12 +37,12 @@ class Reports:
             self.drop_older(now_ms, lasts_ms)
             self.begin_later(at - PARTS - 2, part_ms)
             at = (now_ms - self.begun_ms) // part_ms + 1
-        while i64(len(self.told)) <= number:
-            self.told = append(self.told, u8(0))
-        is_new: bool = self.told[number] == 0
+        while i64(len(self.times)) <= number:
+            self.times = append(self.times, u8(0))
+        is_new: bool = self.times[number] == 0
         if is_new:
             self.count += 1
-        self.told[number] = u8(at & 0xFF)
+        self.times[number] = u8(at & 0xFF)
         return is_new
 
     def begin_later(self, parts: i64, part_ms: i64) -> None:
@@ -51,18 +51,18 @@ class Reports:
             self.begun_ms += parts * part_ms
             return
         index: i64 = 0
-        while index < i64(len(self.told)):
-            at: i64 = i64(self.told[index])
+        while index < i64(len(self.times)):
+            at: i64 = i64(self.times[index])
             if at:
-                self.told[index] = u8((at - parts) & 0xFF)
+                self.times[index] = u8((at - parts) & 0xFF)
             index += 1
         self.begun_ms += parts * part_ms
 
     def drop(self, number: i64) -> bool:
         """Remove a node's report, and return whether there was one."""
-        if number >= i64(len(self.told)) or self.told[number] == 0:
+        if number >= i64(len(self.times)) or self.times[number] == 0:
             return False
-        self.told[number] = u8(0)
+        self.times[number] = u8(0)
         self.count -= 1
         return True
 
@@ -72,10 +72,10 @@ class Reports:
         if oldest <= 1:
             return
         index: i64 = 0
-        while index < i64(len(self.told)):
-            at: i64 = i64(self.told[index])
+        while index < i64(len(self.times)):
+            at: i64 = i64(self.times[index])
             if at and at < oldest:
-                self.told[index] = u8(0)
+                self.times[index] = u8(0)
                 self.count -= 1
             index += 1
 
@@ -83,8 +83,8 @@ class Reports:
         """The numbers of the reporting nodes."""
         found: list[int] = []
         index: i64 = 0
-        while index < i64(len(self.told)):
-            if self.told[index]:
+        while index < i64(len(self.times)):
+            if self.times[index]:
                 found.append(int(index))
             index += 1
         return found

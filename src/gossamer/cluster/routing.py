@@ -27,7 +27,7 @@ from gossamer.cluster.migration.key_sources import KeySources, fence_request
 from gossamer.cluster.migration.record import ABORTED, READS_MS
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.slot_usage import SlotUsage
-from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Message
+from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, SUPPORTS_LIGHT, Message
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import WRITE, Command
 from gossamer.engine.client import CLIENT_ASKING, Client
@@ -325,8 +325,8 @@ class Router(ClusterRouting):
         for node in [primary, *primary.replicas] if is_sharded else core.state.order:
             link = node.link
             if link is not None and node is not myself and not node.is_in_handshake():
-                takes_light: bool = node.flags & TAKES_LIGHT != 0 and link.sent > 0
-                core.send(link, light if takes_light else heavy)
+                supports_light: bool = node.flags & SUPPORTS_LIGHT != 0 and link.sent > 0
+                core.send(link, light if supports_light else heavy)
 
     # -- fault injection ----------------------------------------------------------------------------------
 

@@ -28,9 +28,9 @@ def successor(core: Core, with_data: bool) -> Node | None:
     """
     best: Node | None = None
     most: i64 = 0
-    heard_after_ms: i64 = core.now_ms - core.state.settings.node_timeout_ms
+    seen_after_ms: i64 = core.now_ms - core.state.settings.node_timeout_ms
     for replica in core.state.myself.replicas:
-        if replica.flags & NO_FAILOVER or replica.offset_ms == 0 or replica.offset_ms < heard_after_ms:
+        if replica.flags & NO_FAILOVER or replica.offset_ms == 0 or replica.offset_ms < seen_after_ms:
             continue  # PFAIL and FAIL are stale here: without PINGs no PONG clears them
         if core.group.exists() and not replica.is_in_group:
             continue
@@ -55,13 +55,13 @@ def ask(core: Core, forced: bool) -> bool:
     return True
 
 
-def look_at_data(core: Core) -> None:
+def check_for_lost_data(core: Core) -> None:
     """At every tick: step down if this primary lacks data that its replicas have."""
     lacks: bool = core.state.myself.votes() and core.backend.lacks_data()
     if lacks != core.is_silent:
         core.is_silent = lacks
         core.asked_ms = 0
-        core.look_at_state = True
+        core.state_check_due = True
         if lacks:
             core.log(LOG_WARNING, b"My replicas may have more data than I: one of them should take over.")
     retry_timeout_ms: i64 = core.state.settings.manual_failover_ms + MARGIN_MS

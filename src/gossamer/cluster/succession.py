@@ -96,4 +96,4 @@ def on_refusal(core: Core) -> None:
     if core.now_ms >= core.refused_until_ms:
         core.log(LOG_WARNING, b"This node was replaced in a failover. Waiting for its successor.")
     core.refused_until_ms = core.now_ms + core.state.settings.node_timeout_ms
-    core.look_at_state = True
+    core.state_check_due = True

@@ -32,7 +32,7 @@ def on_request(core: Core, message: Message, sender: Node) -> None:
             known is not None
             and known.votes()
             and known.config_epoch > message.config_epoch
-            and not state.is_in_doubt()
+            and not state.is_verifying_claim()
         ):
             ownership.send_update(core, sender, known)  # its failed primary cannot send it the newer epoch
         return
@@ -89,7 +89,7 @@ def claim_refusal(core: Core, message: Message, config_epoch: i64) -> bytes:
 
     The replica's election would give it the greatest epoch, and it would win that slot back with stale keys.
     """
-    for slot in slots_of(core.state.without_doubted(message.slots)):
+    for slot in slots_of(core.state.without_unverified(message.slots)):
         owner = core.state.owners[slot]
         if (
             owner is not None

@@ -90,7 +90,7 @@ NO_ADDRESS: Final = 64
 MEETING: Final = 128
 MIGRATE_TO: Final = 256
 NO_FAILOVER: Final = 512
-TAKES_LIGHT: Final = 2048  # it understands light packets for PUBLISH
+SUPPORTS_LIGHT: Final = 2048  # it understands light packets for PUBLISH
 
 # Message flags, the first byte.
 PAUSED: Final = 1  # a primary that has stopped writes for a manual failover

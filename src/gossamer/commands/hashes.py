@@ -457,7 +457,7 @@ def hscan(session: Session, argv: list[bytes]) -> None:
 
 
 _READ: Final = (KeySpec("RO access", index=1),)
-_LOOK: Final = (KeySpec("RO", index=1),)
+_PEEK: Final = (KeySpec("RO", index=1),)
 _INSERT: Final = (KeySpec("RW insert", index=1),)
 _UPDATE: Final = (KeySpec("RW update", index=1),)
 _ACCESS_UPDATE: Final = (KeySpec("RW access update", index=1),)
@@ -473,11 +473,11 @@ COMMANDS: Final = (
     Command(b"hmget", hmget, -3, "readonly fast", "hash", _READ),
     Command(b"hgetall", hgetall, 2, "readonly", "hash", _READ, _RANDOM_ORDER),
     Command(b"hdel", hdel, -3, "write fast", "hash", _DELETE),
-    Command(b"hlen", hlen, 2, "readonly fast", "hash", _LOOK),
-    Command(b"hstrlen", hstrlen, 3, "readonly fast", "hash", _LOOK),
+    Command(b"hlen", hlen, 2, "readonly fast", "hash", _PEEK),
+    Command(b"hstrlen", hstrlen, 3, "readonly fast", "hash", _PEEK),
     Command(b"hkeys", hkeys, 2, "readonly", "hash", _READ, _RANDOM_ORDER),
     Command(b"hvals", hvals, 2, "readonly", "hash", _READ, _RANDOM_ORDER),
-    Command(b"hexists", hexists, 3, "readonly fast", "hash", _LOOK),
+    Command(b"hexists", hexists, 3, "readonly fast", "hash", _PEEK),
     Command(b"hincrby", hincrby, 4, "write denyoom fast", "hash", _ACCESS_UPDATE),
     Command(b"hincrbyfloat", hincrbyfloat, 4, "write denyoom fast", "hash", _ACCESS_UPDATE),
     Command(b"hrandfield", hrandfield, -2, "readonly", "hash", _READ, _RANDOM),

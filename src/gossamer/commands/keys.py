@@ -288,8 +288,8 @@ def flushall(session: Session, argv: list[bytes]) -> None:
     session.reply.ok()
 
 
-_LOOK: Final = (KeySpec("RO", index=1),)
-_LOOK_ALL: Final = (KeySpec("RO", index=1, last=-1),)
+_PEEK: Final = (KeySpec("RO", index=1),)
+_PEEK_ALL: Final = (KeySpec("RO", index=1, last=-1),)
 _REMOVE_ALL: Final = (KeySpec("RM delete", index=1, last=-1),)
 _SUM: Final = (b"request_policy:multi_shard", b"response_policy:agg_sum")
 _EVERYWHERE: Final = (b"request_policy:all_shards", b"response_policy:all_succeeded")
@@ -302,9 +302,9 @@ _SOURCE: Final = KeySpec("RW access delete", index=1)
 COMMANDS: Final = (
     Command(b"del", delete, -2, "write", "keyspace", _REMOVE_ALL, _SUM),
     Command(b"unlink", delete, -2, "write fast", "keyspace", _REMOVE_ALL, _SUM),
-    Command(b"exists", exists, -2, "readonly fast", "keyspace", _LOOK_ALL, _SUM),
-    Command(b"touch", touch, -2, "readonly fast", "keyspace", _LOOK_ALL, _SUM),
-    Command(b"type", type_command, 2, "readonly fast", "keyspace", _LOOK),
+    Command(b"exists", exists, -2, "readonly fast", "keyspace", _PEEK_ALL, _SUM),
+    Command(b"touch", touch, -2, "readonly fast", "keyspace", _PEEK_ALL, _SUM),
+    Command(b"type", type_command, 2, "readonly fast", "keyspace", _PEEK),
     Command(b"keys", keys, 2, "readonly", "keyspace dangerous", tips=_KEYS_TIPS),
     Command(b"randomkey", randomkey, 1, "readonly", "keyspace", tips=_RANDOM_70, only="before_72"),
     Command(b"randomkey", randomkey, 1, "readonly", "keyspace", tips=_RANDOM_72, only="since_72"),

@@ -468,7 +468,7 @@ def sdiffstore(session: Session, argv: list[bytes]) -> None:
 
 
 _READ: Final = (KeySpec("RO access", index=1),)
-_LOOK: Final = (KeySpec("RO", index=1),)
+_PEEK: Final = (KeySpec("RO", index=1),)
 _INSERT: Final = (KeySpec("RW insert", index=1),)
 _DELETE: Final = (KeySpec("RW delete", index=1),)
 _POP: Final = (KeySpec("RW access delete", index=1),)
@@ -484,9 +484,9 @@ _RANDOM_ORDER: Final = (b"nondeterministic_output_order",)
 COMMANDS: Final = (
     Command(b"sadd", sadd, -3, "write denyoom fast", "set", _INSERT),
     Command(b"srem", srem, -3, "write fast", "set", _DELETE),
-    Command(b"sismember", sismember, 3, "readonly fast", "set", _LOOK),
+    Command(b"sismember", sismember, 3, "readonly fast", "set", _PEEK),
     Command(b"smismember", smismember, -3, "readonly fast", "set", _READ),
-    Command(b"scard", scard, 2, "readonly fast", "set", _LOOK),
+    Command(b"scard", scard, 2, "readonly fast", "set", _PEEK),
     Command(b"smembers", smembers, 2, "readonly", "set", _READ, _RANDOM_ORDER),
     Command(b"spop", spop, -2, "write fast", "set", _POP, _RANDOM),
     Command(b"srandmember", srandmember, -2, "readonly", "set", _READ, _RANDOM),

@@ -193,13 +193,13 @@ def reply_full(session: Session, stream: Stream, count: i64) -> None:
 
 def reply_full_consumer(session: Session, group: ConsumerGroup, consumer: Consumer, count: i64) -> None:
     reply = session.reply
-    tells_active: bool = session.limits.compat.since_72
-    reply.map(5 if tells_active else 4)
+    shows_active_time: bool = session.limits.compat.since_72
+    reply.map(5 if shows_active_time else 4)
     reply.bulk(b"name")
     reply.bulk(consumer.name)
     reply.bulk(b"seen-time")
     reply.integer(consumer.seen_time_ms)
-    if tells_active:
+    if shows_active_time:
         reply.bulk(b"active-time")
         reply.integer(consumer.active_time_ms)
     reply.bulk(b"pel-count")
@@ -268,18 +268,18 @@ def xinfo_consumers(session: Session, argv: list[bytes]) -> None:
         raise no_group(argv[2], argv[3])
     reply = session.reply
     now_ms: i64 = session.state.now_ms
-    tells_active: bool = session.limits.compat.since_72
+    shows_active_time: bool = session.limits.compat.since_72
     reply.array(len(group.consumers))
     for name in sorted(group.consumers):
         consumer = group.consumers[name]
-        reply.map(4 if tells_active else 3)
+        reply.map(4 if shows_active_time else 3)
         reply.bulk(b"name")
         reply.bulk(name)
         reply.bulk(b"pending")
         reply.integer(consumer.pending.count)
         reply.bulk(b"idle")
         reply.integer(max(now_ms - consumer.seen_time_ms, 0))
-        if tells_active:
+        if shows_active_time:
             reply.bulk(b"inactive")
             active_ms: i64 = consumer.active_time_ms
             reply.integer(NEVER_MS if active_ms == NEVER_MS else max(now_ms - active_ms, 0))

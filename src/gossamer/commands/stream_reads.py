@@ -451,19 +451,19 @@ def read_new_entries(
     now_ms: i64 = session.state.now_ms
     group_name = options.group_name
     assert group_name is not None
-    tells: bool = session.listener.wants_effects()
+    propagates: bool = session.listener.wants_effects()
     for stream_id in ids:
         advance(session, stream, group, stream_id)
         if options.acknowledges:
             group.deliver(stream_id, consumer, now_ms)
-            if tells:
+            if propagates:
                 propagate_claim(
                     session, key, group_name, group, consumer.name, format_id(stream_id), now_ms, 1
                 )
     if ids:
         if options.acknowledges:
             consumer.active_time_ms = now_ms
-        if tells and (not options.acknowledges or session.limits.compat.since_72):
+        if propagates and (not options.acknowledges or session.limits.compat.since_72):
             propagate_group_id(session, key, group_name, group)
     return len(ids)
 

@@ -616,7 +616,7 @@ def set_expiring(session: Session, key: bytes, value: bytes, expire_ms: i64) -> 
 _SET_NOTE: Final = b"RW and ACCESS due to the optional `GET` argument"
 _GETEX_NOTE: Final = b"RW and UPDATE because it changes the TTL"
 _READ: Final = (KeySpec("RO access", index=1),)
-_LOOK: Final = (KeySpec("RO", index=1),)
+_PEEK: Final = (KeySpec("RO", index=1),)
 _ACCESS_UPDATE: Final = (KeySpec("RW access update", index=1),)
 _OVERWRITE: Final = (KeySpec("OW update", index=1),)
 _PAIRS_OVERWRITE: Final = (KeySpec("OW update", index=1, last=-1, step=2),)
@@ -656,7 +656,7 @@ COMMANDS: Final = (
         b"mget", mget, -2, "readonly fast", "string", (KeySpec("RO access", index=1, last=-1),), (_SHARDS,)
     ),
     Command(b"append", append, 3, "write denyoom fast", "string", (KeySpec("RW insert", index=1),)),
-    Command(b"strlen", strlen, 2, "readonly fast", "string", _LOOK),
+    Command(b"strlen", strlen, 2, "readonly fast", "string", _PEEK),
     Command(b"setrange", setrange, 4, "write denyoom", "string", (KeySpec("RW update", index=1),)),
     Command(b"getrange", getrange, 4, "readonly", "string", _READ),
     Command(b"substr", getrange, 4, "readonly", "string", _READ),

@@ -65,7 +65,7 @@ def newest_version(limits: Limits) -> int:
     return 0xFFFF if limits.rdb_version_check else VERSION_LAST_READ
 
 
-def is_sound(payload: bytes, max_version: int = VERSION_LAST_READ, look_at_sum: bool = True) -> bool:
+def is_sound(payload: bytes, max_version: int = VERSION_LAST_READ, checks_sum: bool = True) -> bool:
     """Whether footer, version and checksum of a payload are right."""
     size: i64 = len(payload)
     if size < PAYLOAD_FOOTER_BYTES:
@@ -74,7 +74,7 @@ def is_sound(payload: bytes, max_version: int = VERSION_LAST_READ, look_at_sum: 
     if version > max_version and not VERSION_VALKEY <= version <= VERSION_VALKEY_LAST_READ:
         return False
     stated = int(read_i64_le(payload, size - 8))
-    if not look_at_sum:
+    if not checks_sum:
         return True
     if stated < 0:
         stated += _TWO_TO_64

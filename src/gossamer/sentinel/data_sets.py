@@ -60,7 +60,7 @@ def is_outside_group(primary: Instance, replica: Instance) -> bool:
     return primary.has_quorum_log or any(each.has_quorum_log for each in primary.replicas.values())
 
 
-def is_poorer(core: SentinelCore, replica: Instance, others: list[Instance]) -> bool:
+def has_worse_data(core: SentinelCore, replica: Instance, others: list[Instance]) -> bool:
     """Whether a replica should be skipped, whatever its priority and offset.
 
     That is so if it synced from a primary that lost its data, or has never synced and lacks most of the keys.

@@ -1,7 +1,7 @@
 """Demotes an old primary as soon as it returns after a failover.
 
 Until then it accepts writes that will be lost. A Sentinel that merely sees a primary where it expects a
-replica has to wait some seconds (roles.py: put_back), because its own configuration may be the stale one.
+replica has to wait some seconds (roles.py: demote), because its own configuration may be the stale one.
 Here it asks the other Sentinels instead for the epoch of their last vote about this primary.
 
 Owns when REPLICAOF is sent, and the checks before it.
@@ -32,7 +32,7 @@ ASK_AGAIN_MS: Final = 500
 ORDER_AGAIN_MS: Final = 2000
 
 
-def pursue(core: SentinelCore, primary: Instance, old: Instance) -> None:
+def advance_demotion(core: SentinelCore, primary: Instance, old: Instance) -> None:
     """Run the next step of the demotion; called at every tick until the old primary is a replica."""
     if old.role_reported != ROLE_PRIMARY or old.link.disconnected or primary.flags & FAILOVER_IN_PROGRESS:
         return

@@ -163,7 +163,7 @@ def preference(replica: Instance) -> tuple[bool, int, int, int, bool, bytes]:
 def select_replica(core: SentinelCore, primary: Instance) -> Instance | None:
     eligible = [each for each in primary.replicas.values() if is_eligible(core, primary, each)]
     others = [each for each in eligible if not (each.is_deposed and each.role_reported == ROLE_PRIMARY)]
-    better = [each for each in eligible if not data_sets.is_poorer(core, each, others)]
+    better = [each for each in eligible if not data_sets.has_worse_data(core, each, others)]
     return min(better, key=preference) if better else None
 
 
@@ -245,11 +245,11 @@ def reconf_slaves(core: SentinelCore, primary: Instance) -> None:
     promoted = primary.promoted_replica
     assert promoted is not None
     timeout_ms = core.state.timings.slave_reconf_timeout
-    under_way = sum(
+    in_progress = sum(
         1 for each in primary.replicas.values() if each.flags & (RECONF_SENT | RECONF_IN_PROGRESS)
     )
     for replica in primary.replicas.values():
-        if under_way >= primary.parallel_syncs or awaits_later_leader(core, primary):
+        if in_progress >= primary.parallel_syncs or awaits_later_leader(core, primary):
             break
         if replica.flags & (PROMOTED | RECONF_DONE):
             continue
@@ -263,7 +263,7 @@ def reconf_slaves(core: SentinelCore, primary: Instance) -> None:
             replica.flags |= RECONF_SENT
             replica.replica_reconf_sent_ms = core.now_ms
             core.event(LOG_NOTICE, b"+slave-reconf-sent", replica)
-            under_way += 1
+            in_progress += 1
     detect_end(core, primary)
 
 

@@ -184,10 +184,10 @@ def make_room(core: SentinelCore, primary: Instance) -> bool:
     """Make room for one more Sentinel: if there are too many, forget one that has never answered."""
     if len(primary.sentinels) < MAX_SENTINELS:
         return True
-    strangers = [each for each in primary.sentinels.values() if not each.link.is_proven]
-    if not strangers:
+    unproven = [each for each in primary.sentinels.values() if not each.link.is_proven]
+    if not unproven:
         return False
-    forget_sentinel(core, primary, min(strangers, key=last_hello).run_id)
+    forget_sentinel(core, primary, min(unproven, key=last_hello).run_id)
     return True
 
 

@@ -84,7 +84,7 @@ class Sentinel(SentinelCore):
         for replica in list(primary.replicas.values()):
             self.handle(replica)
             if replica.is_deposed and not self.state.tilt:
-                deposing.pursue(self, primary, replica)
+                deposing.advance_demotion(self, primary, replica)
         for sentinel in list(primary.sentinels.values()):
             self.handle(sentinel)
             hello.forget_unreachable(self, primary, sentinel)

@@ -23,7 +23,7 @@ from gossamer.sentinel.instances import (
 from gossamer.sentinel.links import close_link, release
 
 
-def reset_primary(core: SentinelCore, primary: Instance, with_sentinels: bool, tell: bool) -> None:
+def reset_primary(core: SentinelCore, primary: Instance, with_sentinels: bool, emits_event: bool) -> None:
     """Forget the replicas, a failover, what INFO reported and, if `with_sentinels`, other Sentinels."""
     now = core.now_ms
     for replica in primary.replicas.values():
@@ -54,7 +54,7 @@ def reset_primary(core: SentinelCore, primary: Instance, with_sentinels: bool, t
     primary.link.last_pong_ms = now
     primary.role_reported_ms = now
     primary.role_reported = ROLE_PRIMARY
-    if tell:
+    if emits_event:
         core.event(LOG_WARNING, b"+reset-master", primary)
 
 

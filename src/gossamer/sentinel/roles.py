@@ -80,7 +80,7 @@ def react(core: SentinelCore, instance: Instance, role: bytes) -> None:
         if is_awaited_promotion(primary, instance):
             complete_promotion(core, primary, instance)
         elif not primary.flags & FAILOVER_IN_PROGRESS:
-            put_back(core, primary, instance)
+            demote(core, primary, instance)
     elif primary.flags & FAILOVER_IN_PROGRESS:
         follow_reconfiguration(core, primary, instance)
     else:
@@ -121,7 +121,7 @@ def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance)
     hello.send_hellos_soon(core, primary)
 
 
-def put_back(core: SentinelCore, primary: Instance, replica: Instance) -> None:
+def demote(core: SentinelCore, primary: Instance, replica: Instance) -> None:
     """Demote a replica that reports role:master (the old primary, or one promoted by hand)."""
     wait_ms = core.state.timings.publish_period * 4
     if (

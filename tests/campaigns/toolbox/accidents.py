@@ -88,7 +88,7 @@ def archive(round_: Round) -> None:
     round_.was_disturbed = True
     if event == "second-archiver":
         second = round_.start_tool("backup", "follow", "SOURCE", "store", "--keep", "last=1")
-        second.says("is archived")
+        second.wait_for_output("is archived")
         second.process.terminate()
         round_.require(second)
         round_.tool("backup", "prune", "store", "--keep", "last=1")

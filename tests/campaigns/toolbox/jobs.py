@@ -61,7 +61,7 @@ def next_offered_ms(round_: Round, follower: Run) -> int:
 
 def start_archiver(round_: Round) -> Run:
     run = round_.start_tool("backup", "follow", "SOURCE", "store", "--keep", "daily=7")
-    if not run.says("is archived"):
+    if not run.wait_for_output("is archived"):
         round_.require(run)
     return run
 
@@ -114,7 +114,7 @@ def copy(round_: Round) -> None:
 
 def start_copy(round_: Round, *options: str) -> Run:
     run = round_.start_tool("restore", "SOURCE", "TARGET", "--follow", *options)
-    if not run.says(" follows "):
+    if not run.wait_for_output(" follows "):
         round_.require(run)
     return run
 

@@ -147,7 +147,7 @@ class Run:
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait()
 
-    def says(self, text: str) -> bool:
+    def wait_for_output(self, text: str) -> bool:
         """Wait for a text; False if the run ends without it."""
         eventually(lambda: text in self.output() or not self.is_running(), f"the tool to say '{text}'")
         return text in self.output()

@@ -161,7 +161,7 @@ class System:
             call(replica, "CLUSTER", "FAILOVER")
         elif (sentinel := self.sentinel) is not None:
             eventually(lambda: not sentinel.call("SENTINEL", "FAILOVER", "main").is_error, "a good replica")
-            eventually(lambda: sentinel.said("+switch-master"), "the Sentinel's failover")
+            eventually(lambda: sentinel.has_logged("+switch-master"), "the Sentinel's failover")
             self.nodes.pop(0).crash()
         elif chance.random() < 0.5:
             call(primaries[0], "FAILOVER", "TO", "127.0.0.1", self.tool_ports[replica])

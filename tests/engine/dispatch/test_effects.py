@@ -125,7 +125,7 @@ class Subject:
         self.engine.execute(client, list(step.argv))
         client.reply.out.truncate(0)
         after = content_of(self.engine.keyspace)
-        effects = self.feed.take()
+        effects = self.feed.pop_effects()
         self.told += effects
         assert not self.engine.effects.waiting, "effects left behind"
         wrote = int(self.engine.state.dirty) != dirty
@@ -213,7 +213,7 @@ def test_every_change_is_propagated_and_replays_to_the_same_data_set(group: Grou
     run()
 
 
-def told_by(*lines: str) -> list[bytes]:
+def propagated_by(*lines: str) -> list[bytes]:
     """What a feed receives while these commands run."""
     engine = new_engine("redis:7.0", FORMS_GROUP, ManualClock())
     tape = Tape()
@@ -227,45 +227,45 @@ def told_by(*lines: str) -> list[bytes]:
 
 
 def test_a_single_write_is_propagated_without_multi() -> None:
-    assert told_by("SET k v", "GET k", "SELECT 3", "INCR n") == [
+    assert propagated_by("SET k v", "GET k", "SELECT 3", "INCR n") == [
         b"0:SET k v",
         b"3:INCR n",
     ]
 
 
 def test_a_transaction_is_propagated_in_multi_only_with_two_writes_or_more() -> None:
-    one = told_by("MULTI", "GET k", "SET k v", "EXEC")
+    one = propagated_by("MULTI", "GET k", "SET k v", "EXEC")
     assert one == [b"0:SET k v"]
-    two = told_by("MULTI", "SET k v", "SELECT 1", "DEL none", "SET k w", "EXEC")
+    two = propagated_by("MULTI", "SET k v", "SELECT 1", "DEL none", "SET k w", "EXEC")
     assert two == [b"MULTI", b"0:SET k v", b"1:SET k w", b"EXEC"]
 
 
 def test_messages_go_only_to_replicas_and_inside_their_transaction() -> None:
-    assert told_by("PUBLISH c m", "SPUBLISH s m") == [
+    assert propagated_by("PUBLISH c m", "SPUBLISH s m") == [
         b"message 0:PUBLISH c m",
         b"message 0:SPUBLISH s m",
     ]
-    unit = told_by("SELECT 2", "MULTI", "PUBLISH c m", "SET k v", "EXEC")
+    unit = propagated_by("SELECT 2", "MULTI", "PUBLISH c m", "SET k v", "EXEC")
     assert unit == [b"MULTI", b"message 2:PUBLISH c m", b"2:SET k v", b"EXEC"]
 
 
 def test_a_key_that_a_read_expires_is_propagated_at_once() -> None:
-    calls = told_by("SET k v PX 1", "DEBUG SLEEP 0.005", "GET k", "GET k")
+    calls = propagated_by("SET k v PX 1", "DEBUG SLEEP 0.005", "GET k", "GET k")
     assert calls[1:] == [b"0:DEL k"]
-    calls = told_by("SET k v PX 1", "DEBUG SLEEP 0.005", "SET k w")
+    calls = propagated_by("SET k v PX 1", "DEBUG SLEEP 0.005", "SET k w")
     assert calls[1:] == [b"MULTI", b"0:DEL k", b"0:SET k w", b"EXEC"]
 
 
 def test_a_key_that_a_rejected_command_expires_is_propagated() -> None:
-    calls = told_by("SET k v PX 1", "RPUSH l x", "DEBUG SLEEP 0.005", "RENAME k l", "MSETNX l y k z")
+    calls = propagated_by("SET k v PX 1", "RPUSH l x", "DEBUG SLEEP 0.005", "RENAME k l", "MSETNX l y k z")
     assert calls[2:] == [b"0:DEL k"]
 
 
 @pytest.mark.parametrize("weights", ["MSET wa 1 wb 1", "SET other 1"])
 def test_a_sort_with_ties_is_propagated_as_its_result(weights: str) -> None:
-    calls = told_by(weights, "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
+    calls = propagated_by(weights, "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
     assert calls[2:] == [b"MULTI", b"0:DEL r", b"0:RPUSH r b a", b"EXEC"]
-    calls = told_by("SET wa 1", "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
+    calls = propagated_by("SET wa 1", "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
     assert calls[2:] == [b"0:SORT l BY w* ALPHA STORE r"]
 
 

@@ -9,7 +9,7 @@ from support.tool_runs import Server, succeed
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("valkey-server", marks=pytest.mark.peers)])
 def test_a_stale_masterauth_is_reported(kind, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.admin.doctor.LOOK_FOR_S", 0.05)
+    monkeypatch.setattr("gossamer.ops.admin.doctor.SAMPLE_INTERVAL_S", 0.05)
     options = ["--requirepass", "old", "--masterauth", "old", "--repl-diskless-sync-delay", "0"]
     with (
         Server(kind, options) as primary,

@@ -91,7 +91,7 @@ class Collected:
     def __init__(self) -> None:
         self.content: dict[bytes, Content] = {}
 
-    def take(self, entry: Entry) -> None:
+    def add_entry(self, entry: Entry) -> None:
         value = restore(entry.payload(), Limits())
         assert isinstance(value, bytes | List)
         self.content[entry.key] = value if isinstance(value, bytes) else tuple(value.elements())
@@ -124,7 +124,7 @@ def played(place: Path, window: Window, at_ms: int) -> dict[bytes, Content]:
         reader = EntryReader(open_shard(store, manifest, shard, None).read)
         while batch := reader.batch(1 << 20):
             for entry in batch:
-                found.take(entry)
+                found.add_entry(entry)
         parser = RequestParser(Limits())
         for data in frames_of(store, segments, shard.offset, at_ms, None):
             parser.feed(data)
@@ -168,6 +168,6 @@ def test_a_restore_to_any_time_matches_the_history(tmp_path: Path) -> None:
         found = Collected()
         parts = parts_of(str(tmp_path), Access(), Choice(to_ms=at_ms), lambda line: None)
         for entry in DataReader(parts, Scope(), Ledger(), Progress(sys.stderr, False)).entries():
-            found.take(entry)
+            found.add_entry(entry)
         assert check(at_ms, found.content) < SECOND_MS
         assert found.content == played(tmp_path, window, at_ms)

@@ -165,7 +165,7 @@ def test_a_plain_restore_has_the_slots_that_moved_between_the_snapshots(kind, tm
     with ClusterOfProcesses([kind], 2, 0, AT_ONCE) as cluster, ServerProcess("gossamer") as target:
         do(cluster.nodes[0], *(f"RPUSH {{b}}{n} a b" for n in range(20)))
         do(cluster.nodes[1], "SET a 1")
-        make, take = Backup.__init__, Receiver.take_snapshot
+        make, take = Backup.__init__, Receiver.store_first_snapshot
 
         def importer_first(backup, *arguments):
             make(backup, *arguments)
@@ -177,7 +177,7 @@ def test_a_plain_restore_has_the_slots_that_moved_between_the_snapshots(kind, tm
             take(receiver, *arguments)
 
         monkeypatch.setattr(Backup, "__init__", importer_first)
-        monkeypatch.setattr(Receiver, "take_snapshot", move_and_take)
+        monkeypatch.setattr(Receiver, "store_first_snapshot", move_and_take)
         with following(cluster.nodes[0].port, tmp_path):
             pass
         succeeds("restore", tmp_path, target)

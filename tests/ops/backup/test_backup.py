@@ -14,7 +14,7 @@ import pytest
 
 from gossamer.cli.main import main
 from gossamer.ops.backup import records as backup_records
-from gossamer.ops.backup.create import BackupError, BackupOptions, check_path, take_backup
+from gossamer.ops.backup.create import BackupError, BackupOptions, check_path, create_backup
 from gossamer.ops.backup.records import Manifest, backups_in, free_name
 from gossamer.ops.backup.restore import MARKER, restore
 from gossamer.ops.backup.restore import BackupRestoreOptions as RestoreOptions
@@ -45,7 +45,7 @@ def quiet() -> Progress:
 
 def save(server: ServerProcess, place: Path | str, options: BackupOptions | None = None) -> Manifest:
     target = parse_target(f"127.0.0.1:{server.port}")
-    return take_backup(target, open_place(str(place)), options or BackupOptions(), lambda line: None)
+    return create_backup(target, open_place(str(place)), options or BackupOptions(), lambda line: None)
 
 
 def bring(word: object, server: ServerProcess, **options: Any) -> Ledger | None:
@@ -158,7 +158,7 @@ def test_without_replication_keys_are_scanned_and_that_is_reported(tmp_path: Pat
             fill(client)
         lines: list[str] = []
         target = parse_target(f"127.0.0.1:{server.port}")
-        manifest = take_backup(target, open_place(str(tmp_path)), BackupOptions(), lines.append)
+        manifest = create_backup(target, open_place(str(tmp_path)), BackupOptions(), lines.append)
         assert manifest.method == "scan" and "not a point-in-time" in lines[0]
         assert manifest.key_count() == len(data_of(server))
         assert all(works for works, _ in check_path(target, open_place(str(tmp_path)), BackupOptions()))
@@ -300,7 +300,7 @@ def test_whichever_request_fails_there_is_a_complete_backup_or_none(tmp_path: Pa
             store = FailingStore(str(place), fails_at)
             target = parse_target(f"127.0.0.1:{server.port}")
             try:
-                take_backup(target, store, BackupOptions(), lambda line: None)
+                create_backup(target, store, BackupOptions(), lambda line: None)
             except StoreError:
                 assert backups_in(open_place(str(place))) == []
                 continue
@@ -339,7 +339,7 @@ def test_a_sentinel_is_enough_as_a_seed(filled: ServerProcess, tmp_path: Path) -
     with sentinel:
         sentinel.start()
         target = parse_target(f"sentinel://127.0.0.1:{sentinel.port}/orders")
-        manifest = take_backup(target, open_place(str(tmp_path)), BackupOptions(), lambda line: None)
+        manifest = create_backup(target, open_place(str(tmp_path)), BackupOptions(), lambda line: None)
     assert manifest.kind == "sentinel"
     assert manifest.key_count() == len(data_of(filled))
 

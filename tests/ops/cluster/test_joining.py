@@ -96,7 +96,7 @@ class ToyCluster:
             node.primary, node.slots = other.primary, self.ranges[name]
         return node
 
-    def take(self, step: Step) -> None:
+    def apply_step(self, step: Step) -> None:
         """Do it, or a part of it, as if the agent were killed."""
         if isinstance(step, Meet):
             for one, other in step.pairs[: self.cut(len(step.pairs))]:
@@ -145,7 +145,7 @@ class ToyCluster:
             if isinstance(step, Wait):
                 return step.why
             is_balancing = isinstance(step, Migrate)
-            self.take(step)
+            self.apply_step(step)
         raise AssertionError(f"no end: {step}")
 
     def shards(self) -> list[tuple[int, int]]:

@@ -39,4 +39,4 @@ def test_an_interrupted_reshard_resumes_after_an_upgrade(tmp_path):
 
 def test_an_unconfirmed_claim_is_still_verified():
     state = read_file((DATA / "nodes-unheard.conf").read_bytes(), 1)
-    assert state.is_in_doubt() and state.myself.owns(7)
+    assert state.is_verifying_claim() and state.myself.owns(7)

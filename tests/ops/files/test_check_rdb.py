@@ -43,7 +43,7 @@ def findings_of(data: bytes) -> RdbFindings:
     return scan_rdb(io.BytesIO(data), "dump.rdb", len(data), NOW_MS, QUIET).findings
 
 
-def said_of(path: Path, salvage: str = "") -> tuple[bool, str]:
+def report_of(path: Path, salvage: str = "") -> tuple[bool, str]:
     lines: list[str] = []
     sound = check_rdb(str(path), QUIET, lines.append, salvage, NOW_MS)
     return sound, "\n".join(lines)
@@ -53,7 +53,7 @@ def test_a_valid_file_is_counted(tmp_path: Path):
     data, _ = small_file()
     path = tmp_path / "dump.rdb"
     path.write_bytes(data)
-    sound, said = said_of(path)
+    sound, said = report_of(path)
     assert sound
     assert said.splitlines()[0] == f"{path}: sound, {len(data)} bytes"
     assert "checksum     right" in said
@@ -106,7 +106,7 @@ def test_keys_before_a_truncation_can_be_salvaged(tmp_path: Path):
     target = tmp_path / "salvaged.rdb"
     for size in range(9, len(data), 5):
         path.write_bytes(data[:size])
-        sound, said = said_of(path, str(target))
+        sound, said = report_of(path, str(target))
         assert not sound
         saved = collect(target.read_bytes())
         kept = [(index, key) for index, held in saved.databases.items() for key in held]
@@ -136,7 +136,7 @@ def test_damage_is_reported_with_the_current_key_and_encoding(tmp_path: Path):
     damaged[begin + 8] ^= 0x55  # the size in the listpack's header
     path = tmp_path / "dump.rdb"
     path.write_bytes(damaged)
-    sound, said = said_of(path)
+    sound, said = report_of(path)
     assert not sound
     assert (
         'while reading the value of key "zset\\n" (type 17, a zset of listpack encoding), '
@@ -152,7 +152,7 @@ def test_a_wrong_checksum_is_distinguished_from_damage_of_a_key(tmp_path: Path):
     damaged[data.index(b"plain")] ^= 1
     path = tmp_path / "dump.rdb"
     path.write_bytes(damaged)
-    sound, said = said_of(path)
+    sound, said = report_of(path)
     assert not sound
     assert f"Wrong checksum of the file, at offset {len(data) - 8} of {len(data)} bytes" in said
     assert "every key can be read, but some byte of the file has changed" in said
@@ -162,16 +162,16 @@ def test_a_truncated_file_is_reported_as_such(tmp_path: Path):
     data, _ = small_file()
     path = tmp_path / "dump.rdb"
     path.write_bytes(data[:-30])
-    assert "the file ends too early" in said_of(path)[1]
+    assert "the file ends too early" in report_of(path)[1]
 
 
 def test_a_file_without_a_checksum_is_valid_and_reported_as_having_none(tmp_path: Path):
     path = tmp_path / "dump.rdb"
     path.write_bytes(write_all(small_file()[1], checksum=False))
-    sound, said = said_of(path)
+    sound, said = report_of(path)
     assert sound and "checksum     none: the writer kept no checksum" in said
     path.write_bytes(read_data("legacy/plain"))
-    assert said_of(path)[0]
+    assert report_of(path)[0]
 
 
 @pytest.mark.parametrize(
@@ -187,10 +187,10 @@ def test_a_file_without_a_checksum_is_valid_and_reported_as_having_none(tmp_path
 def test_a_non_rdb_file_is_reported_with_its_likely_format(tmp_path: Path, content: bytes, hint: str):
     path = tmp_path / "dump.rdb"
     path.write_bytes(content)
-    sound, said = said_of(path)
+    sound, said = report_of(path)
     assert not sound and hint in said
     with pytest.raises(CheckError, match="header is damaged"):
-        said_of(path, str(tmp_path / "new"))
+        report_of(path, str(tmp_path / "new"))
     assert not (tmp_path / "new").exists()
 
 
@@ -198,7 +198,7 @@ def test_bytes_after_the_end_are_refused_as_a_server_does(tmp_path: Path):
     path = tmp_path / "dump.rdb"
     data = small_file()[0]
     path.write_bytes(data + b"*1\r\n$4\r\nPING\r\n")
-    sound, said = said_of(path)
+    sound, said = report_of(path)
     assert not sound
     assert f"14 bytes behind the end of the snapshot, at offset {len(data)}" in said
     assert "it is an append only file; see gossamer check-aof" in said
@@ -208,7 +208,7 @@ def test_salvage_overwrites_nothing(tmp_path: Path):
     path = tmp_path / "dump.rdb"
     path.write_bytes(small_file()[0][:-9])
     with pytest.raises(CheckError, match="cannot create .*: File exists"):
-        said_of(path, str(path))
+        report_of(path, str(path))
 
 
 def test_memory_does_not_follow_the_size_of_the_file():

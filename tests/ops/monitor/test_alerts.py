@@ -30,14 +30,16 @@ def down(node: NodeSample) -> NodeSample:
     return NodeSample(node.address, node.system, node.shard, node.role, problem="Connection refused")
 
 
-class Story:
+class Scenario:
     """Samples a second apart, and the alerts of the last one."""
 
     def __init__(self) -> None:
         self.readings = Readings()
         self.at = 1000.0
 
-    def tell(self, *nodes: NodeSample, kind: str = "replication", uncovered: int = 0) -> dict[str, Alert]:
+    def add_sample(
+        self, *nodes: NodeSample, kind: str = "replication", uncovered: int = 0
+    ) -> dict[str, Alert]:
         self.at += 1
         for node in nodes:
             node.at = self.at
@@ -46,72 +48,77 @@ class Story:
 
 
 def test_a_healthy_system_has_no_alerts() -> None:
-    story = Story()
+    scenario = Scenario()
     for offset in range(10):
         assert (
-            story.tell(primary(master_repl_offset=offset * MB), replica(slave_repl_offset=offset * MB)) == {}
+            scenario.add_sample(
+                primary(master_repl_offset=offset * MB), replica(slave_repl_offset=offset * MB)
+            )
+            == {}
         )
 
 
 def test_the_loss_of_a_primary_is_more_severe_than_that_of_a_replica() -> None:
-    story = Story()
-    story.tell(primary(), replica())
-    assert story.tell(primary(), down(replica()))["down"].severity == WARNING
-    assert story.tell(down(primary()), replica())["down"].severity == CRITICAL
+    scenario = Scenario()
+    scenario.add_sample(primary(), replica())
+    assert scenario.add_sample(primary(), down(replica()))["down"].severity == WARNING
+    assert scenario.add_sample(down(primary()), replica())["down"].severity == CRITICAL
 
 
 def test_a_failover_is_reported_with_the_former_primary_for_ten_minutes() -> None:
-    story = Story()
-    story.tell(primary("a:1"), replica("b:1"))
-    alerts = story.tell(down(primary("a:1")), primary("b:1"))
+    scenario = Scenario()
+    scenario.add_sample(primary("a:1"), replica("b:1"))
+    alerts = scenario.add_sample(down(primary("a:1")), primary("b:1"))
     assert (alerts["failover"].where, alerts["failover"].severity) == ("b:1", NOTICE)
     assert "a:1" in alerts["failover"].why and alerts["down"].severity == WARNING
-    story.at += 500
-    assert "failover" in story.tell(replica("a:1"), primary("b:1"))
-    story.at += 100
-    assert "failover" not in story.tell(replica("a:1"), primary("b:1"))
+    scenario.at += 500
+    assert "failover" in scenario.add_sample(replica("a:1"), primary("b:1"))
+    scenario.at += 100
+    assert "failover" not in scenario.add_sample(replica("a:1"), primary("b:1"))
 
 
 def test_two_primaries_of_one_shard_are_critical() -> None:
-    story = Story()
-    assert story.tell(primary("a:1"), primary("b:1"))["two-primaries"].severity == CRITICAL
-    assert story.tell(primary("a:1"), primary("b:1"), kind="single") == {}
+    scenario = Scenario()
+    assert scenario.add_sample(primary("a:1"), primary("b:1"))["two-primaries"].severity == CRITICAL
+    assert scenario.add_sample(primary("a:1"), primary("b:1"), kind="single") == {}
 
 
 def test_lag_alarms_only_where_it_grows_each_time() -> None:
-    story = Story()
+    scenario = Scenario()
     lags = [2, 3, 4, 5, 5, 6, 7, 8]
-    said = ["lag" in story.tell(primary(master_repl_offset=lag * MB), replica()) for lag in lags]
+    said = ["lag" in scenario.add_sample(primary(master_repl_offset=lag * MB), replica()) for lag in lags]
     assert said == [False, False, False, True, False, False, False, True]
 
 
 def test_memory_near_its_limit_is_an_alarm_unless_keys_can_be_evicted() -> None:
     full: dict[str, Any] = {"maxmemory": 10 * MB, "used_memory": int(9.5 * MB)}
-    assert Story().tell(primary(**full))["memory"].severity == WARNING
-    assert Story().tell(primary(**full, maxmemory_policy="allkeys-lru"))["memory"].severity == NOTICE
-    assert Story().tell(primary(maxmemory=10 * MB, used_memory=8 * MB)) == {}
+    assert Scenario().add_sample(primary(**full))["memory"].severity == WARNING
+    assert Scenario().add_sample(primary(**full, maxmemory_policy="allkeys-lru"))["memory"].severity == NOTICE
+    assert Scenario().add_sample(primary(maxmemory=10 * MB, used_memory=8 * MB)) == {}
 
 
 def test_an_outage_that_the_backlog_does_not_cover_is_reported_with_the_needed_size() -> None:
-    story = Story()
-    story.tell(primary(master_repl_offset=100), replica(slave_repl_offset=100))
-    assert "backlog" not in story.tell(primary(master_repl_offset=MB // 2), down(replica()))
-    assert "backlog" in story.tell(primary(master_repl_offset=5 * MB), down(replica()))
-    alert = story.tell(primary(master_repl_offset=5 * MB), replica(slave_repl_offset=5 * MB))["backlog"]
+    scenario = Scenario()
+    scenario.add_sample(primary(master_repl_offset=100), replica(slave_repl_offset=100))
+    assert "backlog" not in scenario.add_sample(primary(master_repl_offset=MB // 2), down(replica()))
+    assert "backlog" in scenario.add_sample(primary(master_repl_offset=5 * MB), down(replica()))
+    alert = scenario.add_sample(primary(master_repl_offset=5 * MB), replica(slave_repl_offset=5 * MB))[
+        "backlog"
+    ]
     assert "5.0 MB" in alert.why and "1.0 MB" in alert.why
 
 
 def test_a_short_outage_is_forgotten() -> None:
-    story = Story()
-    story.tell(primary(master_repl_offset=100), replica(slave_repl_offset=100))
-    story.tell(primary(master_repl_offset=200), down(replica()))
-    assert story.tell(primary(master_repl_offset=300), replica(slave_repl_offset=300)) == {}
+    scenario = Scenario()
+    scenario.add_sample(primary(master_repl_offset=100), replica(slave_repl_offset=100))
+    scenario.add_sample(primary(master_repl_offset=200), down(replica()))
+    assert scenario.add_sample(primary(master_repl_offset=300), replica(slave_repl_offset=300)) == {}
 
 
 def test_slots_failed_writes_and_refused_clients_are_reported() -> None:
-    story = Story()
-    story.tell(primary(rejected_connections=1))
-    alerts = story.tell(
+    scenario = Scenario()
+    scenario.add_sample(primary(rejected_connections=1))
+    alerts = scenario.add_sample(
         primary(rejected_connections=4, rdb_last_bgsave_status="err"), kind="cluster", uncovered=7
     )
     assert set(alerts) == {"slots", "persistence", "rejected"}
@@ -119,11 +126,11 @@ def test_slots_failed_writes_and_refused_clients_are_reported() -> None:
 
 
 def test_an_alert_keeps_the_time_when_it_began() -> None:
-    story = Story()
-    story.tell(primary(), replica())
-    began = story.tell(primary(), down(replica()))["down"].since
-    assert began == story.at
-    assert story.tell(primary(), down(replica()))["down"].since == began
+    scenario = Scenario()
+    scenario.add_sample(primary(), replica())
+    began = scenario.add_sample(primary(), down(replica()))["down"].since
+    assert began == scenario.at
+    assert scenario.add_sample(primary(), down(replica()))["down"].since == began
 
 
 def test_a_delayed_reply_causes_no_spike() -> None:

@@ -21,7 +21,7 @@ from gossamer.ops.monitor.stat_screen import StatScreen, TableScreen
 
 
 def use(
-    options: StatOptions, story: Callable[[StatScreen, Any], Awaitable[None]], allows_actions: bool = False
+    options: StatOptions, scenario: Callable[[StatScreen, Any], Awaitable[None]], allows_actions: bool = False
 ) -> None:
     """Run the screen without a terminal, and a scenario on it."""
 
@@ -31,7 +31,7 @@ def use(
         try:
             async with app.run_test(size=(160, 40)) as pilot:
                 await until(pilot, lambda: bool(app.shown))
-                await story(app, pilot)
+                await scenario(app, pilot)
         finally:
             app.goes_on.set()
             app.stack.close()
@@ -54,7 +54,7 @@ def options_for(*servers: ServerProcess, **more: Any) -> StatOptions:
 def test_the_table_has_the_servers_and_the_filter_chooses() -> None:
     with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
 
-        async def story(app: StatScreen, pilot: Any) -> None:
+        async def scenario(app: StatScreen, pilot: Any) -> None:
             assert {line[1] for line in app.shown} == {f"127.0.0.1:{one.port}", f"127.0.0.1:{other.port}"}
             await pilot.press("slash", *str(other.port), "enter")
             await until(pilot, lambda: [line[1] for line in app.shown] == [f"127.0.0.1:{other.port}"])
@@ -64,14 +64,14 @@ def test_the_table_has_the_servers_and_the_filter_chooses() -> None:
             await until(pilot, lambda: "down" in {line[3] for line in app.shown})
             await until(pilot, lambda: "does not answer" in str(app.query_one("#alerts", Static).render()))
 
-        use(options_for(one, other), story)
+        use(options_for(one, other), scenario)
 
 
 def test_the_slow_log_shows_untrusted_bytes_as_text() -> None:
     with ServerProcess("gossamer", ["--slowlog-log-slower-than", "0"]) as server:
         server.client().call("SET", b"[red]\x1b[2J", "1")
 
-        async def story(app: StatScreen, pilot: Any) -> None:
+        async def scenario(app: StatScreen, pilot: Any) -> None:
             await pilot.press("l")
             await until(pilot, lambda: isinstance(app.screen, TableScreen))
             table = app.screen.query_one(DataTable)
@@ -81,7 +81,7 @@ def test_the_slow_log_shows_untrusted_bytes_as_text() -> None:
             await pilot.press("escape")
             assert not isinstance(app.screen, TableScreen)
 
-        use(options_for(server), story)
+        use(options_for(server), scenario)
 
 
 def test_a_failover_needs_confirmation_and_permission() -> None:
@@ -117,16 +117,16 @@ def test_a_recording_is_shown_at_its_own_pace(tmp_path: Path) -> None:
     with ServerProcess("gossamer") as server:
         run(options_for(server, count=3, record=tmp_path / "a", csv_output=True))
 
-    async def story(app: StatScreen, pilot: Any) -> None:
+    async def scenario(app: StatScreen, pilot: Any) -> None:
         assert app.shown[0][1] == f"127.0.0.1:{server.port}"
         await pilot.press("l")  # there is no server to ask
         await until(pilot, lambda: app.feed is not None and app.feed.number == 3)
 
-    use(StatOptions([], replay=tmp_path / "a", speed=1.0), story)
+    use(StatOptions([], replay=tmp_path / "a", speed=1.0), scenario)
 
 
 def test_the_top_commands_and_the_findings_open_as_tables():
-    async def story(app, pilot):
+    async def scenario(app, pilot):
         await until(pilot, lambda: bool(app.reading.commands))
         for key, text in (("t", "info"), ("d", "Memory has no limit")):
             await pilot.press(key)
@@ -135,7 +135,7 @@ def test_the_top_commands_and_the_findings_open_as_tables():
             await pilot.press("escape")
 
     with ServerProcess("gossamer") as server:
-        use(options_for(server), story)
+        use(options_for(server), scenario)
 
 
 def test_the_keys_stay_within_80_columns_when_a_primary_is_down():
@@ -145,7 +145,7 @@ def test_the_keys_stay_within_80_columns_when_a_primary_is_down():
         ):
             wait_until(lambda: b"state=online" in primary.client().call("INFO").raw)
 
-            async def story(app, pilot):
+            async def scenario(app, pilot):
                 primary.crash()
                 await until(pilot, lambda: {line[3] for line in app.shown} == {"down", "cut off"})
                 await pilot.resize_terminal(80, 24)
@@ -153,4 +153,4 @@ def test_the_keys_stay_within_80_columns_when_a_primary_is_down():
                 table = app.query_one("#servers", DataTable)
                 assert "keys" in table.render_line(0).text[: table.scrollable_content_region.width]
 
-            use(options_for(primary), story)
+            use(options_for(primary), scenario)

@@ -46,7 +46,7 @@ from gossamer.cluster.wire import FAILED, FORCE_ACK, MIGRATE_TO, PFAIL
 from sim import simulation
 from sim.cluster import handover_scenes, scenes, succession_scenes
 from sim.cluster import world as cluster_world
-from sim.cluster.campaign import tell
+from sim.cluster.campaign import print_trace
 from sim.cluster.migrations import AtomicRun
 from sim.cluster.run import Run
 from sim.cluster.scenes import SCENES, Scene, Stage
@@ -114,12 +114,12 @@ def forced(original: Original) -> Original:
     return refusal_of
 
 
-def stands_too_early(original: Original) -> Original:
-    def may_stand(core: Core) -> bool:
+def requests_votes_too_early(original: Original) -> Original:
+    def may_request_votes(core: Core) -> bool:
         primary = core.state.myself.primary
         return primary is not None and primary.slot_count > 0 and primary.flags & (PFAIL | FAILED) != 0
 
-    return may_stand
+    return may_request_votes
 
 
 def one_vote_is_enough(original: Original) -> Original:
@@ -131,7 +131,7 @@ def counts_old_votes(original: Original) -> Original:
 
     def on_vote(core: Core, message: Any, sender: Node) -> None:
         core.election.voters[b"%d" % len(core.election.voters)] = None
-        core.look_at_failover = True
+        core.failover_check_due = True
 
     return on_vote
 
@@ -204,7 +204,7 @@ def fails_alone(original: Original) -> Original:
     return update_failure_flags
 
 
-def goes_on_in_minority(original: Original) -> Original:
+def serves_in_minority(original: Original) -> Original:
     def update_state(core: Core) -> None:
         was = core.state.is_ok
         original(core)
@@ -230,14 +230,14 @@ def takes_back_at_once(original: Original) -> Original:
 def counts_twice(original: Original) -> Original:
     """Each node that does not reach another counts for two."""
 
-    def most_suspect(core: Core, node: Node) -> bool:
+    def majority_suspects(core: Core, node: Node) -> bool:
         own = 1 if core.state.myself.votes() else 0
         return own + 2 * len(failure.reporters(core, node)) >= failure.majority(core)
 
-    return most_suspect
+    return majority_suspects
 
 
-def believes_strangers(original: Original) -> Original:
+def trusts_unknown_nodes(original: Original) -> Original:
     """Gossip from unknown nodes is accepted too."""
 
     def on_heartbeat(machine: Cluster, link: Link, message: Any, sender: Node | None) -> None:
@@ -289,7 +289,7 @@ def starts_at_once(original: Original) -> Original:
     def advance(core: Core) -> None:
         if core.manual.end_ms:
             core.manual.can_start = True
-            core.look_at_failover = True
+            core.failover_check_due = True
         original(core)
 
     return advance
@@ -311,14 +311,14 @@ def stays_behind(original: Original) -> Original:
 def takes_early(original: Original) -> Original:
     """The target takes the slots when the keys are there, while the source still takes writes."""
 
-    def on_source_word(jobs: SlotJobs, client: Any, word: bytes) -> bool:
+    def on_source_subcommand(jobs: SlotJobs, client: Any, word: bytes) -> bool:
         known: bool = original(jobs, client, word)
         for job in jobs.active():
             if job.client is client and job.state == WAITING_FOR_PAUSED:
                 jobs.claim_slots(job)
         return known
 
-    return on_source_word
+    return on_source_subcommand
 
 
 # -- handovers and succession -------------------------------------------------------------------------------
@@ -413,21 +413,21 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
 MOVING: Final[dict[str, list[Patch]]] = {  # checked by interrupted atomic migrations
     "keeps the keys of slots that it has lost": [(cluster_world.WorldBackend, "delete_keys", nothing)],
     "takes slots before its replicas have the keys": [(slot_jobs, "REPLICAS_MS", lambda original: 0)],
-    "takes slots before the source stands still": [(SlotJobs, "on_source_word", takes_early)],
+    "takes slots before the source stands still": [(SlotJobs, "on_source_subcommand", takes_early)],
 }
 VARIANTS: Final[dict[str, list[Patch]]] = {
     "votes twice in an epoch": [(voting, "refusal_of", votes_again)],
     "sends the vote before it is saved": [(voting, "on_request", unsaved_vote)],
     "votes for replicas of primaries that are well": [
         (voting, "refusal_of", forced),
-        (election, "may_stand", stands_too_early),
+        (election, "may_request_votes", requests_votes_too_early),
     ],
     "needs one vote": [(failure, "majority", one_vote_is_enough)],
     "counts any vote": [(election, "on_vote", counts_old_votes)],
     "counts all primaries for the majority": [(Node, "votes", all_primaries_count)],
     "votes for itself and for another": [(election, "ask_for_votes", keeps_no_own_vote)],
-    "needs no majority of the voters": [(quorum, "are_most", answers(True))],
-    "counts voters beside a primary that counts none": [(quorum, "all_count_alike", answers(True))],
+    "needs no majority of the voters": [(quorum, "is_majority", answers(True))],
+    "counts voters beside a primary that counts none": [(quorum, "have_same_voter_list", answers(True))],
     "never resolves equal epochs": [(epochs, "resolve_collision", nothing)],
     "takes a new epoch of its own accord": [(epochs, "resolve_collision", larger_bumps_too)],
     "takes slots at equal epochs": [(ownership, "apply_claim", takes_equal_claims)],
@@ -441,12 +441,12 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "never takes back": [(failure, "clear_failure", nothing)],
     "takes back at once": [(failure, "clear_failure", takes_back_at_once)],
     "believes reports for ever": [(failure, "report_ms", answers(1 << 50))],
-    "counts every report twice": [(failure, "most_suspect", counts_twice)],
-    "believes strangers": [(Cluster, "on_heartbeat", believes_strangers)],
+    "counts every report twice": [(failure, "majority_suspects", counts_twice)],
+    "believes strangers": [(Cluster, "on_heartbeat", trusts_unknown_nodes)],
     "believes PONGs from the future": [(gossip, "FUTURE_MS", lambda original: 1 << 50)],
     "sends the last replica to another shard": [(replica_migration, "look", last_one_moves)],
     "takes a slot without a new epoch": [(epochs, "bump", answers(False))],
-    "goes on in a minority": [(failure, "update_state", goes_on_in_minority)],
+    "goes on in a minority": [(failure, "update_state", serves_in_minority)],
     "lets the least complete replica go first": [(election, "replicas_before_me", any_replica)],
     "does not pause writes for a manual failover": [
         (cluster_world.WorldBackend, "pause_writes", does_not_pause),
@@ -547,7 +547,7 @@ def main() -> int:
     names = options.variant or list(VARIANTS)
     if options.seed is not None:
         with patched(VARIANTS[names[0]]):
-            return tell(run_of(names[0], options.seed))
+            return print_trace(run_of(names[0], options.seed))
     played = [scene for scene in SCENES if not options.variant or scene in map(STAGED.get, names)]
     with ProcessPoolExecutor(options.parallel) as pool:
         failed = [problems[0] for problems in pool.map(rehearse, played) if problems]

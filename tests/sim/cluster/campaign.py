@@ -109,7 +109,7 @@ def campaign(first: int, seeds: int, parallel: int) -> list[str]:
     return figures.problems
 
 
-def tell(run: Run) -> int:
+def print_trace(run: Run) -> int:
     """Print what happened in a world; whether a rule was broken."""
     print(run.title())
     for line in run.story():
@@ -129,7 +129,7 @@ def main() -> int:
     arguments.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
     options = arguments.parse_args()
     if options.seed is not None:
-        return tell(Run(options.seed))
+        return print_trace(Run(options.seed))
     return 1 if campaign(options.first, options.seeds, options.parallel) else 0
 
 

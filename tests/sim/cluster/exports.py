@@ -124,26 +124,26 @@ class Connection(ExportLink):
 
     def raw(self, request: bytes) -> None:
         word = request.split(b"\r\n")[-2].lower()
-        self.later(self.source, self.exports.jobs[self.source].on_word, self.job, word)
+        self.later(self.source, self.exports.jobs[self.source].on_target_subcommand, self.job, word)
 
     # -- the source's link --------------------------------------------------------------------------------
 
     def send_syncslots(self, word: bytes) -> None:
         if word.startswith(b"CAPA") and self.exports.as_valkey:
             return
-        self.later(self.target, self.exports.jobs[self.target].on_source_word, self, word.lower())
+        self.later(self.target, self.exports.jobs[self.target].on_source_subcommand, self, word.lower())
 
     def send_keys(self) -> None:
         self.sends = True
         for slot, number in sorted(self.source.version.writes()):
-            self.tell(slot, number)
+            self.forward_write(slot, number)
         self.due_ms = max(self.due_ms, self.world.now + self.world.random.randrange(1, SENDING_MS))
         self.world.after(self.due_ms - self.world.now, self.arrive, self.source, self.keys_sent)
 
     def keys_sent(self) -> None:
         self.exports.jobs[self.source].on_keys_sent(self.job)
 
-    def tell(self, slot: int, number: int) -> None:
+    def forward_write(self, slot: int, number: int) -> None:
         """Send a write, old or new, to the target."""
         if self.sends and slot in self.job.slots and not self.closed:
             self.later(self.target, self.target.write, slot, number)
@@ -187,10 +187,10 @@ class Exports:
     def listen(self, process: Process) -> None:
         write, take_version = process.write, process.take_version
 
-        def told_write(slot: int, number: int) -> Version:
+        def forwarded_write(slot: int, number: int) -> Version:
             for connection in self.connections:
                 if connection.source is process:
-                    connection.tell(slot, number)
+                    connection.forward_write(slot, number)
             return write(slot, number)
 
         def read_version(ip: bytes, version: Version) -> None:
@@ -202,7 +202,7 @@ class Exports:
                 self.seen[process] = text
                 self.jobs[process].read_imports(text)
 
-        process.write = told_write  # type: ignore[method-assign]
+        process.write = forwarded_write  # type: ignore[method-assign]
         process.take_version = read_version  # type: ignore[method-assign]
 
     def begin(self, process: Process) -> None:

@@ -161,9 +161,9 @@ class Faults:
     def fail_disk(self) -> None:
         process = self.anybody()
         process.disk_fails = True
-        self.later(1000, 10_000, self.mend_disk, process)
+        self.later(1000, 10_000, self.repair_disk, process)
 
-    def mend_disk(self, process: Process) -> None:
+    def repair_disk(self, process: Process) -> None:
         process.disk_fails = False
 
     def set_clock(self) -> None:
@@ -214,7 +214,7 @@ class Faults:
         ):
             return
         process = self.random.choice(replicas)
-        if election.may_stand(process.machine.core):
+        if election.may_request_votes(process.machine.core):
             # It becomes a primary before all have forgotten it, and its slots would be forgotten with it.
             return
         process.forgotten = True
@@ -308,9 +308,9 @@ class Faults:
     def cut(self, pairs: list[tuple[int, int]]) -> None:
         self.world.change_cut(pairs, 1)
         self.cuts.append(pairs)
-        self.later(500, 5 * self.world.node_timeout_ms, self.mend, pairs)
+        self.later(500, 5 * self.world.node_timeout_ms, self.end_fault, pairs)
 
-    def mend(self, pairs: list[tuple[int, int]]) -> None:
+    def end_fault(self, pairs: list[tuple[int, int]]) -> None:
         if pairs in self.cuts:
             self.cuts.remove(pairs)
             self.world.change_cut(pairs, -1)

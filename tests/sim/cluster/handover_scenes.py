@@ -205,7 +205,7 @@ def outrank_target_unseen(stage: Stage, *unseen: int) -> list[Process]:
     return nodes
 
 
-def let_the_target_speak_first(stage: Stage, nodes: list[Process]) -> None:
+def reconnect_the_target_first(stage: Stage, nodes: list[Process]) -> None:
     stage.heal()
     for process in (nodes[1], nodes[5]):
         stage.cut(process, nodes[0], nodes[3])
@@ -219,7 +219,7 @@ def a_bystander_restarts(stage: Stage) -> None:
     """It knows only that the source has given the slot up. It must not send the target a contrary UPDATE."""
     nodes = outrank_target_unseen(stage, 1, 4)
     restart(nodes[5])
-    let_the_target_speak_first(stage, nodes)
+    reconnect_the_target_first(stage, nodes)
 
 
 @scene
@@ -229,4 +229,4 @@ def a_bystander_receives_only_the_epoch(stage: Stage) -> None:
     source = stage.world.node_of(nodes[0], nodes[5])
     assert source is not None
     nodes[5].machine.read_head(nodes[0].machine.core.new_message(PUBLISH), source)
-    let_the_target_speak_first(stage, nodes)
+    reconnect_the_target_first(stage, nodes)

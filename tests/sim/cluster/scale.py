@@ -93,9 +93,9 @@ class Member(ClusterBackend):
         world.sent += 1
         if world.sent % SAMPLED == 0:
             world.sampled_bytes += len(encode(message))
-        world.after(LATENCY_MS, world.at_ip[link.peer_ip].heard, link.handle, message)
+        world.after(LATENCY_MS, world.at_ip[link.peer_ip].on_packet, link.handle, message)
 
-    def heard(self, link: Link, message: Message) -> None:
+    def on_packet(self, link: Link, message: Message) -> None:
         if self.alive and link is not None and link.handle is not None:
             now = self.world.now
             self.machine.on_message(link, message, now)

@@ -36,7 +36,7 @@ def take_ours(world: ScaleWorld) -> None:
     """Nothing to do: the machine has them."""
 
 
-def take_valkey_8(world: ScaleWorld) -> None:
+def use_valkey_8_rules(world: ScaleWorld) -> None:
     """Suspicion spreads by random gossip, all shards request votes at once, and a loser waits for its attempt
     to expire.
     """
@@ -45,17 +45,17 @@ def take_valkey_8(world: ScaleWorld) -> None:
         pace.notifies_successors, pace.asks_again, pace.shard_delay_ms = False, False, 0
 
 
-def take_valkey_9(world: ScaleWorld) -> None:
+def use_valkey_9_rules(world: ScaleWorld) -> None:
     """As before, but the shards request votes one after the other, half a second apart."""
-    take_valkey_8(world)
+    use_valkey_8_rules(world)
     for member in world.members:
         member.machine.core.pace.shard_delay_ms = 500
 
 
 RULES: Final[dict[str, Callable[[ScaleWorld], None]]] = {
     "ours": take_ours,
-    "valkey-8": take_valkey_8,
-    "valkey-9": take_valkey_9,
+    "valkey-8": use_valkey_8_rules,
+    "valkey-9": use_valkey_9_rules,
 }
 
 

@@ -73,7 +73,7 @@ class Stage(Run):
             quorum.name_voters(process.state, names, 0)
         self.wait(2 * TIMEOUT_MS)
 
-    def stand_slowly(self, replica: Process) -> None:
+    def delay_election(self, replica: Process) -> None:
         """Run until a replica schedules an election. It will wait a second, as a Redis replica may."""
         for _ in range(FAILOVER_MS):
             if replica.machine.core.election.start_ms:
@@ -125,9 +125,9 @@ Scene = Callable[[Stage], None]
 SCENES: Final[list[Scene]] = []
 
 
-def scene(story: Scene) -> Scene:
-    SCENES.append(story)
-    return story
+def scene(scenario: Scene) -> Scene:
+    SCENES.append(scenario)
+    return scenario
 
 
 # -- failure ------------------------------------------------------------------------------------------------
@@ -181,7 +181,7 @@ def a_crash_loop(stage: Stage) -> None:
     """A failed primary starts again and again. It answers, but ends before it serves: it must be replaced."""
     nodes = stage.begin()
     nodes[0].crash()
-    stage.stand_slowly(nodes[3])
+    stage.delay_election(nodes[3])
     for _ in range(5):
         nodes[0].start()
         stage.wait(1200)
@@ -280,7 +280,7 @@ def the_better_replica_is_slow(stage: Stage) -> None:
     stage.write(1)
     stage.wait(300)
     primary.crash()
-    stage.stand_slowly(better)
+    stage.delay_election(better)
     stage.wait(4000)
     stage.expect_all_writes(worse)
     stage.expect_served_by(better, "failover")

@@ -8,7 +8,7 @@ from sim.cluster.scenes import FAILOVER_MS, TIMEOUT_MS, Stage, scene
 from sim.cluster.world import Process
 
 
-def replace_unheard(stage: Stage, *with_it: Process) -> Process:
+def replace_partitioned(stage: Stage, *with_it: Process) -> Process:
     """Cut off n0, which then claims a slot; return its successor.
 
     Depending on the seed, n0's epoch ties with the failover's or exceeds it.
@@ -32,7 +32,7 @@ def replace_unheard(stage: Stage, *with_it: Process) -> Process:
     return successor
 
 
-def expect_failover_stands(stage: Stage, successor: Process) -> None:
+def expect_failover_kept(stage: Stage, successor: Process) -> None:
     stage.expect_agreement()
     stage.expect_served_by(successor, "failover")
     stage.expect_all_writes(successor)
@@ -42,38 +42,38 @@ def expect_failover_stands(stage: Stage, successor: Process) -> None:
 def the_successor_restarts(stage: Stage) -> None:
     """All nodes restart before the partition heals, so only nodes.conf knows of the failover."""
     nodes = stage.begin()
-    successor = replace_unheard(stage)
+    successor = replace_partitioned(stage)
     for process in nodes:
         process.crash()
         process.start()
     stage.heal()
-    expect_failover_stands(stage, successor)
+    expect_failover_kept(stage, successor)
 
 
 @scene
 def the_successor_is_down(stage: Stage) -> None:
     """The old primary returns first. It must take no writes."""
     stage.begin()
-    successor = replace_unheard(stage)
+    successor = replace_partitioned(stage)
     successor.crash()
     stage.heal()
     stage.write(FAILOVER_MS)
     successor.start()
-    expect_failover_stands(stage, successor)
+    expect_failover_kept(stage, successor)
 
 
 @scene
 def the_successor_is_replaced(stage: Stage) -> None:
     """The slots have passed through two failovers when the old primary returns."""
     stage.begin(replicas=2)
-    first = replace_unheard(stage)
+    first = replace_partitioned(stage)
     first.crash()
     stage.wait(FAILOVER_MS)
     (second,) = stage.takers()
     stage.heal()
     stage.wait(TIMEOUT_MS)
     first.start()
-    expect_failover_stands(stage, second)
+    expect_failover_kept(stage, second)
 
 
 @scene
@@ -82,7 +82,7 @@ def a_stale_replica_requests_votes(stage: Stage) -> None:
     nodes = stage.begin(replicas=2)
     for process in nodes:
         process.state.settings.migration_barrier = 2  # the successor gets no replica that could replace it
-    successor = replace_unheard(stage, nodes[6])
+    successor = replace_partitioned(stage, nodes[6])
     nodes[0].crash()
     successor.paused = True
     stage.heal()
@@ -91,7 +91,7 @@ def a_stale_replica_requests_votes(stage: Stage) -> None:
     stage.wait(TIMEOUT_MS)
     successor.resume()
     nodes[0].start()
-    expect_failover_stands(stage, successor)
+    expect_failover_kept(stage, successor)
 
 
 @scene

@@ -187,7 +187,7 @@ class Process:
         self.machine.on_lost(link, self.world.now)
         self.machine.settle(self.world.now)
 
-    def heard(self, link: Link, message: Message) -> None:
+    def on_packet(self, link: Link, message: Message) -> None:
         wire = link.handle
         if not isinstance(wire, Wire) or self.world.now < self.filters_until_ms:
             return
@@ -492,7 +492,7 @@ class World(Timeline):
             due = wire.there_ms = max(due, wire.there_ms)
         else:
             due = wire.back_ms = max(due, wire.back_ms)
-        self.after(due - self.now, target.receive, life, target.heard, link, message)
+        self.after(due - self.now, target.receive, life, target.on_packet, link, message)
 
     def lose(self, wire: Wire) -> None:
         """The connection ends; both ends are notified, if they can be."""

@@ -58,7 +58,7 @@ class History:
         self.disk_type = disk_type  # of a server that continues from a crash
         self.found: dict[tuple[int, bool], list[int] | str] = {}
 
-    def judge(self, image: Image, promise: Promise) -> None:
+    def check_promise(self, image: Image, promise: Promise) -> None:
         """Violation unless the state keeps the promise."""
         if promise.config is not None:
             content = image.files.get(CONFIG_FILE)
@@ -128,7 +128,7 @@ def try_history(
             reached[key] = image
         tally.states.add(key)
         try:
-            history.judge(image, promise)
+            history.check_promise(image, promise)
         except Violation as violation:
             operation = history.machine.model.journal[place - 1].describe() if place else "the start"
             tally.violations.append(f"{name}, seed {seed}, place {place} ({operation}): {violation}; {image}")

@@ -194,7 +194,7 @@ class ModelDisk(Disk):
 
     # -- the journal --------------------------------------------------------------------------------------
 
-    def note(self, kind: int, inode: int = ROOT) -> Operation:
+    def record_event(self, kind: int, inode: int = ROOT) -> Operation:
         operation = Operation(kind, len(self.journal), inode)
         self.journal.append(operation)
         return operation
@@ -205,7 +205,7 @@ class ModelDisk(Disk):
 
     def change(self, *entries: tuple[int, str, int | None]) -> None:
         """Change directories, at once."""
-        self.note(ENTRIES).entries = entries
+        self.record_event(ENTRIES).entries = entries
         for directory, name, inode in entries:
             if inode is None:
                 self.entries[directory].pop(name, None)
@@ -242,7 +242,7 @@ class ModelDisk(Disk):
             inode = self.new_inode(False)
             self.change((directory, last, inode))
         elif self.contents[inode]:
-            self.note(TRUNCATE, inode)
+            self.record_event(TRUNCATE, inode)
             self.contents[inode] = b""
         return ModelOutputFile(self, name, inode)
 
@@ -296,7 +296,7 @@ class ModelDisk(Disk):
         if inode is None:
             raise FileNotFoundError(2, "No such file or directory")
         upto = self.covered()
-        self.note(SYNC_DIRECTORY, inode).upto = upto
+        self.record_event(SYNC_DIRECTORY, inode).upto = upto
 
 
 class ModelOutputFile(OutputFile):
@@ -311,7 +311,7 @@ class ModelOutputFile(OutputFile):
     def put(self, data: bytes) -> None:
         if data:
             disk = self.disk
-            operation = disk.note(WRITE, self.inode)
+            operation = disk.record_event(WRITE, self.inode)
             operation.position = len(disk.contents[self.inode])
             operation.data = data
             disk.contents[self.inode] += data
@@ -331,7 +331,7 @@ class ModelOutputFile(OutputFile):
     def truncate(self, size: i64) -> None:
         assert not self.closed, f"{self.name} is closed"
         self.disk.attempt(f"truncate {self.name}")
-        operation = self.disk.note(TRUNCATE, self.inode)
+        operation = self.disk.record_event(TRUNCATE, self.inode)
         operation.position = int(size)
         self.disk.contents[self.inode] = applied(self.disk.contents[self.inode], operation)
 
@@ -339,7 +339,7 @@ class ModelOutputFile(OutputFile):
         assert not self.closed, f"{self.name} is closed"
         self.disk.attempt(f"sync {self.name}")
         upto = self.disk.covered()
-        self.disk.note(SYNC, self.inode).upto = upto
+        self.disk.record_event(SYNC, self.inode).upto = upto
 
     def close(self) -> None:
         assert not self.closed, f"{self.name} is closed twice"

@@ -248,7 +248,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "the AOF records no history": [(History, "annotation", instead(lambda self, is_first: b""))],
     "a starting primary does not wait": [(SafeStart, "begin", instead(does_not_wait))],
     "an empty primary does not count its replicas": [(SafeStart, "expects_replicas", instead(lambda *_: False))],
-    "an outdated primary answers PING": [(SafeStart, "give_way", instead(lambda *_: None))],
+    "an outdated primary answers PING": [(SafeStart, "yield_to_replica", instead(lambda *_: None))],
     "a primary gives way after it was written to": [(History, "feed", instead(lambda *_: None))],
     "a restart is taken for a failover": [(Copy, "add_ancestor", takes_a_restart_for_a_failover)],
     "a replica that refuses seems long disconnected": [(SyncGuard, "add_info_fields", instead(lambda *_: None))],

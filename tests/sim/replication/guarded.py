@@ -144,7 +144,7 @@ class GuardedRun(Run):
         self.recover(old, is_conflict=damage != "intact" and bool(self.acknowledged))
 
     def damage(self, node: Node, how: str, stale: FakeDisk) -> None:
-        self.world.tell(f"the disk of node {node.number} is {how}")
+        self.world.log_event(f"the disk of node {node.number} is {how}")
         self.world.count(f"guarded restarts, {how}")
         if how == "empty":
             node.disk = FakeDisk()
@@ -187,4 +187,4 @@ class GuardedRun(Run):
             self.primary.follow(None)
         if self.settle("after the faults", nodes) and not is_conflict and not old <= keys_of(self.primary):
             self.violate("recovery", "the group converged on the poorer copy")
-        self.world.tell("all faults are over")
+        self.world.log_event("all faults are over")

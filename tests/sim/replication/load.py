@@ -44,9 +44,9 @@ class Player:
         for client in self.clients:
             node.engine.execute(client, [b"SELECT", b"%d" % database])
         world.count("scenes")
-        self.go_on()
+        self.next_step()
 
-    def go_on(self) -> None:
+    def next_step(self) -> None:
         """A few steps; a blocked client skips its own."""
         node = self.node
         if not node.alive or node.lives != self.life:
@@ -63,7 +63,7 @@ class Player:
         for client in self.clients:
             client.reply.out.truncate(0)
         if self.steps:
-            self.world.after(self.world.random.randint(0, STEP_MS), self.go_on)
+            self.world.after(self.world.random.randint(0, STEP_MS), self.next_step)
         else:
             self.world.after(self.world.random.randint(0, 500), self.leave)
 
@@ -94,7 +94,7 @@ class Waits:
         self.open: list[Promise] = []
         self.reached: dict[tuple[int, bytes], int] = {}
 
-    def note(self, node: Node) -> None:
+    def record_position(self, node: Node) -> None:
         """Record that it holds everything up to its offset."""
         replication_id, offset = node.place()
         where = (node.number, replication_id)
@@ -129,9 +129,9 @@ class Waits:
             self.open.remove(promise)
             node.engine.free_client(client)
             if answer.startswith(b":"):
-                self.judge(promise, int(answer[1:]))
+                self.check_promise(promise, int(answer[1:]))
 
-    def judge(self, promise: Promise, count: int) -> None:
+    def check_promise(self, promise: Promise, count: int) -> None:
         holders = 0
         for node in self.world.nodes:
             reached = max(self.reached.get((node.number, each), -1) for each in promise.ids)

@@ -187,7 +187,7 @@ class Run:
             wires = [wire for each in nodes if each.alive for wire in each.wires]
             if wires:
                 wire = rng.choice(wires)
-                self.world.tell(f"the connection of node {wire.replica.number} is cut")
+                self.world.log_event(f"the connection of node {wire.replica.number} is cut")
                 self.world.count("cuts")
                 wire.cut("cut")
         elif what == 3 and len(nodes) > 1:
@@ -204,14 +204,14 @@ class Run:
         elif what == 7:
             self.attach(node, rng.choice(nodes))
         elif node.alive and not node.engine.is_replica:
-            self.world.tell(f"node {node.number} is to hand its role over")
+            self.world.log_event(f"node {node.number} is to hand its role over")
             node.call("FAILOVER", "TIMEOUT", rng.randint(500, 4000))
 
     def split_network(self) -> None:
         rng = self.world.random
         a, b = rng.sample(self.world.nodes, 2)
         pairs = [(a.number, b.number), (b.number, a.number)]
-        self.world.tell(f"nodes {a.number} and {b.number} cannot reach each other")
+        self.world.log_event(f"nodes {a.number} and {b.number} cannot reach each other")
         self.world.count("partitions")
         self.world.change_cut(pairs, 1)
         for node, other in ((a, b), (b, a)):
@@ -254,7 +254,7 @@ class Run:
     def violate(self, rule: str, what: str) -> None:
         if len(self.violations) < 5:
             self.violations.append(f"{rule}: {what} (at {self.world.now / 1000:.3f} s)")
-            self.world.tell(f"BROKEN {self.violations[-1]}")
+            self.world.log_event(f"BROKEN {self.violations[-1]}")
 
     def check(self) -> None:
         for node in self.world.nodes:
@@ -296,7 +296,7 @@ class Run:
             self.check_unknown(node)
             return
         node.last_known = None
-        self.waits.note(node)
+        self.waits.record_position(node)
         place = node.place()
         if place[1] % LOOKED_AT_ONE_IN:
             return
@@ -363,7 +363,7 @@ class Run:
 
     def heal(self) -> None:
         world = self.world
-        world.tell("all faults are over")
+        world.log_event("all faults are over")
         world.cuts.clear()
         for node in world.nodes:
             if not node.alive:

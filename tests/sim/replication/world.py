@@ -62,7 +62,7 @@ class World(Timeline):
         self.advance(when)
         function(*arguments)
         for node in self.nodes:
-            node.end_turn()
+            node.finish_iteration()
         self.after_step()
 
     def run_until(self, when_ms: int) -> None:
@@ -75,7 +75,7 @@ class World(Timeline):
             self.clock.advance_ms(when - self.now)
             self.now = when
 
-    def tell(self, text: str) -> None:
+    def log_event(self, text: str) -> None:
         self.story.append(f"{self.now / 1000:9.3f}  {text}")
 
     def count(self, what: str, by: int = 1) -> None:
@@ -243,7 +243,7 @@ class Hooks(EngineHooks):
         self.node.replication.write_and_replicate()
 
 
-class Story(BugsKept):
+class TraceLog(BugsKept):
     """A server's log, which goes into the trace."""
 
     def __init__(self, node: Node) -> None:
@@ -252,7 +252,7 @@ class Story(BugsKept):
 
     def write(self, level: int, text: str) -> None:
         if level >= LOG_NOTICE:
-            self.node.world.tell(f"node {self.node.number}: {text}")
+            self.node.world.log_event(f"node {self.node.number}: {text}")
 
 
 class Lifecycle(ReplicationEnvironment):
@@ -311,7 +311,7 @@ class Lifecycle(ReplicationEnvironment):
 
     def role_changed(self) -> None:
         role = "a replica" if self.node.engine.is_replica else "a primary"
-        self.world.tell(f"node {self.node.number} is {role}")
+        self.world.log_event(f"node {self.node.number} is {role}")
 
     # -- the connection to the primary --------------------------------------------------------------------
 
@@ -368,7 +368,7 @@ class Node:
         self.persistence: Persistence
         self.replication: Replication
         self.hooks: Hooks
-        self.log: Story
+        self.log: TraceLog
         self.alive = False
         self.checked: object = None  # what was looked at last
         self.last_known: bytes | None = None  # the digest when it last knew its history
@@ -390,7 +390,7 @@ class Node:
         self.lives += 1
         self.life = Lifecycle(self)
         self.hooks = Hooks(self)
-        self.log = Story(self)
+        self.log = TraceLog(self)
         self.engine = assemble_engine(world.clock, self.new_config(), Random64(1), self.hooks, self.log)
         self.persistence = Persistence(
             self.engine,
@@ -428,7 +428,7 @@ class Node:
         return config
 
     def crash(self) -> None:
-        self.world.tell(f"node {self.number} crashes")
+        self.world.log_event(f"node {self.number} crashes")
         self.world.count("crashes")
         self.alive = False
         self.life.over = True
@@ -447,7 +447,7 @@ class Node:
         delay_ms = self.world.random.randint(0, 99)
         cron.start(lambda after_ms, call: self.life.add_timer(after_ms + delay_ms, call))
 
-    def end_turn(self) -> None:
+    def finish_iteration(self) -> None:
         """End a loop iteration: send the replies, and feed the replicas."""
         if self.alive:
             if self.life.waits:

@@ -279,9 +279,9 @@ def remembers_opinions(original: Original) -> Original:
 def keeps_opinions(original: Original) -> Original:
     """Nor does a switch end it."""
 
-    def reset(core: SentinelCore, primary: Instance, with_sentinels: bool, tell: bool) -> None:
+    def reset(core: SentinelCore, primary: Instance, with_sentinels: bool, print_trace: bool) -> None:
         down = [each for each in primary.sentinels.values() if each.flags & PRIMARY_DOWN]
-        original(core, primary, with_sentinels, tell)
+        original(core, primary, with_sentinels, print_trace)
         for each in down:
             each.flags |= PRIMARY_DOWN
 
@@ -289,11 +289,11 @@ def keeps_opinions(original: Original) -> Original:
 
 
 def puts_back_at_once(original: Original) -> Original:
-    def put_back(core: SentinelCore, primary: Instance, replica: Instance) -> None:
+    def demote(core: SentinelCore, primary: Instance, replica: Instance) -> None:
         if not replica.flags & PROMOTED and roles.order_replication(core, replica, primary.address):
             core.event(LOG_NOTICE, b"+convert-to-slave", replica)
 
-    return put_back
+    return demote
 
 
 def once_per_ping_period(original: Original) -> Original:
@@ -387,8 +387,8 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "takes an order for done": [(failover, "send_slaveof_noone", promotes_blindly)],
     "turns all replicas at once": [(failover, "reconf_slaves", turns_all_at_once)],
     "prefers the replica with the least data": [(failover, "preference", least_data_first)],
-    "never demotes the old primary": [(roles, "put_back", nothing)],
-    "demotes whoever says that it is a primary, at once": [(roles, "put_back", puts_back_at_once)],
+    "never demotes the old primary": [(roles, "demote", nothing)],
+    "demotes whoever says that it is a primary, at once": [(roles, "demote", puts_back_at_once)],
     "tries a lost server again once per ping period": [(links, "retry_ms", once_per_ping_period)],
     "tells a deposed primary without asking anybody": [(deposing, "no_vote_since", always)],
     "leaves replicas of the wrong primary alone": [(roles, "fix_replica_config", nothing)],

@@ -138,9 +138,9 @@ class Faults:
     def fail_disk(self) -> None:
         node = self.sentinel()
         node.disk_fails = True
-        self.later(1000, 10_000, self.mend_disk, node)
+        self.later(1000, 10_000, self.repair_disk, node)
 
-    def mend_disk(self, node: SentinelNode) -> None:
+    def repair_disk(self, node: SentinelNode) -> None:
         node.disk_fails = False
 
     # -- the network --------------------------------------------------------------------------------------
@@ -148,9 +148,9 @@ class Faults:
     def cut(self, pairs: list[tuple[int, int]]) -> None:
         self.world.change_cut(pairs, 1)
         self.cuts.append(pairs)
-        self.later(1000, 15_000, self.mend, pairs)
+        self.later(1000, 15_000, self.end_fault, pairs)
 
-    def mend(self, pairs: list[tuple[int, int]]) -> None:
+    def end_fault(self, pairs: list[tuple[int, int]]) -> None:
         if pairs in self.cuts:
             self.cuts.remove(pairs)
             self.world.change_cut(pairs, -1)
@@ -220,7 +220,7 @@ class Faults:
         """Everything works again."""
         self.healed = True
         for pairs in list(self.cuts):
-            self.mend(pairs)
+            self.end_fault(pairs)
         self.hasten()
         for sentinel in self.world.sentinels:
             sentinel.disk_fails = False

@@ -116,7 +116,7 @@ class Rules(Observer):
         if given.setdefault(node, leader) != leader:
             self.broken("votes", f"sentinel {node.index} voted twice in epoch {epoch}")
 
-    def on_vote_told(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None:
+    def on_vote_sent(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None:
         self.record_vote(node, name, leader, epoch)
         if node.durable.get(name, (0, 0))[1] < epoch or node.durable_epoch < epoch:
             self.broken(

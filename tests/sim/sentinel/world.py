@@ -49,7 +49,7 @@ class Observer:
 
     def on_question(self, node: SentinelNode, epoch: int) -> None: ...
 
-    def on_vote_told(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None: ...
+    def on_vote_sent(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None: ...
 
     def on_hello(self, node: SentinelNode, message: bytes) -> None: ...
 
@@ -85,7 +85,7 @@ class WorldBackend(SentinelBackend):
         elif not target.alive:
             world.lose(wire)
         else:
-            world.after(world.latency() + world.latency(), node.receive, node.on_taken, wire)
+            world.after(world.latency() + world.latency(), node.receive, node.on_accepted, wire)
 
     def close(self, connection: Connection) -> None:
         wire = connection.handle
@@ -253,7 +253,7 @@ class SentinelNode(Node):
             if leader:
                 asked = machine.primary_at(argv[2], int(argv[3]))
                 assert asked is not None
-                self.world.observer.on_vote_told(self, asked.name, leader, epoch)
+                self.world.observer.on_vote_sent(self, asked.name, leader, epoch)
             return [int(down), leader or voting.NOBODY, epoch]
         return b"OK"
 
@@ -268,7 +268,7 @@ class SentinelNode(Node):
         if self.is_listening(wire):
             self.guard(self.machine.on_message, wire.connection, value, self.now)
 
-    def on_taken(self, wire: Wire) -> None:
+    def on_accepted(self, wire: Wire) -> None:
         if self.is_listening(wire) and not wire.dead:
             self.guard(self.machine.on_connected, wire.connection, self.now)
 

@@ -79,7 +79,7 @@ def check_ready(client: Caller) -> None:
         raise CommandError(b"ERR Slots are being manually imported")
     if state.migrating:
         raise CommandError(b"ERR Slots are being manually migrated")
-    if state.is_in_doubt():
+    if state.is_verifying_claim():
         raise CommandError(b"ERR This node does not know yet how its last import ended")
 
 
@@ -197,7 +197,7 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
         client.reply.ok()
     elif word == b"finish":
         finish(client, argv)
-    elif not jobs.on_source_word(client, word):
+    elif not jobs.on_source_subcommand(client, word):
         text = b"ERR CLUSTER SYNCSLOTS %b should only be used by slot migration clients"
         raise CommandError(text % argv[2].upper())
     elif word == b"snapshot-eof":  # Valkey continues in database 0 without a SELECT
@@ -228,8 +228,8 @@ def discard(client: Caller, argv: list[bytes]) -> None:
 
 def establish(client: Caller, argv: list[bytes]) -> None:
     """ESTABLISH SOURCE id NAME name SLOTSRANGE first last [first last ...]"""
-    is_told: bool = client.brings_own_data  # this is a replica, and its primary is announcing an import
-    if not is_told:
+    from_primary: bool = client.brings_own_data  # this is a replica, and its primary is announcing an import
+    if not from_primary:
         check_ready(client)
         if client.engine.loop_state.depth > 0:
             raise CommandError(b"ERR A slot migration cannot be established by a script or a transaction")
@@ -257,7 +257,7 @@ def establish(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(SYNTAX)
     job = MigrationJob(name, True, ranges, jobs.unix_ms())
     job.source = source
-    if not is_told:
+    if not from_primary:
         if source not in state.nodes:
             raise CommandError(b"ERR Target node does not know the source node")
         if source == state.myself.node_id:

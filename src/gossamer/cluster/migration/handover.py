@@ -46,7 +46,7 @@ BACKOFF_MS: Final = 200
 BACKOFF_MAX_MS: Final = 2000
 PREPARED_MS: Final = 10_000  # for the target's replicas to catch up
 DELETED_MS: Final = 2000  # for replicas to apply the deletions
-TAKING: Final = frozenset((PREPARED, ELECTING, CLAIMED, CONFIRMED))
+CLAIMING_STAGES: Final = frozenset((PREPARED, ELECTING, CLAIMED, CONFIRMED))
 
 
 # -- events -------------------------------------------------------------------------------------------------
@@ -184,7 +184,7 @@ def primary_stages(record: Handover) -> set[bytes]:
 def is_contested(core: Core, record: Handover) -> bool:
     """Whether the other shard is claiming the slots, or would after a failover. CLAIMED outranks PREPARED."""
     for answer in record.answers.values():
-        if answer.stage in TAKING and answer.message.primary != core.state.myself.node_id:
+        if answer.stage in CLAIMING_STAGES and answer.message.primary != core.state.myself.node_id:
             if answer.stage != PREPARED or record.stage != CLAIMED:
                 return True
     return False
@@ -232,7 +232,7 @@ def has_target_aborted(core: Core, record: Handover) -> bool:
 def may_claim(core: Core, record: Handover) -> bool:
     """Whether this node's copy of the keys is the one to keep."""
     state = core.state
-    if is_contested(core, record) or core.manual.end_ms or state.is_in_doubt():
+    if is_contested(core, record) or core.manual.end_ms or state.is_verifying_claim():
         return False
     is_unopposed = all([state.myself.owns(slot) or state.is_unclaimed(slot) for slot in record.slots])
     if record.is_source:
@@ -268,7 +268,7 @@ def have_replicas_caught_up(core: Core, record: Handover) -> bool:
     for replica in core.state.myself.replicas:
         answer = record.answers.get(replica.node_id)
         if answer is None:
-            if record.stage != RELEASED and election.could_stand(core, replica):
+            if record.stage != RELEASED and election.is_electable(core, replica):
                 return False  # it would serve the slots without their keys
         elif 0 < answer.message.offset < record.offset:
             return False
@@ -280,7 +280,7 @@ def missing_replica(core: Core) -> Node | None:
     if core.group.exists():
         return None  # a member fetches what it lacks before it serves
     for replica in core.state.myself.replicas:
-        if replica.is_failed() and election.could_stand(core, replica):
+        if replica.is_failed() and election.is_electable(core, replica):
             return replica
     return None
 

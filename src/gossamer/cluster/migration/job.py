@@ -89,7 +89,7 @@ class MigrationJob:
         self.pause_ends_ms: i64 = 0
         self.grant_is_due: bool = False  # the target has asked for the slots
         self.paused_ms: i64 = 0  # when the source paused writes
-        self.take_by_ms: i64 = 0  # import: the source is certain to stay paused until then
+        self.claim_deadline_ms: i64 = 0  # import: the source is certain to stay paused until then
         self.last_offset: i64 = 0  # the offset that this node's replicas must reach first
         self.pause_length_ms: i64 = 0
         self.hands_over: bool = False  # both ends support the protocol of handover.py

@@ -98,7 +98,7 @@ class SlotJobs:
             return True
         return any([job.is_import == is_import and slot in job.slots for job in self.active()])
 
-    def is_taking(self) -> bool:
+    def is_claiming(self) -> bool:
         """Whether this node is about to claim slots with a new epoch."""
         return any([job.state == REQUESTED and not job.hands_over for job in self.jobs])
 
@@ -139,7 +139,7 @@ class SlotJobs:
             link.send_syncslots(b"SNAPSHOT-EOF")
             self.enter(job, STREAMING)
 
-    def on_word(self, job: MigrationJob, word: bytes) -> None:
+    def on_target_subcommand(self, job: MigrationJob, word: bytes) -> None:
         """Handle CLUSTER SYNCSLOTS `word` from the target."""
         job.last_received_ms = self.core.now_ms
         if word == b"ack":
@@ -160,7 +160,7 @@ class SlotJobs:
         """Pause writes once the send buffer is small, or after DRAIN_MS, so that it can drain."""
         link = job.link
         now_ms: i64 = self.core.now_ms
-        if link is None or self.core.manual.end_ms or self.is_taking():
+        if link is None or self.core.manual.end_ms or self.is_claiming():
             return
         if self.engine.loop_state.running is not None:  # a slow script: its writes are still to come
             return
@@ -193,7 +193,7 @@ class SlotJobs:
         link = job.link
         assert link is not None
         job.grant_is_due = True
-        if self.is_taking():
+        if self.is_claiming():
             return
         if self.engine.pausing.holders == 0 or job.pause_ends_ms <= self.core.now_ms:
             self.fail(job, b"Unpaused before failover completed")
@@ -204,7 +204,7 @@ class SlotJobs:
 
     def update_pause(self) -> None:
         """Pause writes while slots change owner or the send buffer is too large; otherwise resume them."""
-        wanted: bool = self.core.state.unconfirmed is not None and not self.core.state.is_in_doubt()
+        wanted: bool = self.core.state.unconfirmed is not None and not self.core.state.is_verifying_claim()
         for job in self.active():
             waiting: i64 = job.link.unsent_bytes() if job.link is not None else i64(0)
             limit: i64 = SMALL_BYTES if self.holds_writes else i64(TOO_MUCH_BYTES)
@@ -304,7 +304,7 @@ class SlotJobs:
                 return job
         return None
 
-    def on_source_word(self, client: Client, word: bytes) -> bool:
+    def on_source_subcommand(self, client: Client, word: bytes) -> bool:
         """Handle CLUSTER SYNCSLOTS `word` from the source; False if the client is not a source."""
         job = self.job_of(client)
         if job is None:
@@ -315,7 +315,7 @@ class SlotJobs:
             if job.state == WAITING_FOR_ACK:
                 self.enter(job, RECEIVING)
         elif word == b"snapshot-eof" and job.state == RECEIVING:
-            job.take_by_ms = self.core.now_ms + PAUSE_MS - GRANTED_MS
+            job.claim_deadline_ms = self.core.now_ms + PAUSE_MS - GRANTED_MS
             self.answer(client, b"REQUEST-HANDOVER" if job.hands_over else b"REQUEST-PAUSE")
             self.enter(job, WAITING_FOR_PAUSED)
         elif word == b"capa handover" and job.state == WAITING_FOR_ACK:
@@ -353,12 +353,12 @@ class SlotJobs:
             has_time and replication.count_at(job.last_offset) < replication.count_at(0)
         ):
             return
-        if self.core.state.is_in_doubt() or not self.core.group.has_committed(job.last_offset):
+        if self.core.state.is_verifying_claim() or not self.core.group.has_committed(job.last_offset):
             return
         for other in self.jobs:
             if other.state == GRANTED or (other.state == PAUSED and other.name < job.name):
                 return
-        job.take_by_ms = max(job.take_by_ms, self.core.now_ms + GRANTED_MS)
+        job.claim_deadline_ms = max(job.claim_deadline_ms, self.core.now_ms + GRANTED_MS)
         self.answer(job.client, b"REQUEST-FAILOVER")
         self.enter(job, REQUESTED)
 
@@ -372,7 +372,7 @@ class SlotJobs:
     def claim_slots(self, job: MigrationJob) -> None:
         """Claim the slots: every write has arrived and the source is paused."""
         core = self.core
-        if core.now_ms >= job.take_by_ms:
+        if core.now_ms >= job.claim_deadline_ms:
             self.fail(job, b"The grant came too late: the source may take writes again")
             return
         state = core.state
@@ -527,10 +527,10 @@ class SlotJobs:
             self.jobs.remove(old)
         for job in self.active():
             if job.state != ON_PRIMARY:
-                self.look_after(job)
+                self.check_job(job)
         self.update_pause()
 
-    def look_after(self, job: MigrationJob) -> None:
+    def check_job(self, job: MigrationJob) -> None:
         now_ms: i64 = self.core.now_ms
         client = job.client
         if job.record is not None:

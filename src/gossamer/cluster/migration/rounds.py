@@ -111,7 +111,7 @@ def is_complete(core: Core, record: Handover) -> bool:
         return True
     state = core.state
     answered = [node for node in state.order if node is state.myself or node.node_id in record.answers]
-    return quorum.are_most(state, answered)
+    return quorum.is_majority(state, answered)
 
 
 def read_answers(core: Core, message: Message, sender: Node) -> None:
@@ -194,7 +194,7 @@ def agrees(core: Core, message: Message, sender: Node, record: Handover) -> bool
     if record.stage != ELECTING:
         return True
     if sender is core.state.myself.primary:
-        if election.may_stand(core):
+        if election.may_request_votes(core):
             return False
         core.election = Election()  # late votes must not elect this replica in an older epoch
     return voting.grant_epoch(core, sender, record.epoch)

@@ -52,7 +52,7 @@ def on_answer(core: Core, message: Message, sender: Node) -> None:
         return
     contested = common(claim.slots, message.slots)
     slots = [slot for slot in slots_of(contested) if myself.owns(slot)]
-    if claim.in_doubt:
+    if claim.is_verifying:
         claim.answered.add(sender.node_id)
         if slots and sender.is_primary() and not claim.hides_epoch:
             # The sender never received the claim and may have accepted writes since. Only a second-round
@@ -73,9 +73,9 @@ def give_up(core: Core, claim: UnconfirmedClaim, slots: list[int], owner: Node) 
     core.changed()
     core.backend.slots_changed(slots)
     shard = [node for node in state.order if node.shard_id and node.shard_id == state.myself.shard_id]
-    heirs = [node for node in claim.replicas + shard if node.votes()]
-    if heirs and state.myself.slot_count == 0:
-        roles.follow(core, heirs[0])
+    successors = [node for node in claim.replicas + shard if node.votes()]
+    if successors and state.myself.slot_count == 0:
+        roles.follow(core, successors[0])
     else:
         core.backend.delete_keys(slots)
 
@@ -86,7 +86,7 @@ def advance(core: Core) -> None:
     claim = state.unconfirmed
     if claim is None:
         return
-    if not claim.in_doubt:
+    if not claim.is_verifying:
         if core.now_ms - claim.made_ms > HOLD_MS:
             end(core)
     elif state.myself.slot_count == 0:
@@ -123,7 +123,7 @@ def ask_all(core: Core, claim: UnconfirmedClaim) -> bool:
                 gossip.send_heartbeat(core, node.link, PING)
             if not is_suspect(node):
                 is_complete = False
-    return is_complete and have_sources_answered(core, claim) and quorum.are_most(state, answered)
+    return is_complete and have_sources_answered(core, claim) and quorum.is_majority(state, answered)
 
 
 def have_sources_answered(core: Core, claim: UnconfirmedClaim) -> bool:
@@ -143,6 +143,6 @@ def have_sources_answered(core: Core, claim: UnconfirmedClaim) -> bool:
 def end(core: Core) -> None:
     """Make what remains of the claim final, and save that."""
     core.state.unconfirmed = None
-    core.look_at_state = True
+    core.state_check_due = True
     core.save_now()
     core.backend.handovers_changed()

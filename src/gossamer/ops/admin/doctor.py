@@ -28,7 +28,7 @@ from gossamer.ops.monitor.monitor import Monitor, connect_leniently
 from gossamer.ops.monitor.readings import Reading, Readings, version_of
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample
 
-LOOK_FOR_S: Final = 2.0  # between the two samples, to measure the rate of writes
+SAMPLE_INTERVAL_S: Final = 2.0  # between the two samples, to measure the rate of writes
 BACKLOG_MIN_S: Final = 60.0  # enough for a replica that restarts, or a network switch that reboots
 SLOW_FORK_US: Final = 500_000
 SENTINELS_MIN: Final = 3
@@ -110,7 +110,7 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
         readings = Readings()
         first = monitor.poll()
         readings.add_sample(first)
-        time.sleep(LOOK_FOR_S)
+        time.sleep(SAMPLE_INTERVAL_S)
         second = monitor.poll()
         evidence = Evidence(readings.add_sample(second))
         for node in second.nodes:

@@ -25,7 +25,7 @@ from gossamer.ops.admin.system_nodes import (
     find_system,
     open_system,
 )
-from gossamer.ops.cluster.best_copy import poorer_than, refuse_poorer
+from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, rejected_writes
@@ -65,41 +65,45 @@ class FailoverRequest:
     force: bool = False  # continue although the old primary does not answer
 
 
-def run_failover(session: ClusterSession, target: Target, wish: FailoverRequest) -> int:
-    if wish.steps_down and is_replica(session, target):
+def run_failover(session: ClusterSession, target: Target, request: FailoverRequest) -> int:
+    if request.steps_down and is_replica(session, target):
         session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
         return 0
     system = find_system(target, session.connect)
-    if wish.to is not None:
-        wish = replace(wish, to=address_named(wish.to, [node.address for node in system.nodes()]) or wish.to)
+    if request.to is not None:
+        request = replace(
+            request, to=address_named(request.to, [node.address for node in system.nodes()]) or request.to
+        )
     if system.kind == "cluster":
-        return in_cluster(session, target, wish)
+        return in_cluster(session, target, request)
     if system.kind == "sentinel":
         return by_sentinels(
-            session, replace(target, seeds=tuple(system.sentinels), sentinel_name=system.sentinel_name), wish
+            session,
+            replace(target, seeds=tuple(system.sentinels), sentinel_name=system.sentinel_name),
+            request,
         )
     with open_system(target, session.connect) as opened:
         shard = opened.system.shards[0]
         if opened.servers and quorum_of(opened.servers[0]).state not in ("", "serving", "pending"):
             group = groups_in(session, target, opened)[0]
             if group.best().status.group:
-                return by_election(session, target, group, wish)
+                return by_election(session, target, group, request)
         if shard.primary.role != "primary":
-            return without_primary(session, target, opened, wish)
+            return without_primary(session, target, opened, request)
         primary = opened.find(shard.primary.address)
         if primary is None:
             opened.refuse_absent()
             raise Stop(f"[ERR] {shard.primary.address} does not answer.")
-        if wish.to == primary.node.address:
+        if request.to == primary.node.address:
             session.print_line(f"[OK] {primary} is the primary.")
             return 0
         watcher = sentinel_of(session, target, primary)
         if watcher is not None:
-            return by_sentinels(session, watcher, wish)
-        heir = chosen(session, opened, shard, wish)
-        if wish.force and not rejected_writes(heir):
+            return by_sentinels(session, watcher, request)
+        successor = chosen(session, opened, shard, request)
+        if request.force and not rejected_writes(successor):
             session.print_error(f"warning: --force has no effect: {primary} answers")
-        return by_hand(session, opened, primary, heir)
+        return direct_failover(session, opened, primary, successor)
 
 
 def is_replica(session: ClusterSession, target: Target) -> bool:
@@ -139,12 +143,14 @@ def intact(replica: Replica) -> Replica:
     return replica
 
 
-def check_rejections(session: ClusterSession, heir: InspectedServer | Member, wish: FailoverRequest) -> None:
+def check_rejections(
+    session: ClusterSession, successor: InspectedServer | Member, request: FailoverRequest
+) -> None:
     """A primary that steps down is about to stop, and the same replica would then be promoted with missing
     writes.
     """
-    if reason := rejected_writes(heir):
-        if not wish.force and not wish.steps_down:
+    if reason := rejected_writes(successor):
+        if not request.force and not request.steps_down:
             raise Stop(f"[ERR] {reason} --force promotes it as it is.")
         session.print_error(f"warning: {reason}")
 
@@ -159,7 +165,7 @@ def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
         # Redis and Valkey only count the writes that they rejected, and keep the count after a resynchronization.
         is_clean = replica.info("stats").get("unexpected_error_replies", "0") == "0"
         is_linked = fields.get("master_link_status") == "up"  # it catches up before it is promoted
-        is_full = is_linked or not poorer_than(replica, replicas)
+        is_full = is_linked or not why_worse_than(replica, replicas)
         return is_full, not divergence_in(fields), is_linked, is_linked and is_clean, offset_of(replica)
 
     return intact(max(replicas, key=rank))
@@ -173,16 +179,16 @@ def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Repl
 
 
 def chosen(
-    session: ClusterSession, opened: OpenSystem, shard: Shard, wish: FailoverRequest
+    session: ClusterSession, opened: OpenSystem, shard: Shard, request: FailoverRequest
 ) -> InspectedServer:
     """The named replica; else, of those that may become a primary, the one with most of the stream."""
-    if wish.to is not None:
-        found = opened.find(wish.to)
+    if request.to is not None:
+        found = opened.find(request.to)
         if found is None:
             known = ", ".join(str(node.address) for node in shard.replicas) or "none"
-            raise Stop(f"[ERR] {wish.to} is not a reachable replica; replicas are: {known}")
+            raise Stop(f"[ERR] {request.to} is not a reachable replica; replicas are: {known}")
         refuse_non_member(found, opened.primaries())
-        check_rejections(session, intact(found), wish)
+        check_rejections(session, intact(found), request)
         return found
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
     direct = eligible(direct, opened.primaries())
@@ -190,23 +196,25 @@ def chosen(
     if not able:
         for server in direct:
             intact(server)  # a diverged replica has priority 0: name the real cause
-    heir = best_of(able, shard.primary.address)
-    check_rejections(session, heir, wish)
-    return heir
+    successor = best_of(able, shard.primary.address)
+    check_rejections(session, successor, request)
+    return successor
 
 
-def by_hand(
-    session: ClusterSession, opened: OpenSystem, primary: InspectedServer, heir: InspectedServer
+def direct_failover(
+    session: ClusterSession, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
 ) -> int:
     """Let the primary wait until the new one has all data, and then hand over."""
     at = str(primary.node.address)  # replicas of replicas keep their primary
-    others = [server for server in opened.servers if server.node.primary == at and server is not heir]
-    refuse_poorer(primary, [heir, *others])
+    others = [server for server in opened.servers if server.node.primary == at and server is not successor]
+    refuse_worse_copy(primary, [successor, *others])
     followers = "".join(f", {other}" for other in others)
-    if not agreed(session, f"{heir} takes over from {primary}; its replicas are then {primary}{followers}"):
+    if not agreed(
+        session, f"{successor} takes over from {primary}; its replicas are then {primary}{followers}"
+    ):
         return declined(session)
     begun_s = time.monotonic()
-    place = heir.node.address
+    place = successor.node.address
     try:
         timeout_ms = int(session.options.wait_s * 1000)
         primary.call("FAILOVER", "TO", place.host, place.port, "TIMEOUT", timeout_ms)
@@ -220,24 +228,24 @@ def by_hand(
         return primary.info("replication").get("master_failover_state", "no-failover") == "no-failover"
 
     wait_for(has_ended, session.options.wait_s + RETRY_S)
-    if heir.info("replication").get("role") != "master":
+    if successor.info("replication").get("role") != "master":
         raise Stop(
-            f"[ERR] {heir} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."
+            f"[ERR] {successor} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."
         )
-    if quorum_of(heir).group:
+    if quorum_of(successor).group:
         for other in others:  # it needs their votes
             other.call("REPLICAOF", place.host, place.port)
-        wait_until_serving(session, heir)
-    session.print_line(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
-    follow(session, heir, [primary, *others])
+        wait_until_serving(session, successor)
+    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+    follow(session, successor, [primary, *others])
     for node, _ in opened.absent:
         session.print_line(f"*** {node.address} does not answer: it still follows {primary}.")
     return 0
 
 
-def follow(session: ClusterSession, heir: InspectedServer, others: list[InspectedServer]) -> None:
+def follow(session: ClusterSession, successor: InspectedServer, others: list[InspectedServer]) -> None:
     """Make all others replicas of the new primary. Each server then writes its role to its file."""
-    place = heir.node.address
+    place = successor.node.address
     for other in others:
         other.call("REPLICAOF", place.host, place.port)
 
@@ -245,10 +253,10 @@ def follow(session: ClusterSession, heir: InspectedServer, others: list[Inspecte
         return all(other.info("replication").get("master_link_status") == "up" for other in others)
 
     if not wait_for(all_linked, session.options.wait_s):
-        raise Stop(f"[ERR] {heir} is the primary, but not all others have reached it: see their logs.")
-    for server in [heir, *others]:
+        raise Stop(f"[ERR] {successor} is the primary, but not all others have reached it: see their logs.")
+    for server in [successor, *others]:
         write_down(session, server)
-    session.document["primary"] = str(heir)
+    session.document["primary"] = str(successor)
     if others:
         session.print_line(f"[OK] {', '.join(map(str, others))} follow{'s' if len(others) == 1 else ''} it.")
 
@@ -263,7 +271,7 @@ def write_down(session: ClusterSession, server: InspectedServer) -> None:
         )
 
 
-def by_election(session: ClusterSession, target: Target, group: QuorumGroup, wish: FailoverRequest) -> int:
+def by_election(session: ClusterSession, target: Target, group: QuorumGroup, request: FailoverRequest) -> int:
     """Promote a member of a quorum group that has no serving primary. Nothing is lost, so it needs no --force."""
     members = group.members()
     status = group.best().status
@@ -274,14 +282,14 @@ def by_election(session: ClusterSession, target: Target, group: QuorumGroup, wis
             f"{missing}. If a majority is gone for good, run `gossamer quorum force`."
         )
     if (watcher := sentinel_of(session, target, members[0].server)) is not None:
-        return by_sentinels(session, watcher, wish)
-    if wish.to is not None:
-        named = group.find(wish.to)
+        return by_sentinels(session, watcher, request)
+    if request.to is not None:
+        named = group.find(request.to)
         if named is None or named not in members:
             known = ", ".join(str(each.server) for each in members)
-            raise Stop(f"[ERR] {wish.to} is not a reachable member of the quorum; members are: {known}")
+            raise Stop(f"[ERR] {request.to} is not a reachable member of the quorum; members are: {known}")
     else:
-        leaving = group.find(target.seeds[0]) if wish.steps_down else None
+        leaving = group.find(target.seeds[0]) if request.steps_down else None
         named = max(
             (each for each in members if each is not leaving),
             key=lambda each: (
@@ -289,29 +297,29 @@ def by_election(session: ClusterSession, target: Target, group: QuorumGroup, wis
                 each.status.position,
             ),
         )
-    heir = named.server
+    successor = named.server
     if not agreed(
-        session, f"{heir} becomes the primary; a majority of the members has every acknowledged write"
+        session, f"{successor} becomes the primary; a majority of the members has every acknowledged write"
     ):
         return declined(session)
     begun_s = time.monotonic()
-    others = group.point_at(heir)
-    wait_until_serving(session, heir)
-    session.print_line(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
-    follow(session, heir, others)
+    others = group.point_at(successor)
+    wait_until_serving(session, successor)
+    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+    follow(session, successor, others)
     for member in group.missing():
         session.print_line(
-            f"*** {member.address} does not answer: make it a replica of {heir} when it returns."
+            f"*** {member.address} does not answer: make it a replica of {successor} when it returns."
         )
     return 0
 
 
 def without_primary(
-    session: ClusterSession, target: Target, opened: OpenSystem, wish: FailoverRequest
+    session: ClusterSession, target: Target, opened: OpenSystem, request: FailoverRequest
 ) -> int:
     """Promote a replica without the old primary. Writes that the old one had not sent are lost."""
     name = primary_of(opened.servers[0])
-    if not wish.force:
+    if not request.force:
         raise Stop(
             f"[ERR] The primary {name} does not answer: unreplicated writes would be lost. --force promotes a replica."
         )
@@ -325,17 +333,19 @@ def without_primary(
                 opened.servers.append(server)
                 if primary_of(server) == name:
                     orphans.append(server)
-    heir = opened.find(wish.to) if wish.to else best_of(orphans, name)
-    if heir is None or heir not in orphans:
-        raise Stop(f"[ERR] {wish.to} is not a reachable replica of {name}.")
-    refuse_poorer(heir, orphans)
-    if reason := divergence_in(heir.info("replication")):  # named with --to: it may be the only copy left
-        session.print_line(f"*** {heir} has diverged from {name}: {reason}")
-    if not agreed(session, f"{heir} becomes the primary without {name}; unreplicated writes are lost"):
+    successor = opened.find(request.to) if request.to else best_of(orphans, name)
+    if successor is None or successor not in orphans:
+        raise Stop(f"[ERR] {request.to} is not a reachable replica of {name}.")
+    refuse_worse_copy(successor, orphans)
+    if reason := divergence_in(
+        successor.info("replication")
+    ):  # named with --to: it may be the only copy left
+        session.print_line(f"*** {successor} has diverged from {name}: {reason}")
+    if not agreed(session, f"{successor} becomes the primary without {name}; unreplicated writes are lost"):
         return declined(session)
-    heir.call("REPLICAOF", "NO", "ONE")
-    session.print_line(f"[OK] {heir} is the primary. Do not restart {name} as a primary.")
-    follow(session, heir, [server for server in orphans if server is not heir])
+    successor.call("REPLICAOF", "NO", "ONE")
+    session.print_line(f"[OK] {successor} is the primary. Do not restart {name} as a primary.")
+    follow(session, successor, [server for server in orphans if server is not successor])
     return 0
 
 
@@ -377,10 +387,10 @@ def misses_replicas(session: ClusterSession, target: Target, place: Address) -> 
         return bool(list(replicas_in(primary.info("replication"))))
 
 
-def chosen_in_sync(session: ClusterSession, opened: OpenSystem, wish: FailoverRequest) -> InspectedServer:
+def chosen_in_sync(session: ClusterSession, opened: OpenSystem, request: FailoverRequest) -> InspectedServer:
     """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
     shard = opened.system.shards[0]
-    replica = chosen(session, opened, shard, wish)
+    replica = chosen(session, opened, shard, request)
     if opened.find(shard.primary.address) is None:
         raise Stop("[ERR] The primary does not answer: the Sentinels replace it by themselves.")
     if not wait_for(lambda: is_in_sync(replica), 0 if session.options.dry_run else session.options.wait_s):
@@ -388,18 +398,18 @@ def chosen_in_sync(session: ClusterSession, opened: OpenSystem, wish: FailoverRe
     return replica
 
 
-def by_sentinels(session: ClusterSession, target: Target, wish: FailoverRequest) -> int:
+def by_sentinels(session: ClusterSession, target: Target, request: FailoverRequest) -> int:
     name = target.sentinel_name
     with session.connect(target.seeds[0], target.access) as sentinel:
         before = primary_by(sentinel, name)
-        if wish.to == before:
+        if request.to == before:
             session.print_line(f"[OK] {before} is the primary.")
             return 0
         wait_for(lambda: not misses_replicas(session, target, before), session.options.wait_s)
         with open_system(target, session.connect) as opened:
-            replica = chosen_in_sync(session, opened, wish)
-            heir = replica.node.address
-            if wish.force and not rejected_writes(replica):
+            replica = chosen_in_sync(session, opened, request)
+            successor = replica.node.address
+            if request.force and not rejected_writes(replica):
                 session.print_error(
                     "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
                 )
@@ -412,18 +422,18 @@ def by_sentinels(session: ClusterSession, target: Target, wish: FailoverRequest)
             members = eligible(replicas, opened.primaries())
             unfit = [s.node.address for s in replicas if s not in members or not is_in_sync(s)]
         # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
-        needs_preference = wish.to is not None or any(priorities[place] for place in unfit)
-        if wish.to is not None and not priorities[heir]:
-            raise Stop(f"[ERR] {heir} has replica-priority 0: the Sentinels never promote it.")
-        plan = f"promote {heir}, which" if wish.to else f"choose a replica of {name} that"
+        needs_preference = request.to is not None or any(priorities[place] for place in unfit)
+        if request.to is not None and not priorities[successor]:
+            raise Stop(f"[ERR] {successor} has replica-priority 0: the Sentinels never promote it.")
+        plan = f"promote {successor}, which" if request.to else f"choose a replica of {name} that"
         if not agreed(session, f"The Sentinels {plan} takes over from {before}"):
             return declined(session)
         begun_s = time.monotonic()
-        with preferred(session, target, sentinel, priorities, heir if needs_preference else None):
+        with preferred(session, target, sentinel, priorities, successor if needs_preference else None):
             after = switch(session, target, sentinel, before)
-        if wish.to is not None and after != heir:
+        if request.to is not None and after != successor:
             raise Stop(
-                f"[ERR] The Sentinels promoted {after} instead of {heir}: see the log of {sentinel.address}."
+                f"[ERR] The Sentinels promoted {after} instead of {successor}: see the log of {sentinel.address}."
             )
         confirm_serving(session, target, after)
         session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - begun_s:.1f} s.")
@@ -461,7 +471,7 @@ def preferred(
     target: Target,
     sentinel: Connection,
     priorities: dict[Address, int],
-    heir: Address | None,
+    successor: Address | None,
 ) -> Iterator[None]:
     """Give the successor the best replica-priority within the block, and wait until the Sentinel knows all
     priorities.
@@ -469,11 +479,12 @@ def preferred(
     No replica is set to 0, so automatic failover still works if this run is killed.
     """
     wanted = dict(priorities)
-    if heir is not None and any(
-        0 < value <= priorities[heir] for place, value in priorities.items() if place != heir
+    if successor is not None and any(
+        0 < value <= priorities[successor] for place, value in priorities.items() if place != successor
     ):
         wanted = {
-            place: 1 if place == heir else 2 if value == 1 else value for place, value in priorities.items()
+            place: 1 if place == successor else 2 if value == 1 else value
+            for place, value in priorities.items()
         }
 
     def is_known() -> bool:
@@ -573,14 +584,14 @@ def primary_by(sentinel: Connection, name: str) -> Address:
 # -- a cluster ----------------------------------------------------------------------------------------------
 
 
-def in_cluster(session: ClusterSession, target: Target, wish: FailoverRequest) -> int:
+def in_cluster(session: ClusterSession, target: Target, request: FailoverRequest) -> int:
     """The failover of one shard: that of the named server, or that of the target."""
     session.options.seeds, session.options.access = target.seeds, target.access
     with session.settled_view() as view:
-        named = next((m for m in view.members if wish.to in (m.address, m.me.address)), None)
-        if wish.to is not None and named is None:
-            raise Stop(f"[ERR] {wish.to} is not a reachable node of this cluster.")
-        if named is None and not wish.steps_down:
+        named = next((m for m in view.members if request.to in (m.address, m.me.address)), None)
+        if request.to is not None and named is None:
+            raise Stop(f"[ERR] {request.to} is not a reachable node of this cluster.")
+        if named is None and not request.steps_down:
             raise Stop(
                 "[ERR] A cluster has several primaries: use --to ADDRESS, or --step-down for this one."
             )
@@ -592,32 +603,38 @@ def in_cluster(session: ClusterSession, target: Target, wish: FailoverRequest) -
             if not primary.me.slots:
                 session.print_line(f"[OK] {primary} has no slots: there is nothing to hand over.")
                 return 0
-            heir = best_of(eligible(view.replicas_of(primary.node_id), [primary]), primary)
+            successor = best_of(eligible(view.replicas_of(primary.node_id), [primary]), primary)
         else:
-            heir = named
-            found = view.find(heir.me.primary)
-            refuse_non_member(heir, [found] if found else view.replicas_of(heir.me.primary))
-            if found is None and quorum_of(heir).is_member:
-                wish = replace(wish, force=True)  # a majority of the members has every acknowledged write
-            if found is None and not wish.force:
-                raise Stop(f"[ERR] The primary of {heir} does not answer; --force proceeds without it.")
-            primary = found or heir
+            successor = named
+            found = view.find(successor.me.primary)
+            refuse_non_member(successor, [found] if found else view.replicas_of(successor.me.primary))
+            if found is None and quorum_of(successor).is_member:
+                request = replace(
+                    request, force=True
+                )  # a majority of the members has every acknowledged write
+            if found is None and not request.force:
+                raise Stop(f"[ERR] The primary of {successor} does not answer; --force proceeds without it.")
+            primary = found or successor
             if found is not None:
-                intact(heir)
-        if primary is not heir:
-            check_rejections(session, heir, wish)
-        is_forced = wish.force and (
-            primary is heir or heir.info("replication").get("master_link_status") != "up"
+                intact(successor)
+        if primary is not successor:
+            check_rejections(session, successor, request)
+        is_forced = request.force and (
+            primary is successor or successor.info("replication").get("master_link_status") != "up"
         )
-        if not quorum_of(heir).is_member:  # a member fetches what it lacks
-            refuse_poorer(heir if is_forced else primary, [primary, *view.replicas_of(heir.me.primary)])
-        if wish.force and not is_forced:
-            session.print_error(f"warning: {primary} answers, so it is paused until {heir} has caught up")
-        name = str(primary) if primary is not heir else "its primary, which is gone"
-        if not agreed(session, f"{heir} takes over from {name}"):
+        if not quorum_of(successor).is_member:  # a member fetches what it lacks
+            refuse_worse_copy(
+                successor if is_forced else primary, [primary, *view.replicas_of(successor.me.primary)]
+            )
+        if request.force and not is_forced:
+            session.print_error(
+                f"warning: {primary} answers, so it is paused until {successor} has caught up"
+            )
+        name = str(primary) if primary is not successor else "its primary, which is gone"
+        if not agreed(session, f"{successor} takes over from {name}"):
             return declined(session)
         begun_s = time.monotonic()
-        hand_over(session, view, primary, heir, is_forced)
-        session.print_line(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
-        session.document["primary"] = str(heir)
+        hand_over(session, view, primary, successor, is_forced)
+        session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+        session.document["primary"] = str(successor)
         return 0

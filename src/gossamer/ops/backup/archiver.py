@@ -33,7 +33,7 @@ from gossamer.ops.backup.archive import (
 from gossamer.ops.backup.create import (
     Backup,
     BackupError,
-    Say,
+    PrintLine,
     Snapshot,
     shard_line,
     store_snapshot,
@@ -84,7 +84,7 @@ class Receiver:
         self.feed = ReplicaFeed(nodes, backup.target.access, backup.connect)
         self.feed.stored_offset = 0
         try:
-            self.take_snapshot(store, stop)
+            self.store_first_snapshot(store, stop)
         except BaseException:
             self.feed.close()
             raise
@@ -97,7 +97,7 @@ class Receiver:
         self.counts: deque[KeyCount] = deque(maxlen=RECENT_COUNTS)
         self.is_counted = False  # for min-replicas-to-write
 
-    def take_snapshot(self, store: Store, stop: threading.Event) -> None:
+    def store_first_snapshot(self, store: Store, stop: threading.Event) -> None:
         backup, feed, record = self.archive.backup, self.feed, self.record
         snapshot = feed.begin()
         record.taken_ms = self.archive.timeline.now_ms()
@@ -195,7 +195,7 @@ class Archiver:
     """One backup, and the stream of writes after it."""
 
     def __init__(
-        self, backup: Backup, open_store: Callable[[], Store], every_s: float, print_line: Say
+        self, backup: Backup, open_store: Callable[[], Store], every_s: float, print_line: PrintLine
     ) -> None:
         self.backup = backup
         self.open_store = open_store

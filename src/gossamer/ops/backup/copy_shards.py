@@ -23,7 +23,7 @@ from gossamer.ops.data.dataset import (
     DataError,
     Ledger,
     Part,
-    Say,
+    PrintLine,
     loss_lines,
 )
 from gossamer.ops.data.destination import Destination
@@ -49,7 +49,7 @@ class SourceChanged(Exception):
 class Reporter:
     """Ends the copy at the first loss, or with `allows_loss` prints each kind of loss once."""
 
-    def __init__(self, print_line: Say, progress: Progress, allows_loss: bool) -> None:
+    def __init__(self, print_line: PrintLine, progress: Progress, allows_loss: bool) -> None:
         self.print_line = print_line
         self.progress = progress
         self.allows_loss = allows_loss

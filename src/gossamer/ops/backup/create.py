@@ -51,7 +51,7 @@ CHECKSUM_BYTES: Final = 8
 ATTEMPTS: Final = 3
 RETRY_S: Final = 2.0
 
-Say = Callable[[str], None]
+PrintLine = Callable[[str], None]
 
 
 class BackupError(Exception):
@@ -132,7 +132,7 @@ def store_snapshot(
     shard.sha256 = writer.sha256()
 
 
-def check_omitted(snapshot: Snapshot, options: BackupOptions, print_line: Say) -> None:
+def check_omitted(snapshot: Snapshot, options: BackupOptions, print_line: PrintLine) -> None:
     if isinstance(snapshot, ScanSnapshot) and snapshot.may_have_dictionaries:
         print_line(
             f"warning: if {snapshot.node.address} has search dictionaries (FT.DICTADD), SCAN cannot read them"
@@ -168,7 +168,7 @@ class Backup:
     """One backup that is being made."""
 
     def __init__(
-        self, target: Target, store: Store, options: BackupOptions, print_line: Say, connect: Connect
+        self, target: Target, store: Store, options: BackupOptions, print_line: PrintLine, connect: Connect
     ) -> None:
         self.target = target
         self.store = store
@@ -276,8 +276,8 @@ class Backup:
         manifest.is_baseline = self.options.allows_shrink or (is_certain and not found)
 
 
-def take_backup(
-    target: Target, store: Store, options: BackupOptions, print_line: Say, connect: Connect = Connection
+def create_backup(
+    target: Target, store: Store, options: BackupOptions, print_line: PrintLine, connect: Connect = Connection
 ) -> Manifest:
     """Make a backup and apply retention. If slots move meanwhile, it starts over."""
     for attempt in range(1, ATTEMPTS + 1):

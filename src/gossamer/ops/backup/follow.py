@@ -20,7 +20,7 @@ from gossamer.ops.backup.create import (
     Backup,
     BackupError,
     BackupOptions,
-    Say,
+    PrintLine,
     summary_line,
 )
 from gossamer.ops.backup.retention import apply_retention, remove_backup
@@ -47,7 +47,7 @@ def follow(
     open_store: Callable[[], Store],
     options: FollowOptions,
     stop: threading.Event,
-    print_line: Say,
+    print_line: PrintLine,
     connect: Connect = Connection,
 ) -> None:
     """Archive until stopped. Raises one of FAILURES if the first backup fails or the last writes are lost."""
@@ -105,7 +105,7 @@ def begin(archiver: Archiver, stop: threading.Event) -> Archiver:
 
 
 def watch(
-    archiver: Archiver, previous_ms: int, options: FollowOptions, stop: threading.Event, print_line: Say
+    archiver: Archiver, previous_ms: int, options: FollowOptions, stop: threading.Event, print_line: PrintLine
 ) -> None:
     """Wait until a new backup is due. Retention is applied once the archive has passed the previous one's end."""
     backup = archiver.backup

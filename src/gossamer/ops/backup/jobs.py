@@ -17,8 +17,8 @@ from gossamer.ops.backup.create import (
     BackupError,
     BackupOptions,
     check_path,
+    create_backup,
     shards_to_save,
-    take_backup,
 )
 from gossamer.ops.backup.follow import FollowOptions, follow
 from gossamer.ops.backup.listing import list_backups
@@ -47,11 +47,11 @@ FAILURES: Final = (
 )  # fmt: skip
 
 
-def take(source: Target, store: str, options: BackupOptions) -> int:
+def run_backup(source: Target, store: str, options: BackupOptions) -> int:
     try:
         if is_dry_run():
             return show_plan(source, open_place(store), options)
-        take_backup(source, open_place(store), options, print_line)
+        create_backup(source, open_place(store), options, print_line)
     except Collapsed as error:
         print_error(str(error))
         return UNHEALTHY

@@ -11,7 +11,7 @@ from typing import Final
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
-from gossamer.ops.data.dataset import DataError, Say, Scope
+from gossamer.ops.data.dataset import DataError, PrintLine, Scope
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
@@ -25,7 +25,7 @@ class LiveComparer:
     reading: SystemRouter
     writing: SystemRouter
     scope: Scope
-    print_line: Say
+    print_line: PrintLine
     progress: Progress
     stop: threading.Event
 

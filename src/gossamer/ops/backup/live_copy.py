@@ -30,7 +30,7 @@ from gossamer.ops.data.dataset import (
     DataError,
     Ledger,
     Name,
-    Say,
+    PrintLine,
     loss_lines,
 )
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
@@ -50,7 +50,7 @@ class LiveCopy:
         source: Target,
         target: Target,
         progress: Progress,
-        print_line: Say,
+        print_line: PrintLine,
         connect: Connect = Connection,
         options: BackupRestoreOptions | None = None,
     ) -> None:

@@ -28,8 +28,8 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
-from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope, loss_lines, now_ms
-from gossamer.ops.data.extras import AOF_SEQUEL
+from gossamer.ops.data.dataset import DataError, Part, PrintLine, Readable, Scope, loss_lines, now_ms
+from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NothingThere, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
@@ -73,7 +73,7 @@ def parts_of(
     word: str,
     access: Access,
     choice: Choice,
-    print_line: Say,
+    print_line: PrintLine,
     connect: Connect = Connection,
     scope: Scope | None = None,
 ) -> list[Part]:
@@ -97,12 +97,12 @@ def parts_of(
         else:
             sources = sources_of([word], access, connect)
             for source in sources:
-                if source.sequel == AOF_SEQUEL:
-                    raise DataError(f"{source.name}: {source.sequel}")
-                if source.sequel and not choice.allows_loss:
-                    raise DataError(f"{source.name}: {source.sequel}; --allow-loss reads it as it is")
-                if source.sequel:
-                    print_line(f"warning: {source.name}: {source.sequel}")
+                if source.unread_data == UNREAD_AOF:
+                    raise DataError(f"{source.name}: {source.unread_data}")
+                if source.unread_data and not choice.allows_loss:
+                    raise DataError(f"{source.name}: {source.unread_data}; --allow-loss reads it as it is")
+                if source.unread_data:
+                    print_line(f"warning: {source.name}: {source.unread_data}")
             parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
     except (NothingThere, Absent) as error:
         if "://" not in word:
@@ -130,7 +130,7 @@ def check_no_manifest_is_lost(store: Store) -> None:
 
 
 def check_key_count(
-    store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: Say
+    store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: PrintLine
 ) -> None:
     """Refuse a state that has lost most of its keys.
 
@@ -151,7 +151,7 @@ def check_key_count(
 
 
 def check_restarts(
-    store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: Say
+    store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: PrintLine
 ) -> None:
     """Refuse an archive that began after a restart, unless its snapshot has all that the previous one ended with."""
     for before, after in restarts_before(states, chosen):
@@ -175,7 +175,7 @@ def check_restarts(
 
 
 def parts_of_backups(
-    store: Store, backups: Sequence[Manifest], choice: Choice, print_line: Say
+    store: Store, backups: Sequence[Manifest], choice: Choice, print_line: PrintLine
 ) -> list[Part]:
     states = states_of(store, backups)
     if choice.to_ms in (LATEST, NEWEST_SNAPSHOT):
@@ -217,7 +217,7 @@ def parts_of_backups(
     return snapshot_parts(store, manifest, choice.key)
 
 
-def archive_with(store: Store, states: Sequence[State], at_ms: int, print_line: Say) -> State:
+def archive_with(store: Store, states: Sequence[State], at_ms: int, print_line: PrintLine) -> State:
     """The end of the archive that is replayed for a moment: an intact one, and of those the last begun."""
     archives = [(state, state.window) for state in states if state.window and state.window.periods()]
     covering = [state for state, window in archives if window.holds(at_ms)]

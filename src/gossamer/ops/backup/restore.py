@@ -20,7 +20,17 @@ from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, 
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
-from gossamer.ops.data.dataset import MARKER, TIME_MAX_MS, DataError, Ledger, Part, Say, Scope, label, now_ms
+from gossamer.ops.data.dataset import (
+    MARKER,
+    TIME_MAX_MS,
+    DataError,
+    Ledger,
+    Part,
+    PrintLine,
+    Scope,
+    label,
+    now_ms,
+)
 from gossamer.ops.data.destination import (
     LOST_MISSING,
     Destination,
@@ -136,7 +146,7 @@ class ServerRestore:
         router: SystemRouter,
         options: BackupRestoreOptions,
         progress: Progress,
-        print_line: Say,
+        print_line: PrintLine,
     ) -> None:
         self.parts = parts
         self.router = router
@@ -327,7 +337,7 @@ def restore(
     access: Access,
     options: BackupRestoreOptions,
     progress: Progress,
-    print_line: Say,
+    print_line: PrintLine,
     connect: Connect = Connection,
 ) -> Ledger | None:
     """Run the restore; a string as the destination is a path. Returns None if there was nothing to do."""

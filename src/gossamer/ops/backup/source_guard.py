@@ -149,17 +149,17 @@ class SourceGuard:
 
     def check_contents(self, broken: list[Followed], unrelated: set[int]) -> None:
         """Keys that only the source has are no objection: copying them overwrites nothing."""
-        doubted = [each for each in broken if each.history.replication_id and each.slot_set() & unrelated]
-        if not doubted:
+        suspects = [each for each in broken if each.history.replication_id and each.slot_set() & unrelated]
+        if not suspects:
             return
-        slots = unrelated & slots_in(found for each in doubted for found in each.slots)
+        slots = unrelated & slots_in(found for each in suspects for found in each.slots)
         changed = Losses()
         with closing(self.comparer.compare()) as comparison:
             for name, what in comparison.differing_keys():
                 if what not in (MISSING, OTHER_BOOKKEEPING) and key_slot(name[1]) in slots:
                     changed.add("copied keys are missing or different there", label(*name))
         if changed.counts:
-            names = ", ".join(each.name for each in doubted)
+            names = ", ".join(each.name for each in suspects)
             keys = "; ".join(loss_lines(changed))
             raise self.refusal(f"{names} has a new replication history, and may have lost writes: {keys}")
 

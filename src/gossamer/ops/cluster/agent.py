@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from gossamer.ops.cluster.create import strangers
+from gossamer.ops.cluster.create import unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.joining import absent_nodes, next_step
 from gossamer.ops.cluster.members import forget_everywhere
@@ -86,26 +86,26 @@ class Agent:
         self.members: dict[Address, Member] = {}
         self.state = State([])
         self.since: dict[tuple[str, object], float] = {}  # since when a condition has been true
-        self.told = ""
+        self.last_report = ""
         self.has_warned = False  # about nodes that cannot reach each other
         self.problems: dict[Address, str] = {}  # why an address from DNS did not answer
 
     # -- reading the state ----------------------------------------------------------------------------------
 
-    def look(self) -> None:
+    def read_state(self) -> None:
         """Ask DNS, then every node that is known from any source."""
         try:
             self.listed = self.joining.lookup.addresses()
             self.silence = ""
         except NoAnswer as error:  # keep the last answer: the nodes are not gone because DNS is
             self.silence = f"; DNS does not answer: {error}"
-        heard_of = {
+        gossiped = {
             node.address
             for member in self.members.values()
             for node in member.known
             if node.address.port and not node.flags & {"noaddr", "handshake"}
         }
-        self.members = self.answers(self.listed | heard_of | set(self.members))
+        self.members = self.answers(self.listed | gossiped | set(self.members))
         members: dict[str, Member] = {}
         for place, member in self.members.items():
             if member.node_id not in members or place in self.listed:
@@ -128,10 +128,12 @@ class Agent:
         self.state.is_stable = self.lasting("roles", [roles])[roles] > min(
             STABLE_S, self.joining.wanted.grace_s
         )
-        astray = self.lasting(
+        misaddressed = self.lasting(
             "astray", [i for i in self.state.syncing if self.has_stale_primary_address(members[i], links[i])]
         )
-        self.state.astray = frozenset(node_id for node_id, for_s in astray.items() if for_s > STALE_ADDRESS_S)
+        self.state.misaddressed = frozenset(
+            node_id for node_id, for_s in misaddressed.items() if for_s > STALE_ADDRESS_S
+        )
 
     def has_stale_primary_address(self, member: Member, fields: dict[str, str]) -> bool:
         """Whether a replica looks for its primary at an address where the primary no longer is.
@@ -286,14 +288,14 @@ class Agent:
 
     def report(self, text: str) -> None:
         """Print a line, unless it repeats the last one."""
-        if text != self.told:
-            self.told = text
+        if text != self.last_report:
+            self.last_report = text
             self.session.print_line(text)
             self.session.put("")
 
     def round(self) -> bool:
         """Read the nodes' state, and run one step. Returns whether everything is as wanted."""
-        self.look()
+        self.read_state()
         step = next_step(self.state, self.joining.wanted)
         self.state.is_balancing = isinstance(step, Migrate)
         if (
@@ -318,12 +320,12 @@ class Agent:
             self.report(f"*** Waiting: {step.why}{self.reasons()}")
             if linking_s > WARN_AFTER_S and not self.has_warned:
                 self.has_warned = True
-                for line in strangers(self.state.members):
+                for line in unreachable_pairs(self.state.members):
                     self.session.print_line(f"[ERR] {line}")
             return False
         if self.may_act():
             try:
-                self.look()  # another agent may have done all or half of it meanwhile
+                self.read_state()  # another agent may have done all or half of it meanwhile
                 step = next_step(self.state, self.joining.wanted)
                 if step is not None and not isinstance(step, Wait):
                     self.report(f">>> {type(step).__name__}: {step.why}")
@@ -363,5 +365,5 @@ def run_join(session: ClusterSession, joining: Joining) -> int:
         if joining.once and is_well:
             return 0
         if joining.once and time.monotonic() > end_s:
-            raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.told}")
+            raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.last_report}")
         time.sleep(joining.interval_s if is_well else ROUND_S)

@@ -16,7 +16,7 @@ from gossamer.ops.common.discovery import as_list
 from gossamer.ops.data.server_info import ServerInfo, info_of, would_lose
 
 
-def poorer_than(node: ServerInfo, others: Iterable[ServerInfo]) -> str:
+def why_worse_than(node: ServerInfo, others: Iterable[ServerInfo]) -> str:
     """Why the node's data must not replace that of one of the others; empty if it may."""
     for other in others:
         if other is not node:
@@ -26,8 +26,8 @@ def poorer_than(node: ServerInfo, others: Iterable[ServerInfo]) -> str:
     return ""
 
 
-def refuse_poorer(node: ServerInfo, others: Iterable[ServerInfo]) -> None:
-    if reason := poorer_than(node, others):
+def refuse_worse_copy(node: ServerInfo, others: Iterable[ServerInfo]) -> None:
+    if reason := why_worse_than(node, others):
         raise Stop(f"[ERR] {reason}. Make that one the primary first, or stop it to give its data up.")
 
 
@@ -38,7 +38,7 @@ def refuse_last_copy(view: ClusterView, replica: Member, leaving: Iterable[Membe
         return
     shard = [view.find(replica.me.primary), *view.replicas_of(replica.me.primary)]
     staying = [member for member in shard if member and member not in (replica, *leaving)]
-    if fields.get("master_link_status") != "up" and all(poorer_than(each, [replica]) for each in staying):
+    if fields.get("master_link_status") != "up" and all(why_worse_than(each, [replica]) for each in staying):
         raise Stop(
             f"[ERR] {replica} has {key_count(fields):,} keys that no other reachable node has. Promote it "
             "(gossamer cluster fix), or stop it to give them up."

@@ -212,13 +212,17 @@ def slot_differences(view: ClusterView) -> list[str]:
     lines: list[str] = []
     groups: dict[tuple[str, ...], list[int]] = {}
     for slot in range(SLOTS):
-        said = tuple(opinion[slot] for opinion in opinions)
-        if len(set(said)) > 1:
-            groups.setdefault(said, []).append(slot)
-    for said, slots in groups.items():
+        reported_owners = tuple(opinion[slot] for opinion in opinions)
+        if len(set(reported_owners)) > 1:
+            groups.setdefault(reported_owners, []).append(slot)
+    for reported_owners, slots in groups.items():
         parts = []
-        for owner in sorted(set(said)):
-            who = [str(member) for member, word in zip(view.members, said, strict=True) if word == owner]
+        for owner in sorted(set(reported_owners)):
+            who = [
+                str(member)
+                for member, word in zip(view.members, reported_owners, strict=True)
+                if word == owner
+            ]
             parts.append(f"{name_of(view, owner)} according to {listing(who)}")
         lines.append(f"slots {ranges_text(slots)}: {'; '.join(parts)}")
     return lines

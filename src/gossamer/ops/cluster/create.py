@@ -340,7 +340,7 @@ def wait_to_join(
         return all(knows_all(member, everybody) for member in everybody)
 
     if not wait_for(all_know_all, session.options.wait_s, each_second):
-        lines = "\n".join(f"[ERR] {line}" for line in strangers(everybody))
+        lines = "\n".join(f"[ERR] {line}" for line in unreachable_pairs(everybody))
         raise Stop(
             f"\n{lines}\n[ERR] The nodes cannot connect. Open their bus ports and run the same command again."
         )
@@ -364,7 +364,7 @@ def knows_all(member: Member, others: Sequence[Member]) -> bool:
     return all(other.node_id in linked or other is member for other in others)
 
 
-def strangers(members: Sequence[Member]) -> list[str]:
+def unreachable_pairs(members: Sequence[Member]) -> list[str]:
     """Each node that cannot reach another one's bus port. Nodes that only wait for gossip are left out."""
     lines = []
     for member in members:

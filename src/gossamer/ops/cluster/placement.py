@@ -77,7 +77,7 @@ def roles_step(
         return None
     for primary, replicas in shards:
         for replica in replicas:
-            if replica.node_id in state.astray:
+            if replica.node_id in state.misaddressed:
                 why = f"{replica}, which uses an old address of its primary"
                 return Attach(why, replica.node_id, primary.node_id)
     sizes = [len(replicas) + (primary in kept) for primary, replicas in shards]

@@ -49,7 +49,7 @@ class Shard:
     """The ids of a shard's current primary, of its new primary, and of the new replicas."""
 
     old: str
-    heir: str
+    heir: str  # the new primary; the name is stored in journals
     replicas: list[str]
 
 

@@ -11,7 +11,7 @@ import subprocess
 from collections.abc import Callable
 
 from gossamer.base.copies import has_collapsed
-from gossamer.ops.cluster.best_copy import is_volatile, poorer_than, refuse_poorer
+from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import (
@@ -124,7 +124,7 @@ def best_replica(view: ClusterView, primary_id: str) -> Member | None:
 
     def rank(replica: Member) -> tuple[bool, bool, bool, int]:
         fields = replica.info("replication")
-        is_full = not poorer_than(replica, replicas)
+        is_full = not why_worse_than(replica, replicas)
         return (
             quorum_in(fields).is_member,
             is_full,
@@ -138,13 +138,13 @@ def best_replica(view: ClusterView, primary_id: str) -> Member | None:
 def step_down(session: ClusterSession, view: ClusterView, member: Member) -> None:
     """Let the best replica take over from a primary, without losing a write."""
     view.reread()
-    heir = best_replica(view, member.node_id)
-    if not member.is_primary or heir is None:
+    successor = best_replica(view, member.node_id)
+    if not member.is_primary or successor is None:
         return
-    refuse_rejecting(heir)
-    refuse_poorer(member, view.replicas_of(member.node_id))
-    session.print_line(f">>> {heir} takes over from {member}")
-    hand_over(session, view, member, heir)
+    refuse_rejecting(successor)
+    refuse_worse_copy(member, view.replicas_of(member.node_id))
+    session.print_line(f">>> {successor} takes over from {member}")
+    hand_over(session, view, member, successor)
 
 
 def restart(session: ClusterSession, view: ClusterView, member: Member) -> None:

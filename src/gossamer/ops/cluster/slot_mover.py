@@ -159,14 +159,16 @@ class Mover:
 
     def settle(self, slots: Sequence[int], source: Member, target: Member) -> None:
         """Make the target the owner. It gets SETSLOT first: only it can claim the slots with a new config epoch."""
-        told = [("SETSLOT", slot, "NODE", target.node_id) for slot in slots]
+        setslots = [("SETSLOT", slot, "NODE", target.node_id) for slot in slots]
         is_guarded = bool(slots) and could_undo_failover(self.view, target)
         if is_guarded:
             require_contact(self.view, target)
-        demand(target, told)
+        demand(target, setslots)
         others = [member for member in self.view.primaries() if member is not source and member is not target]
         for member in [source, *others]:
-            demand(member, told, but="only with")  # a node that loses its last slot becomes a replica at once
+            demand(
+                member, setslots, but="only with"
+            )  # a node that loses its last slot becomes a replica at once
         if is_guarded:
             require_epoch_known(self.view, target)
 

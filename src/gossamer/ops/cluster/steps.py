@@ -35,7 +35,7 @@ class State:
     with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys
     has_lived: bool = False  # a cluster has been seen before
     is_balancing: bool = False  # slots were being moved
-    astray: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
+    misaddressed: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
     is_stable: bool = False  # no role has changed lately, so no pod is stepping down
     absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered

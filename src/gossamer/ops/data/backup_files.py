@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from gossamer.ops.backup.records import is_name, read_manifest
-from gossamer.ops.data.extras import REPLAY_SEQUEL
+from gossamer.ops.data.extras import UNREAD_ARCHIVE
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, StoreError, open_place
 
@@ -16,7 +16,7 @@ SHARD_FILE: Final = re.compile(r"shard-\d+\.rdb\.zst")
 UNCERTAIN: Final = "so it is unknown whether the snapshots of this backup have all its keys"
 
 
-def backup_sequels(names: Iterable[str], is_whole_folder: bool) -> dict[str, str]:
+def unread_data_by_path(names: Iterable[str], is_whole_folder: bool) -> dict[str, str]:
     """For each path or object address whose backup has keys that are not read: the reason."""
     folders: dict[str, dict[str, str]] = {}
     for name in names:
@@ -24,14 +24,14 @@ def backup_sequels(names: Iterable[str], is_whole_folder: bool) -> dict[str, str
         if SHARD_FILE.fullmatch(file):
             folders.setdefault(folder or "/", {})[name] = file
     return {
-        name: sequel
+        name: unread_data
         for folder, files in folders.items()
-        if (sequel := folder_sequel(folder, set(files.values()) if is_whole_folder else None))
+        if (unread_data := unread_data_in_folder(folder, set(files.values()) if is_whole_folder else None))
         for name in files
     }
 
 
-def folder_sequel(folder: str, present: set[str] | None) -> str:
+def unread_data_in_folder(folder: str, present: set[str] | None) -> str:
     try:
         manifest = read_manifest(open_place(folder), "")
     except Absent:
@@ -39,6 +39,6 @@ def folder_sequel(folder: str, present: set[str] | None) -> str:
     except StoreError as error:
         return f"{error}, {UNCERTAIN}"
     if manifest.needs_replay():
-        return REPLAY_SEQUEL
+        return UNREAD_ARCHIVE
     missing = [shard.file for shard in manifest.shards if present is not None and shard.file not in present]
     return f"this backup lacks {', '.join(missing)}" if missing else ""

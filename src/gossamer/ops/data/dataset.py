@@ -25,7 +25,7 @@ SHOWN_BYTES: Final = 120
 TIME_MAX_MS: Final = (1 << 63) - 1
 
 Name = tuple[int, bytes]  # database and key
-Say = Callable[[str], None]
+PrintLine = Callable[[str], None]
 
 
 class DataError(Exception):

@@ -19,16 +19,18 @@ Commands = list[list[bytes]]
 LOST_MODULE_DATA: Final = "module data outside keys (such as search indexes)"
 LOST_CONFLICT: Final = "libraries or module data that differ between the sources (the first was used)"
 LOST_UNREAD: Final = "items that SCAN could not read from the source"
-LOST_SEQUEL: Final = "files whose data continues beyond the snapshot"
-AOF_SEQUEL: Final = "it is only the base of an append-only file; start a server on that, and name the server"
-REPLAY_SEQUEL: Final = "slots moved between the snapshots of this backup; `gossamer restore` gives their keys"
+LOST_UNREAD_DATA: Final = "files whose data continues beyond the snapshot"
+UNREAD_AOF: Final = "it is only the base of an append-only file; start a server on that, and name the server"
+UNREAD_ARCHIVE: Final = (
+    "slots moved between the snapshots of this backup; `gossamer restore` gives their keys"
+)
 
 
-def sequel_of(source: Input) -> str:
+def describe_trailing_data(source: Input) -> str:
     """Describe the data that follows a snapshot. Padding and the end mark of a diskless sync do not count."""
     first = b"" if source.at_end() else source.read_exactly(1)
     if first in (b"*", b"#"):
-        return AOF_SEQUEL
+        return UNREAD_AOF
     return "another snapshot follows the first; name each file" if first in (b"R", b"V") else ""
 
 
@@ -98,7 +100,7 @@ class Extras:
         lost = () if carries_modules else self.opaque() if carries_definitions else self.modules
         for what, names in (
             (LOST_CONFLICT, sorted(self.conflicts)),
-            (LOST_SEQUEL, sorted(self.continued)),
+            (LOST_UNREAD_DATA, sorted(self.continued)),
             (LOST_UNREAD, sorted(self.omitted)),
             (LOST_MODULE_DATA, sorted({module for module, _ in lost})),
         ):

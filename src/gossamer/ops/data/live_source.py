@@ -12,7 +12,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope
+from gossamer.ops.data.dataset import DataError, Part, PrintLine, Readable, Scope
 from gossamer.ops.data.replica_snapshot import (
     ClosedOnRequest,
     ReadTooSlowly,
@@ -53,7 +53,7 @@ def is_without_quorum(error: Exception) -> bool:
 class LiveSource:
     """A live system as a data set. Replication is used if it is allowed, else SCAN."""
 
-    def __init__(self, target: Target, connect: Connect, print_line: Say, scans: bool = False) -> None:
+    def __init__(self, target: Target, connect: Connect, print_line: PrintLine, scans: bool = False) -> None:
         self.access = target.access
         self.connect = connect
         self.print_line = print_line
@@ -63,7 +63,7 @@ class LiveSource:
         self.only_shard: Shard | None = None  # of a cluster, if the others are not read
         self.info: dict[str, str] = {}  # of the node being read, from just before its snapshot
 
-    def read_shard(self, shard: Shard, take: Callable[[DiscoveredNode, Readable], T]) -> T:
+    def read_shard(self, shard: Shard, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         """Call `consume` with the snapshot of one node after another, until it succeeds.
 
         It then owns the snapshot.
@@ -77,24 +77,24 @@ class LiveSource:
         ):
             try:
                 if is_current(node, primary, self.access, self.connect):
-                    return self.read_retrying(node, take)
+                    return self.read_retrying(node, consume)
             except READ_FAILURES as error:
                 problems.append(error)
         for problem in problems:
             if isinstance(problem, SnapshotRefused) and is_forbidden(problem):
                 self.print_line(f"{problem}; reading by SCAN and DUMP, which is not a point-in-time snapshot")
                 self.scans = True
-                return self.read_shard(shard, take)
+                return self.read_shard(shard, consume)
         raise next((each for each in problems[::-1] if is_without_quorum(each)), problems[-1])
 
-    def read_retrying(self, node: DiscoveredNode, take: Callable[[DiscoveredNode, Readable], T]) -> T:
+    def read_retrying(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         """A server drops a reader that stalls for `repl-timeout`, as one does that waits for its store."""
         for _ in range(ATTEMPTS - 1):
             try:
-                return self.read_node(node, take)
+                return self.read_node(node, consume)
             except ReadTooSlowly as error:
                 self.print_line(f"{error}; reading it again")
-        return self.read_node(node, take)
+        return self.read_node(node, consume)
 
     def request_snapshot(self, connection: Connection) -> ReplicaSnapshot:
         """Some proxies close the connection instead of answering a command that they do not know."""
@@ -113,7 +113,7 @@ class LiveSource:
             on_failure.pop_all()
             return snapshot
 
-    def read_node(self, node: DiscoveredNode, take: Callable[[DiscoveredNode, Readable], T]) -> T:
+    def read_node(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect(node.address, self.access))
             self.info = info_of(connection)
@@ -126,7 +126,7 @@ class LiveSource:
             else:
                 snapshot = self.request_snapshot(connection)
             on_failure.callback(snapshot.close)
-            result = take(node, snapshot)
+            result = consume(node, snapshot)
             on_failure.pop_all()
             return result
 

@@ -17,7 +17,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Ledger, Part, Scope, label, now_ms
-from gossamer.ops.data.extras import Extras, sequel_of
+from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.rdb.entries import Entry, EntryReader, Gatherer
@@ -183,8 +183,8 @@ class DataReader:
                     )
                     batch = reader.batch(BATCH_BYTES)
                 self.record_head(reader)
-                if not part.is_live and (sequel := sequel_of(reader.reader.source)):
-                    raise DataError(f"{part.name}: {sequel}")
+                if not part.is_live and (unread_data := describe_trailing_data(reader.reader.source)):
+                    raise DataError(f"{part.name}: {unread_data}")
                 while read(BATCH_BYTES):
                     pass  # stores and live sources make their own checks at the end
             except CorruptError as error:

@@ -78,8 +78,8 @@ def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect
 
     def rank(node: DiscoveredNode) -> tuple[bool, int]:
         fields = infos[node.address]
-        is_poorer = any(would_lose(fields, other) for other in infos.values())
-        return is_poorer, -number_in(fields, "master_repl_offset")
+        has_worse_data = any(would_lose(fields, other) for other in infos.values())
+        return has_worse_data, -number_in(fields, "master_repl_offset")
 
     return [*sorted(nodes[:-1], key=rank), nodes[-1]]
 

@@ -14,7 +14,7 @@ from gossamer.ops.data.dataset import (
     MARKER,
     DataError,
     Part,
-    Say,
+    PrintLine,
     Scope,
 )
 from gossamer.ops.data.live_source import LiveSource, is_forbidden
@@ -62,7 +62,7 @@ def live_side(
     target: Target,
     scope: Scope,
     connect: Connect,
-    print_line: Say,
+    print_line: PrintLine,
     pins_replica: bool = True,
     scans: bool = True,
     shard: Shard | None = None,

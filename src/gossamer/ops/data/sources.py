@@ -38,9 +38,9 @@ from gossamer.ops.common.targets import (
     parse_target,
     without_passwords,
 )
-from gossamer.ops.data.backup_files import backup_sequels
+from gossamer.ops.data.backup_files import unread_data_by_path
 from gossamer.ops.data.dataset import DataError, Readable
-from gossamer.ops.data.extras import AOF_SEQUEL
+from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.stores.object_store import (
@@ -185,7 +185,7 @@ class Source:
         self.opener = opener
         self.is_live = is_live  # each reading gives a new snapshot
         self.database = -1  # the only one that its address selects
-        self.sequel = ""  # describes later data that belongs to it, and is not read
+        self.unread_data = ""  # describes later data that belongs to it, and is not read
         self.path = ""  # only for a local file, which other processes can read too
 
     def open(self) -> SourceStream:
@@ -208,9 +208,11 @@ def sources_of(
         found = list(sources_of_word(word, access, connect))
         if not (is_object_url(word) and is_signed(word)):  # such an address gives access to nothing else
             is_whole_folder = word.endswith("/") or os.path.isdir(word)
-            sequels = backup_sequels([each.name for each in found if not each.is_live], is_whole_folder)
+            unread_by_path = unread_data_by_path(
+                [each.name for each in found if not each.is_live], is_whole_folder
+            )
             for source in found:
-                source.sequel = source.sequel or sequels.get(source.name, "")
+                source.unread_data = source.unread_data or unread_by_path.get(source.name, "")
         sources += found
     return sources
 
@@ -243,7 +245,7 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
         increments = map(file_source, glob.glob(os.path.join(glob.escape(word), "*.incr.aof")))
         has_writes = any(each.size_bytes for each in increments)
         for source in map(file_source, found):
-            source.sequel = AOF_SEQUEL if has_writes and source.name.endswith(".base.rdb") else ""
+            source.unread_data = UNREAD_AOF if has_writes and source.name.endswith(".base.rdb") else ""
             yield source
     elif os.path.lexists(word):
         yield file_source(word)

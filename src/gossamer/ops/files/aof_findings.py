@@ -220,7 +220,7 @@ class AofScan:
         findings = self.findings
         doing = self.doing()
         keep_bytes, keep_commands = self.complete_end, self.complete_commands
-        if self.in_doubt():
+        if self.is_under_checksum():
             keep_bytes, keep_commands = self.verified_end, self.verified_commands
         found = find_commands(self.file, int(self.scanner.offset) + 1, findings.size_bytes)
         return Fault(
@@ -237,7 +237,7 @@ class AofScan:
             found.offset,
         )
 
-    def in_doubt(self) -> bool:
+    def is_under_checksum(self) -> bool:
         """Whether a checksum covers the damage: any byte after the last correct line may then be wrong."""
         scanner = self.scanner
         if scanner.unparsed_line_at >= 0:

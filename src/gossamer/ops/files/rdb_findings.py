@@ -172,7 +172,7 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
     if findings.version == 0:
         doing = "while reading the header"
     elif begun > findings.last_offset and begun > 0:
-        doing = key_under_way(file, findings.size_bytes, begun, int(attributes.value_type))
+        doing = damaged_key(file, findings.size_bytes, begun, int(attributes.value_type))
         doing += f", which begins at offset {begun:,}, in database {attributes.db_index}"
     elif reader.source.offset() - error.offset == CHECKSUM_BYTES:
         doing = "while comparing the checksum at the end"
@@ -191,7 +191,7 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
     )
 
 
-def key_under_way(file: BinaryIO, size_bytes: int, offset: int, value_type: int) -> str:
+def damaged_key(file: BinaryIO, size_bytes: int, offset: int, value_type: int) -> str:
     """The readable part of the damaged key whose type byte is at `offset`."""
     form = f"type {value_type & 0xFF}, a {form_text(value_type)}"
     try:

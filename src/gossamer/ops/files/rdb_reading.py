@@ -17,7 +17,7 @@ from gossamer.base.limits import Limits
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import AUX_OMITTED
-from gossamer.ops.data.extras import Extras, sequel_of
+from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.sources import Source
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
@@ -122,20 +122,22 @@ def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progre
     progress.begin(os.path.basename(source.name), source.size_bytes)
     try:
         with source.open() as stream:
-            told = 0
+            reported_bytes = 0
 
             def read(size: int) -> bytes:
-                nonlocal told
+                nonlocal reported_bytes
                 data = stream.read(size)
-                progress.advance(stream.taken_bytes - told)
-                told = stream.taken_bytes
+                progress.advance(stream.taken_bytes - reported_bytes)
+                reported_bytes = stream.taken_bytes
                 return data
 
             reader = Reader(Input(b"", read), head, Limits(), True, raw_handler)
             try:
                 reader.read_all()
-                if not source.is_live and (sequel := source.sequel or sequel_of(reader.source)):
-                    print_error(f"warning: {source.name}: {sequel}")
+                if not source.is_live and (
+                    unread_data := source.unread_data or describe_trailing_data(reader.source)
+                ):
+                    print_error(f"warning: {source.name}: {unread_data}")
                     head.extras.continued.add(os.fsencode(source.name))
                 read(1)  # live and compressed sources make their own checks at the end
             except UnsupportedError as error:

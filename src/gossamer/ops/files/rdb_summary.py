@@ -69,18 +69,20 @@ def set_counter(done: Any) -> None:
     DONE[:] = [done]
 
 
-def sum_unit(unit: Unit, wish: ReportRequest) -> dict[str, object]:
+def sum_unit(unit: Unit, request: ReportRequest) -> dict[str, object]:
     return sum_source(
-        file_source(unit.path), wish, SharedProgress(DONE[0], unit.shares), unit.share, unit.shares
+        file_source(unit.path), request, SharedProgress(DONE[0], unit.shares), unit.share, unit.shares
     )
 
 
 def sum_source(
-    source: Source, wish: ReportRequest, progress: Progress, share: int = 0, shares: int = 1
+    source: Source, request: ReportRequest, progress: Progress, share: int = 0, shares: int = 1
 ) -> dict[str, object]:
     """The totals of one snapshot, or of a share of its keys."""
-    summary = Summary(wish.now_ms or int(time.time() * 1000), wish.separators, wish.largest)
-    measure_source(source, summary, progress, wish.selection.key_filter(share, shares), False, wish.server)
+    summary = Summary(request.now_ms or int(time.time() * 1000), request.separators, request.largest)
+    measure_source(
+        source, summary, progress, request.selection.key_filter(share, shares), False, request.server
+    )
     return summary.export()
 
 
@@ -92,21 +94,21 @@ def units_of(sources: Sequence[Source], jobs: int) -> Iterator[Unit]:
             yield Unit(source.path, share, shares)
 
 
-def summarize(sources: Sequence[Source], wish: ReportRequest, progress: Progress, jobs: int = 0) -> Report:
+def summarize(sources: Sequence[Source], request: ReportRequest, progress: Progress, jobs: int = 0) -> Report:
     """The report over all snapshots."""
-    report = Report(wish.largest, wish.separators)
+    report = Report(request.largest, request.separators)
     files = [source for source in sources if source.path]
     units = list(units_of(files, jobs or usable_cores()))
     if len(units) > 1 and jobs != 1:
-        add_in_parallel(report, units, sum(source.size_bytes for source in files), wish, progress, jobs)
+        add_in_parallel(report, units, sum(source.size_bytes for source in files), request, progress, jobs)
         sources = [source for source in sources if not source.path]
     for source in sources:
-        report.add(source.name, sum_source(source, wish, progress))
+        report.add(source.name, sum_source(source, request, progress))
     return report
 
 
 def add_in_parallel(
-    report: Report, units: list[Unit], total_bytes: int, wish: ReportRequest, progress: Progress, jobs: int
+    report: Report, units: list[Unit], total_bytes: int, request: ReportRequest, progress: Progress, jobs: int
 ) -> None:
     context = multiprocessing.get_context("fork")
     done = context.Value("q", 0)
@@ -115,7 +117,7 @@ def add_in_parallel(
     workers = min(jobs or usable_cores(), len(units))
     with ProcessPoolExecutor(workers, context, set_counter, (done,)) as pool:
         names: dict[Future[dict[str, object]], str] = {
-            pool.submit(sum_unit, unit, wish): unit.path for unit in units
+            pool.submit(sum_unit, unit, request): unit.path for unit in units
         }
         try:
             waiting = set(names)

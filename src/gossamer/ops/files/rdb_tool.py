@@ -119,43 +119,43 @@ class KeysOnlyHandler(RawValueHandler):
         skip_value(source, attributes.value_type, self.is_valkey_file)
 
 
-def write_text(sources: Sequence[Source], wish: TextRequest, output: Output, progress: Progress) -> None:
+def write_text(sources: Sequence[Source], request: TextRequest, output: Output, progress: Progress) -> None:
     """Write the keys of all snapshots in one of rdbtools' formats."""
-    if wish.command == "memory":
+    if request.command == "memory":
         table = MemoryTable(
-            output.write, lambda key: spelled_cell(key, wish.escape), wish.least_bytes, wish.largest
+            output.write, lambda key: spelled_cell(key, request.escape), request.least_bytes, request.largest
         )
         for source in sources:
-            measure_source(source, table, progress, wish.selection.key_filter(), True, wish.server)
+            measure_source(source, table, progress, request.selection.key_filter(), True, request.server)
         table.end()
         return
     write = output.write
     texts: dict[str, Callable[[], TextVisitor]] = {
-        "json": lambda: JsonText(write, wish.escape),
-        "diff": lambda: DiffText(write, wish.escape),
-        "justkeys": lambda: KeysText(write, wish.escape),
-        "justkeyvals": lambda: KeyValsText(write, wish.escape),
-        "protocol": lambda: ProtocolText(write, wish.escape, wish.expires, wish.later_s),
+        "json": lambda: JsonText(write, request.escape),
+        "diff": lambda: DiffText(write, request.escape),
+        "justkeys": lambda: KeysText(write, request.escape),
+        "justkeyvals": lambda: KeyValsText(write, request.escape),
+        "protocol": lambda: ProtocolText(write, request.escape, request.expires, request.later_s),
     }
-    text = texts[wish.command]()
+    text = texts[request.command]()
     extras = Extras()
     for source in sources:
         raw_handler: KeysOnlyHandler | ElementReader
-        if wish.command == "justkeys":
-            raw_handler = KeysOnlyHandler(text, wish.selection)
+        if request.command == "justkeys":
+            raw_handler = KeysOnlyHandler(text, request.selection)
         else:
-            raw_handler = ElementReader(text, wish.selection.key_filter())
+            raw_handler = ElementReader(text, request.selection.key_filter())
         head = Head(raw_handler)
         head.extras = extras
         read_source(source, raw_handler, head, progress)
     text.finish()
     if isinstance(text, ProtocolText):
-        write_extras(text, extras, wish)
+        write_extras(text, extras, request)
 
 
-def write_extras(text: ProtocolText, extras: Extras, wish: TextRequest) -> None:
+def write_extras(text: ProtocolText, extras: Extras, request: TextRequest) -> None:
     """Libraries and search indexes become commands too, unless only some keys are exported."""
-    is_whole = wish.selection == Selection()
+    is_whole = request.selection == Selection()
     for line in loss_lines(text.notes):
         print_error(f"note: {line}")
     losses = Losses()
@@ -169,14 +169,14 @@ def write_extras(text: ProtocolText, extras: Extras, wish: TextRequest) -> None:
         else:
             losses.add("function libraries", name)
     for line in loss_lines(losses):
-        if is_whole and not wish.allows_loss:
+        if is_whole and not request.allows_loss:
             raise ToolError(f"commands cannot carry {line} (--allow-loss accepts it)")
         print_error(f"left out: {line}")
 
 
 def report(
     sources: Sequence[Source],
-    wish: ReportRequest,
+    request: ReportRequest,
     sections: Sequence[str],
     as_json: bool,
     page: str,
@@ -184,7 +184,7 @@ def report(
     jobs: int,
 ) -> None:
     """Print the report. With `page`, write it as a web page."""
-    found = summarize(sources, wish, progress, jobs)
+    found = summarize(sources, request, progress, jobs)
     if page:
         from gossamer.ops.files.rdb_page import page_of
 
@@ -196,7 +196,7 @@ def report(
     if as_json:
         print(json.dumps(report_object(found), indent=1))
     else:
-        for line in report_lines(found, sections, wish.largest):
+        for line in report_lines(found, sections, request.largest):
             print_line(line)
         if page:
             print_line("")

@@ -57,7 +57,7 @@ class AlertEvaluator:
         self.primaries: dict[tuple[str, int], str] = {}  # shard -> its last primary that answered
         self.lags: dict[str, list[float]] = {}
         self.cuts: dict[str, Cut] = {}
-        self.told: list[Alert] = []  # events, which are shown for a while after they happened
+        self.events: list[Alert] = []  # events, which are shown for a while after they happened
         self.since: dict[tuple[str, str], float] = {}
         self.offsets: dict[str, float] = {}
         self.rejected: dict[str, float] = {}
@@ -79,8 +79,8 @@ class AlertEvaluator:
         keys = {(alert.kind, alert.where) for alert in alerts}
         self.since = {key: self.since.get(key, sample.at) for key in keys}
         alerts = [replace(alert, since=self.since[alert.kind, alert.where]) for alert in alerts]
-        self.told = [alert for alert in self.told if sample.at - alert.since < REMEMBER_S]
-        return sorted(alerts + self.told, key=lambda alert: SEVERITIES.index(alert.severity))
+        self.events = [alert for alert in self.events if sample.at - alert.since < REMEMBER_S]
+        return sorted(alerts + self.events, key=lambda alert: SEVERITIES.index(alert.severity))
 
     def down(self, node: NodeSample, kind: str) -> Alert:
         if node.problem.startswith(LOGIN_REFUSED):
@@ -129,7 +129,7 @@ class AlertEvaluator:
             if node.role == PRIMARY:
                 former = self.primaries.get(shard)
                 if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:
-                    self.told.append(
+                    self.events.append(
                         Alert(
                             NOTICE,
                             "failover",
@@ -217,7 +217,7 @@ class AlertEvaluator:
             sample.at,
         )  # fmt: skip
         if is_linked:
-            self.told.append(alert)
+            self.events.append(alert)
             return []
         return [alert]
 

@@ -199,8 +199,8 @@ def key_of(node: DiscoveredNode) -> str:
 
 def role_in(answer: Answer | None, otherwise: str) -> str:
     """The role that the server itself reports; without an answer, `otherwise`."""
-    said = answer.fields.get("role", "") if answer is not None else ""
-    return {"master": PRIMARY, "slave": REPLICA}.get(said, otherwise)
+    reported_role = answer.fields.get("role", "") if answer is not None else ""
+    return {"master": PRIMARY, "slave": REPLICA}.get(reported_role, otherwise)
 
 
 def related(fields: dict[str, str]) -> list[Address]:

@@ -30,7 +30,7 @@ PAUSE_EVERY: Final = 100  # SCAN requests
 REPORT_EVERY: Final = 1_000_000  # keys
 HOT_KEYS: Final = 16
 
-Say = Callable[[str], None]
+PrintLine = Callable[[str], None]
 
 
 @dataclass
@@ -86,7 +86,11 @@ def sizes_of(
 
 
 def biggest_keys(
-    connection: Connection, print_line: Say, pattern: bytes = b"", interval_s: float = 0.0, samples: int = -1
+    connection: Connection,
+    print_line: PrintLine,
+    pattern: bytes = b"",
+    interval_s: float = 0.0,
+    samples: int = -1,
 ) -> None:
     """Print each key that is the biggest of its type so far, and totals at the end."""
     print_line(INTRODUCTION.format(what="biggest"))
@@ -120,7 +124,9 @@ def unit_of(kind: str, samples: int) -> str:
     return "bytes" if samples >= 0 else SIZES[kind][1] if kind in SIZES else "?"
 
 
-def report_sums(print_line: Say, seen: dict[str, Sums], sampled: int, key_bytes: int, samples: int) -> None:
+def report_sums(
+    print_line: PrintLine, seen: dict[str, Sums], sampled: int, key_bytes: int, samples: int
+) -> None:
     print_line(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
     print_line(f"Total key length in bytes is {key_bytes} (avg len {key_bytes / max(1, sampled):.2f})\n")
     for kind, sums in seen.items():
@@ -138,7 +144,7 @@ def report_sums(print_line: Say, seen: dict[str, Sums], sampled: int, key_bytes:
 
 
 def hottest_keys(
-    connection: Connection, print_line: Say, pattern: bytes = b"", interval_s: float = 0.0
+    connection: Connection, print_line: PrintLine, pattern: bytes = b"", interval_s: float = 0.0
 ) -> int:
     """Print the most frequently used keys. Needs an LFU policy. Returns the exit status."""
     print_line(INTRODUCTION.format(what="hot"))

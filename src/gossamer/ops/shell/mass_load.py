@@ -83,7 +83,7 @@ def load(connection: Connection, timeout_s: float) -> int:
     poller = select.poll()
     pending = memoryview(b"")
     at_end = False
-    heard = time.monotonic()
+    last_reply_s = time.monotonic()
     while not counter.is_complete:
         if not pending and not at_end:
             data = next(chunks, b"")
@@ -91,7 +91,7 @@ def load(connection: Connection, timeout_s: float) -> int:
                 at_end = True
                 data = b"\r\n" + encode(["ECHO", mark])
                 print("All data transferred. Waiting for the last reply...", flush=True)
-                heard = time.monotonic()
+                last_reply_s = time.monotonic()
             pending = memoryview(data)
         poller.register(sock, select.POLLIN | (select.POLLOUT if pending else 0))
         poller.poll(1000)
@@ -108,12 +108,12 @@ def load(connection: Connection, timeout_s: float) -> int:
                 print("Error reading from the server: Server closed the connection", file=sys.stderr)
                 return 1
             counter.feed(data)
-            heard = time.monotonic()
+            last_reply_s = time.monotonic()
         except OSError as error:
             if type(error).__name__ not in NOT_READY:
                 print(f"Error reading from the server: {reason_of(error)}", file=sys.stderr)
                 return 1
-        if at_end and timeout_s and time.monotonic() - heard > timeout_s:
+        if at_end and timeout_s and time.monotonic() - last_reply_s > timeout_s:
             print(f"No replies for {timeout_s:g} seconds: exiting.", file=sys.stderr)
             counter.errors += 1
             break

@@ -133,7 +133,7 @@ class ServerShardGroup(ShardGroup):
     def set_restoring(self, is_restoring: bool) -> None:
         if is_restoring != self.core.is_restoring:
             self.core.is_restoring = is_restoring
-            self.core.look_at_state = True
+            self.core.state_check_due = True
             self.restore_by_ms = self.core.now_ms + self.core.state.settings.node_timeout_ms * GOSSIP_TIMEOUTS
 
     def begin_term(self) -> None:

@@ -442,7 +442,7 @@ class ClusterNode:
                 export.settle()
         self.group.before_flush()
         core = self.machine.core
-        if core.look_at_state or (core.unsaved and not core.save_failed):
+        if core.state_check_due or (core.unsaved and not core.save_failed):
             self.bus.wake()
 
     def hand_over(self) -> bool:

@@ -10,7 +10,7 @@ from gossamer.cluster.gossip import is_name
 from gossamer.cluster.nodes import BUS_PORT_DISTANCE, State
 from gossamer.cluster.quorum import name_voters
 from gossamer.cluster.routing import ENDPOINT_HOSTNAME, ENDPOINT_IP, ENDPOINT_UNKNOWN, Router
-from gossamer.cluster.wire import NO_FAILOVER, TAKES_LIGHT
+from gossamer.cluster.wire import NO_FAILOVER, SUPPORTS_LIGHT
 from gossamer.config.config import Config
 from gossamer.server.log import LEVELS
 
@@ -59,7 +59,7 @@ def apply_settings(config: Config, router: Router) -> None:
     router.bus_is_encrypted = config.settings.tls_cluster
     router.usage.switch(config.settings.cluster_slot_stats_enabled)
     announce(config, state)
-    router.core.look_at_state = True
+    router.core.state_check_due = True
 
 
 def announce(config: Config, state: State) -> None:
@@ -77,7 +77,7 @@ def announce(config: Config, state: State) -> None:
     if config.compat.since_72:
         myself.human_name = config.settings.cluster_announce_human_nodename
     if config.compat.announces_client_ips:
-        myself.flags |= TAKES_LIGHT
+        myself.flags |= SUPPORTS_LIGHT
         myself.client_ipv4 = config.settings.cluster_announce_client_ipv4
         myself.client_ipv6 = config.settings.cluster_announce_client_ipv6
     myself.client_port = config.settings.cluster_announce_client_port

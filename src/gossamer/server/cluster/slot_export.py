@@ -169,7 +169,7 @@ class SlotExport(OutgoingHandler):
         try:
             argv = parser.next()
             while argv is not None:
-                jobs.on_word(self.job, argv[2].lower() if len(argv) > 2 else b"")
+                jobs.on_target_subcommand(self.job, argv[2].lower() if len(argv) > 2 else b"")
                 argv = parser.next()
         except ProtocolError as error:
             jobs.fail(self.job, b"The target sent no request: " + str(error).encode())
