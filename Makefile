@@ -31,7 +31,7 @@ SEQUENCES ?= 300
 SEEDS ?= 5000
 ARGS ?=
 
-SOURCES := $(shell find src -name '*.py' -o -name '*.c' -o -name '*.h' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -name py.typed) setup.py pyproject.toml
+SOURCES := $(shell find src buildtools -name '*.py' -o -name '*.c' -o -name '*.h' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -name py.typed) setup.py pyproject.toml
 # Another choice of mode or compiler flags is another install.
 WANTED := $(STAMPS)/wanted-$(shell echo '$(GOSSAMER_COMPILE) $(GOSSAMER_CFLAGS) $(CC)' | cksum | cut -d' ' -f1)
 
@@ -48,13 +48,24 @@ $(WANTED): | $(STAMPS)/venv
 	@rm -f $(STAMPS)/wanted-* && touch $@
 
 $(STAMPS)/build-tools: pyproject.toml | $(STAMPS)/venv
-	@echo "gossamer: installing the build tools and the run-time libraries into $(VENV)"
-	@$(BIN)/python tools/requirements.py --wheels build runtime ops regex testing search hnsw > $(STAMPS)/requirements.txt
+	@echo "gossamer: installing the build tools into $(VENV)"
+	@$(BIN)/python tools/requirements.py build > $(STAMPS)/requirements-build.txt
+	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-build.txt
+	@touch $@
+
+$(STAMPS)/libraries: $(STAMPS)/build-tools
+	@echo "gossamer: installing the run-time libraries into $(VENV)"
+	@$(BIN)/python tools/requirements.py --wheels runtime ops regex testing search hnsw > $(STAMPS)/requirements.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements.txt
 	@touch $@
 
-$(STAMPS)/installed: $(SOURCES) LICENSE README.md $(WANTED) $(STAMPS)/build-tools
+.PHONY: wheel
+wheel: $(STAMPS)/build-tools
 	@rm -rf build/wheel && $(BIN)/python tools/build_wheel.py build/wheel
+
+# mypyc uses one core, so the libraries are installed meanwhile.
+$(STAMPS)/installed: $(SOURCES) LICENSE README.md $(WANTED) $(STAMPS)/build-tools
+	@$(MAKE) --silent $(if $(filter -j%,$(MAKEFLAGS)),,-j2) wheel $(STAMPS)/libraries
 	@$(BIN)/python -m pip install --quiet --no-deps --force-reinstall --no-index build/wheel/*.whl
 	@touch $@
 	@$(BIN)/python -c 'import gossamer; from gossamer.base import build; \
@@ -88,17 +99,18 @@ down: ## stop what `make up` started
 	@if [ -d $(DATA)/cluster ]; then $(BIN)/gossamer cluster down --dir $(DATA)/cluster; fi
 	@tools/down $(PORT) $(DATA)
 
-test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/build-tools,$(STAMPS)/installed) $(STAMPS)/test-tools ## run the suite; MODE=interpreted runs the sources, TESTS=... ARGS=... narrow it
+test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/libraries,$(STAMPS)/installed) $(STAMPS)/test-tools ## run the suite; MODE=interpreted runs the sources, TESTS=... ARGS=... narrow it
 	@env GOSSAMER_TEST_MODE=$(MODE) $(if $(filter interpreted,$(MODE)),PYTHONPATH=$(CURDIR)/src) \
 		$(BIN)/python -m pytest -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
 
-check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict types, layering, mypyc pitfalls
+check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict types, layering, mypyc pitfalls, C warnings
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer
+	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer buildtools
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-darwin --platform darwin src/gossamer
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-win32 --platform win32 --follow-imports silent \
 		src/gossamer/testing src/gossamer/fakeredis src/gossamer/server/process/file_lock.py
+	$(BIN)/python -m buildtools.check_c
 	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py
 
 format: $(STAMPS)/test-tools ## let ruff format everything and fix what it can
@@ -116,7 +128,7 @@ peers: $(STAMPS)/venv ## install the Redis and Valkey releases, two S3 servers a
 clean: ## remove what was built; .venv and data stay
 	rm -rf build dist .pytest_cache .ruff_cache .mypy_cache .hypothesis src/*.egg-info
 	rm -f $(STAMPS)/installed
-	find src tests tools -name __pycache__ -type d -prune -exec rm -rf {} +
+	find src tests tools buildtools -name __pycache__ -type d -prune -exec rm -rf {} +
 
 distclean: clean ## remove .venv too
 	rm -rf $(VENV)
@@ -264,7 +276,7 @@ versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valk
 lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every dependency, and use each once
 	@$(BIN)/python tools/try_lower_bounds.py
 
-asan: $(STAMPS)/build-tools $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
+asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
 	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
 
 screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor in docs/images; needs chromium, redis-server, valkey-server

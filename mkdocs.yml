@@ -57,6 +57,8 @@ nav:
       - Adding a command or release: design/commands.md
       - Adding a value type: design/value-types.md
       - Compiled code: design/conventions.md
+      - The build: design/build.md
+      - Borrowed internals: design/internals.md
       - Persistence: design/persistence.md
       - Replication: design/replication.md
       - Quorum durability: design/quorum.md

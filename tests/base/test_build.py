@@ -16,15 +16,20 @@ def source_of(module: str) -> Path:
 
 
 def is_hot(module: str) -> bool:
-    return any(module.startswith(name.removesuffix("*")) for name in build.HOT_MODULES)
+    return any(
+        module == name or (name.endswith("*") and module.startswith(name[:-1])) for name in build.HOT_MODULES
+    )
+
+
+def exists(name: str) -> bool:
+    if name.endswith(".*"):
+        return any(source_of(name.removesuffix(".*")).glob("*.py"))
+    return source_of(name).with_suffix(".py").is_file()
 
 
 @pytest.mark.parametrize("name", build.HOT_MODULES)
 def test_a_hot_module_or_package_exists(name: str) -> None:
-    if name.endswith(".*"):
-        assert list(source_of(name.removesuffix(".*")).glob("*.py"))
-    else:
-        assert source_of(name).with_suffix(".py").is_file()
+    assert exists(name)
 
 
 @pytest.mark.parametrize("name", build.COLD_MODULES)
@@ -36,9 +41,14 @@ def test_a_module_left_out_exists_and_would_be_hot_otherwise(name: str) -> None:
 def test_what_is_optimised_in_full_is_compiled() -> None:
     for name in build.FAST_MODULES:
         assert is_hot(name), name
-        stem = name.rpartition(".")[2]
-        assert stem == "*" or source_of(name).with_suffix(".py").is_file(), name
+        assert exists(name), name
         assert name not in build.COLD_MODULES
+
+
+def test_letter_case_is_not_compiled() -> None:
+    """mypyc's str.lower() gives other results than Python's."""
+    assert source_of("gossamer.modules.search.casing").with_suffix(".py").is_file()
+    assert not is_hot("gossamer.modules.search.casing")
 
 
 def test_the_source_tree_has_no_compiled_module() -> None:
@@ -68,8 +78,9 @@ def classes_of_the_package() -> dict[str, tuple[ast.ClassDef, list[str]]]:
 def test_a_compiled_class_with_interpreted_subclasses_allows_them() -> None:
     """Nothing but a compiled run would notice: Python refuses to make such an object there."""
     classes = classes_of_the_package()
+    modules = {name: name.rpartition(".")[0] for name in classes}
     compiled = {
-        name for name in classes if is_hot(name) and name.rpartition(".")[0] not in build.COLD_MODULES
+        name for name, module in modules.items() if is_hot(module) and module not in build.COLD_MODULES
     }
     refused = [
         f"{name} extends {base}"

@@ -20,7 +20,7 @@ from typing import Final, TypedDict
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 OUTPUT: Final = ROOT / "build" / "proof"
-PRODUCT: Final = ("src", "setup.py", "pyproject.toml", "Makefile", "tests", "deploy")
+PRODUCT: Final = ("src", "setup.py", "buildtools", "pyproject.toml", "Makefile", "tests", "deploy")
 CAMPAIGNS: Final = {
     "fuzz": "damaged requests",
     "packets": "damaged packets on the bus",

@@ -72,24 +72,36 @@ HOT_MODULES: Final = (
     "gossamer.modules.timeseries.writes",
 )
 
-# Modules of those packages that stay interpreted: they run only at startup or for an administrator, and are mostly
-# literals, which are slow to compile and gain nothing.
+# Modules of those packages that stay interpreted: they run at start-up, for an administrator, or for
+# interpreted callers only. A module that is the first to import many compiled ones does not belong here: an
+# interpreted import of each costs a dlopen().
 COLD_MODULES: Final = (
     "gossamer.base.intrinsics",  # compiled callers use intrinsics.h
-    "gossamer.engine.observation.command_docs",
     "gossamer.config.checks",
     "gossamer.config.directives",
-    "gossamer.config.keywords",
-    "gossamer.server.embedded_directory",
+    "gossamer.config.file",
     "gossamer.config.hints",
     "gossamer.config.ignored",
+    "gossamer.config.keywords",
+    "gossamer.engine.access.commands",
+    "gossamer.engine.debug.structures",
+    "gossamer.engine.observation.command_docs",
+    "gossamer.engine.observation.latency_commands",
+    "gossamer.engine.observation.log_commands",
     "gossamer.modules.json.declarations",
     "gossamer.modules.json.library",
+    "gossamer.server.embedded_directory",
+    "gossamer.server.network.certificates",
     "gossamer.server.process.crash_report",
     "gossamer.server.process.file_lock",
     "gossamer.server.process.huge_pages",
     "gossamer.server.process.start_code",
     "gossamer.server.process.title",
+    "gossamer.server.script_debugging",
+    "gossamer.server.sentinel.backend",
+    "gossamer.server.sentinel.commands",
+    "gossamer.server.sentinel.names",
+    "gossamer.server.sentinel.scripts",
 )
 
 # The modules on a busy server's command path, compiled with full optimization. The others are optimized less,
@@ -139,6 +151,7 @@ FAST_MODULES: Final = (
     "gossamer.engine.scripts.lua",
     "gossamer.engine.clients.pubsub",
     "gossamer.engine.dispatch.request_flags",
+    "gossamer.engine.reply_hold",
     "gossamer.engine.scripts.run",
     "gossamer.engine.scripts.script_commands",
     "gossamer.engine.scripts.scripting",

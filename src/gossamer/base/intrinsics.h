@@ -41,6 +41,12 @@ INTRINSIC int is_outside(int64_t size, int64_t at, int64_t length) {
     return 1;
 }
 
+/* A bytes object's cached hash, -1 until it is computed. CPython deprecates the field but has no other access to it. */
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+INTRINSIC Py_hash_t *cached_hash(PyObject *data) { return &((PyBytesObject *)data)->ob_shash; }
+#pragma GCC diagnostic pop
+
 INTRINSIC void put_number(char *to, int64_t width, uint64_t value) {
     if (PY_LITTLE_ENDIAN && __builtin_constant_p(width)) memcpy(to, &value, width);
     else for (; width > 0; width--, value >>= 8) *to++ = (char)value;
@@ -82,7 +88,7 @@ INTRINSIC int64_t intrinsic_find_byte(PyObject *data, int64_t byte) {
 }
 
 INTRINSIC int64_t intrinsic_hash_of(PyObject *data) {
-    Py_hash_t known = ((PyBytesObject *)data)->ob_shash;
+    Py_hash_t known = *cached_hash(data);
     return known != -1 ? known : PyBytes_Type.tp_hash(data);
 }
 
@@ -154,7 +160,7 @@ static inline PyObject *new_in_heap(Py_ssize_t size) {
     if (unlikely(!(type.tp_flags & Py_TPFLAGS_READY)) && PyType_Ready(&type) < 0) return NULL;
     PyBytesObject *result = PyMem_RawMalloc(whole);
     if (result == NULL) return PyErr_NoMemory();
-    result->ob_shash = -1;
+    *cached_hash((PyObject *)result) = -1;
     result->ob_sval[size] = 0;
     return (PyObject *)PyObject_InitVar((PyVarObject *)result, &type, size);
 }
@@ -192,7 +198,7 @@ INTRINSIC char splice_view(PyObject *items, int64_t index, int64_t start, int64_
     if (piece.size == end - start && Py_REFCNT(item) == 1 && PyBytes_Check(item)) {
         if (is_outside(Py_SIZE(item), start, piece.size)) return 2;
         memmove(PyBytes_AS_STRING(item) + start, piece.at, piece.size);
-        ((PyBytesObject *)item)->ob_shash = -1;
+        *cached_hash(item) = -1;
         return 1;
     }
     item = join_around(view_of(item), start, end, piece, 1);

@@ -1,6 +1,6 @@
 """Operations on memory and sockets that compiled Python cannot express.
 
-The body of each function here is its definition, and is what runs in interpreted mode. In compiled modules setup.py
+The body of each function here is its definition, and is what runs in interpreted mode. In compiled modules the build
 replaces each call by the function of the same name in intrinsics.h. None of them knows a format or makes a decision.
 
 Rules for callers: pass arguments by position, and never let one modify a container that an earlier argument was

@@ -17,7 +17,17 @@ from support.servers import wait_until
 SCRIPTS = Path(__file__).parent / "node"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "gossamer" / "kubernetes"
 ENVIRONMENT = os.environ | {"W": str(CACHE), "PROJECT": str(PROJECT), "PYTHON": sys.executable}
-CONTEXT = ("LICENSE", "README.md", "pyproject.toml", "setup.py", ".dockerignore", "src", "deploy")
+CONTEXT = (
+    "LICENSE",
+    "MANIFEST.in",
+    "README.md",
+    "pyproject.toml",
+    "setup.py",
+    "buildtools",
+    ".dockerignore",
+    "src",
+    "deploy",
+)
 S3 = {
     "AWS_ENDPOINT_URL": "http://10.200.0.1:8333",
     "AWS_ACCESS_KEY_ID": "test",

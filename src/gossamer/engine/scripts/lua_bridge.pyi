@@ -1,4 +1,4 @@
-"""lua_bridge.c, which setup.py builds with the compiled modules."""
+"""lua_bridge.c, which is built with the compiled modules."""
 
 from collections.abc import Callable
 from typing import Any

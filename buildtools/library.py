@@ -1,0 +1,196 @@
+"""Compiles and links: one shared library with all hot modules, a small loader for each, and the Lua bridge.
+
+Owns the compiler's flags and the cache under build/compiled. Each step runs only if its inputs have changed.
+"""
+
+import os
+import platform
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import time
+from collections.abc import Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
+from pathlib import Path
+
+from buildtools.cache import build_if_stale, digest
+from buildtools.inputs import collect_inputs
+from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SOURCES, modules_named, source_of
+from buildtools.toolchain import CORES, compiler_command, compiler_error, linker_command, python_flags, run
+from buildtools.translation import GROUP, LIBRARY, Translation, translate, translation_key
+from buildtools.units import make_units
+
+CACHE = ROOT / "build" / "compiled" / f"{sys.implementation.cache_tag}-{platform.machine()}"
+
+QUICK = os.environ.get("GOSSAMER_COMPILE") == "quick"
+# Everything sits in one library: calls between modules need no indirection that lets others replace them.
+# Calls into CPython go there without a jump in between. Warnings are for buildtools/check_c.py.
+COMMON_FLAGS = ["-g0", "-w", "-fvisibility=hidden", "-fno-plt", "-fno-lto"]
+# What the time of a build buys: with -O2 and no inlining across modules, of which a command crosses ten, GET, SET and
+# INCR take about 3 % more instructions, LPUSH and ZADD under 1 %, LRANGE 16 %. The rest, which is larger, takes -Og.
+FAST_FLAGS = ["-O0"] if QUICK else ["-O3"]
+LINK_TIME_FLAGS = [] if QUICK else [f"-flto={CORES}"]
+OTHER_FLAGS = ["-O0"] if QUICK else ["-Og"]
+BRIDGE_FLAGS = ["-O0"] if QUICK else ["-O2"]
+# GCC can finish link-time optimization in an object file, which stays valid while only other modules change.
+PARTIAL_LINK_FLAGS = ["-r", "-nostdlib", "-flinker-output=nolto-rel"]
+
+
+def print_line(line: str) -> None:
+    print(f"gossamer: {line}", file=sys.stderr, flush=True)
+
+
+def bridge_sources() -> list[Path]:
+    source = source_of(LUA_BRIDGE).with_suffix(".c")
+    return [source, *sorted(source.parent.glob("*.h"))]
+
+
+class CompiledModules:
+    def __init__(self, modules: list[str]) -> None:
+        self.modules = modules
+        self.translation_dir = CACHE / "translation"
+        self.object_dir = CACHE / "objects"
+        self.output_dir = CACHE / "modules"
+        self.intrinsics = source_of(INTRINSICS).with_suffix(".h").read_text(encoding="utf-8")
+        self.added_flags = shlex.split(os.environ.get("GOSSAMER_CFLAGS", ""))
+        # The analyses behind warnings take time even when -w hides the warnings.
+        self.python_flags = [flag for flag in python_flags() if flag != "-Wall"]
+        self.link_time_flags = [] if compiler_error(LINK_TIME_FLAGS) else LINK_TIME_FLAGS
+        version = subprocess.run([*compiler_command(), "--version"], capture_output=True, check=True).stdout
+        self.toolchain = digest(
+            version, *compiler_command(), *linker_command(), *self.added_flags, sys.version
+        )
+        self.compiled_files: list[str] = []
+
+    def build(self) -> Path:
+        """Leaves the compiled modules in the returned directory, laid out as they are to be installed."""
+        started = time.monotonic()
+        inputs = collect_inputs(SOURCES, self.modules)
+        translated = translation_key(inputs, self.modules, self.translation_dir)
+        fast = modules_named("FAST_MODULES")
+
+        def run_mypyc() -> None:
+            print_line(f"translating {len(self.modules)} hot modules to C (mypyc)")
+            translate(inputs, self.modules, self.translation_dir)
+
+        def run_steps() -> None:
+            build_if_stale(self.translation_dir, translated, run_mypyc)
+            print_line(f"compiling C on {CORES} cores ({time.monotonic() - started:.0f} s so far)")
+            shutil.rmtree(self.output_dir, ignore_errors=True)
+            self.compile_all(Translation.load(self.translation_dir), fast)
+            print_line(f"compiled {len(self.compiled_files)} C files in {time.monotonic() - started:.0f} s")
+
+        files = [
+            path.read_bytes() for path in (*bridge_sources(), *sorted(Path(__file__).parent.glob("*.py")))
+        ]
+        settings = [self.toolchain, *self.python_flags, *FAST_FLAGS, *sorted(fast)]
+        if not build_if_stale(
+            self.output_dir, digest(translated, self.intrinsics, *files, *settings), run_steps
+        ):
+            print_line(f"{len(self.modules)} hot modules unchanged, taken from the build cache")
+        return self.output_dir
+
+    def compile_all(self, translation: Translation, fast: set[str]) -> None:
+        c_dir = self.translation_dir / "c"
+        includes = [f"-I{directory}" for directory in sorted(translation.include_dirs)]
+        fast_flags = [*FAST_FLAGS, *self.link_time_flags, *includes]
+        # mypyc's run-time library and its headers change only with its version.
+        headers = digest(
+            *[path.read_bytes() for path in sorted(self.translation_dir.glob("runtime/**/*.[ch]"))]
+        )
+        runtime = [Path(path) for path in translation.sources if not Path(path).name.startswith("__native_")]
+        with ThreadPoolExecutor(CORES) as pool:
+            fast_jobs = [pool.submit(self.compile, "runtime", read_all(runtime), fast_flags, headers)]
+            other_units = []
+            for unit in make_units(c_dir, GROUP, self.modules, fast, self.intrinsics):
+                if unit.fast:
+                    fast_jobs.append(pool.submit(self.compile, unit.name, unit.text, fast_flags, headers))
+                else:
+                    other_units.append(unit)
+            optimized = pool.submit(self.optimize_together, fast_jobs)
+            # The largest first, so that no core waits for the other's last one.
+            other_jobs = [
+                pool.submit(self.compile, unit.name, unit.text, [*OTHER_FLAGS, *includes], headers)
+                for unit in sorted(other_units, key=lambda unit: -len(unit.text))
+            ]
+            packages = sorted({module.rpartition(".")[0] for module in translation.loaders})
+            small_jobs = [
+                pool.submit(self.build_loaders, package, translation.loaders) for package in packages
+            ]
+            small_jobs.append(pool.submit(self.build_bridge))
+            report_progress([*fast_jobs, *other_jobs])
+            objects = [*optimized.result(), *(job.result() for job in other_jobs)]
+            self.link(objects, LIBRARY, self.link_time_flags)
+            for job in small_jobs:
+                job.result()
+
+    def compile(self, name: str, text: str, flags: list[str], headers: str = "") -> Path:
+        """`headers` must change whenever a file does that the text includes, other than Python's and the system's."""
+        source = self.object_dir / f"{name}.c"
+        target = source.with_suffix(".o")
+        flags = [*self.python_flags, *COMMON_FLAGS, *flags, *self.added_flags]
+
+        def run_compiler() -> None:
+            source.write_text(text, encoding="utf-8")
+            run([*compiler_command(), *flags, "-c", str(source), "-o", str(target)])
+            self.compiled_files.append(name)
+
+        build_if_stale(target, digest(self.toolchain, headers, text, *flags), run_compiler)
+        return target
+
+    def optimize_together(self, jobs: list[Future[Path]]) -> list[Path]:
+        """Link-time optimization of the fast units. Where it cannot be done apart, the final link does it."""
+        objects = [job.result() for job in jobs]
+        flags = [*self.link_time_flags, *PARTIAL_LINK_FLAGS, *self.added_flags]
+        if not self.link_time_flags or compiler_error(flags, compiler_command()):
+            return objects
+        target = self.object_dir / "fast.o"
+        command = [*compiler_command(), *flags, "-fPIC", *map(str, objects), "-o", str(target)]
+        key = digest(self.toolchain, *command, *[path.read_bytes() for path in objects])
+        build_if_stale(target, key, lambda: run(command))
+        return [target]
+
+    def build_loaders(self, package: str, loaders: dict[str, str]) -> None:
+        """The module that Python finds for `package.stem` only has to offer PyInit_stem: a package shares one file."""
+        members = [module for module in loaders if module.rpartition(".")[0] == package]
+        # Each file also defines the function of a package's __init__, which none of them is.
+        text = "".join(
+            f"#define PyInit___init__ PyInit___init___{module.rpartition('.')[2]}\n"
+            f"{read_all([Path(loaders[module])])}#undef PyInit___init__\n"
+            for module in members
+        )
+        first = self.link([self.compile(f"loaders_{package}", text, ["-Os"])], members[0])
+        for module in members[1:]:
+            shutil.copyfile(first, self.output_path(module))
+
+    def build_bridge(self) -> None:
+        source, *headers = bridge_sources()
+        flags = [*BRIDGE_FLAGS, f"-I{source.parent}"]
+        target = self.compile(source.stem, read_all([source]), flags, digest(read_all(headers)))
+        # Where the C library is old, its timers stand in a library of their own.
+        self.link([target], LUA_BRIDGE, ["-Wl,--no-as-needed", "-lrt"] if sys.platform == "linux" else [])
+
+    def output_path(self, module: str) -> Path:
+        target = self.output_dir.joinpath(*module.split("."))
+        return target.with_name(target.name + str(sysconfig.get_config_var("EXT_SUFFIX")))
+
+    def link(self, objects: list[Path], module: str, flags: Sequence[str] = ()) -> Path:
+        target = self.output_path(module)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        run([*linker_command(), *flags, *self.added_flags, *map(str, objects), "-o", str(target)])
+        return target
+
+
+def read_all(paths: list[Path]) -> str:
+    return "".join(path.read_text(encoding="utf-8") + "\n" for path in paths)
+
+
+def report_progress(jobs: list[Future[Path]]) -> None:
+    """Returns when all are done, and prints every ten seconds how many are."""
+    printed = time.monotonic()
+    for done, _ in enumerate(as_completed(jobs), 1):
+        if time.monotonic() - printed > 10:
+            printed = time.monotonic()
+            print_line(f"  {done} of {len(jobs)} parts compiled")

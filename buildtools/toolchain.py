@@ -1,0 +1,74 @@
+"""The C compiler and linker of this machine: their commands, and whether they can build an extension."""
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from pathlib import Path
+
+CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+
+
+def compiler_command() -> list[str]:
+    return shlex.split(os.environ.get("CC") or str(sysconfig.get_config_var("CC") or "cc"))
+
+
+def for_architectures(words: list[str]) -> list[str]:
+    """On macOS, ARCHFLAGS (set by cibuildwheel) replaces the `-arch NAME` pairs that Python was built with."""
+    if sys.platform != "darwin" or "ARCHFLAGS" not in os.environ:
+        return words
+    kept = [word for before, word in zip(["", *words], words, strict=False) if "-arch" not in (before, word)]
+    return kept + shlex.split(os.environ["ARCHFLAGS"])
+
+
+def linker_command() -> list[str]:
+    linker = shlex.split(str(sysconfig.get_config_var("LDSHARED") or "cc -shared"))
+    return for_architectures(compiler_command() + linker[1:] if "CC" in os.environ else linker)
+
+
+def python_flags() -> list[str]:
+    """What a C file that includes Python.h needs."""
+    words = f"{sysconfig.get_config_var('CFLAGS') or ''} {sysconfig.get_config_var('CCSHARED') or ''}"
+    paths = sysconfig.get_paths()
+    include_dirs = dict.fromkeys([paths["include"], paths["platinclude"]])
+    return for_architectures(shlex.split(words)) + [f"-I{directory}" for directory in include_dirs]
+
+
+def reason_not_to_compile() -> str | None:
+    """None if C extensions can be built here; otherwise what is missing, for a person to read."""
+    if os.environ.get("GOSSAMER_COMPILE") == "0":
+        return "GOSSAMER_COMPILE=0 asks for it"
+    if sys.implementation.name != "cpython":
+        return f"mypyc compiles for CPython only, and this is {sys.implementation.name}"
+    if os.name != "posix":
+        return "the compiled build supports POSIX systems only"
+    compiler = compiler_command()
+    if shutil.which(compiler[0]) is None:
+        return f"no C compiler found ({compiler[0]}; on Debian: apt-get install gcc)"
+    if not Path(sysconfig.get_paths()["include"], "Python.h").exists():
+        return "Python's C headers are missing (on Debian: apt-get install python3-dev)"
+    error = compiler_error([])
+    return f"the C compiler cannot build a Python extension ({error})" if error else None
+
+
+def compiler_error(flags: list[str], linker: list[str] | None = None) -> str | None:
+    """The compiler's last error line for an empty extension built with these flags; None if that succeeds."""
+    with tempfile.TemporaryDirectory() as directory:
+        probe = Path(directory, "probe.c")
+        probe.write_text("#include <Python.h>\nPyMODINIT_FUNC PyInit_probe(void) { return NULL; }\n")
+        output = ["-o", str(probe.with_suffix(".so"))]
+        command = [*(linker or linker_command()), *python_flags(), *flags, str(probe), *output]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        if result.returncode == 0:
+            return None
+        lines = (result.stderr or result.stdout).strip().splitlines()
+        return lines[-1] if lines else f"exit status {result.returncode}"
+
+
+def run(command: list[str]) -> None:
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        raise SystemExit(f"{shlex.join(command)}\n{result.stdout}{result.stderr}")

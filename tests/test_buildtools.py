@@ -1,0 +1,157 @@
+"""The build translates and compiles again only what an edit can have changed, and its rewrites match mypyc's output."""
+
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from buildtools import check_c
+from buildtools.cache import build_if_stale
+from buildtools.inputs import TYPED_LIBRARIES, collect_inputs
+from buildtools.sources import ROOT, SOURCES, hot_modules
+from buildtools.toolchain import reason_not_to_compile
+from buildtools.units import make_units
+
+pytestmark = pytest.mark.sources
+
+COMPILED = ["app.core.store", "app.front.commands"]
+FILES = {
+    "app/__init__.py": "from app.tools import report\n",
+    "app/tools.py": "def report() -> int:\n    return 1\n",
+    "app/settings.py": '''
+"""Settings."""
+from typing import Final
+LIMIT: Final = 10
+class Settings:
+    def __init__(self) -> None:
+        self.size = 1
+def default_size() -> int:
+    return 2  # comment
+''',
+    "app/core/__init__.py": "",
+    "app/core/store.py": """
+from app.settings import default_size
+class Store:
+    def __init__(self) -> None:
+        self.name = "store"
+    def size(self) -> int:
+        return default_size()
+""",
+    "app/front/__init__.py": "",
+    "app/front/commands.py": """
+from app.core.store import Store
+def get(store: Store) -> str:
+    return "value of " + store.name
+def register() -> object:
+    return get
+""",
+}
+TRANSLATE = """
+import sys
+from pathlib import Path
+from buildtools.inputs import collect_inputs
+from buildtools.translation import translate
+translate(collect_inputs(Path(sys.argv[1]), sys.argv[3:]), sys.argv[3:], Path(sys.argv[2]))
+"""
+
+
+def write_project(directory: Path, file: str = "", old: str = "", new: str = "") -> Path:
+    assert old in FILES.get(file, "")
+    for name, text in FILES.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text.replace(old, new) if name == file else text)
+    return directory
+
+
+def units_of(directory: Path, *edit: str) -> dict[str, str]:
+    sources, output = write_project(directory / "sources", *edit), directory / "translation"
+    subprocess.run([sys.executable, "-c", TRANSLATE, sources, output, *COMPILED], cwd=ROOT, check=True)
+    return {
+        unit.name: unit.text for unit in make_units(output / "c", "gossamer", COMPILED, set(COMPILED), "")
+    }
+
+
+@pytest.fixture(scope="module")
+def units(tmp_path_factory):
+    return units_of(tmp_path_factory.mktemp("project"))
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new", "translated"),
+    [
+        ("app/tools.py", "report", "renamed", False),
+        ("app/settings.py", "return 2", "return 3", False),
+        ("app/settings.py", "# comment", "\n\n# another", False),
+        ("app/settings.py", "Settings.", "Other words.", False),
+        ("app/settings.py", "= 10", "= 11", True),  # mypyc copies the constant into its users
+        ("app/settings.py", "self.size = 1", "self.size = 1.5", True),
+        ("app/settings.py", "() -> int", "() -> float", True),
+        ("app/core/store.py", "class", "\nclass", True),  # tracebacks have line numbers
+    ],
+)
+def test_mypyc_runs_again_only_if_its_output_can_change(tmp_path, file, old, new, translated):
+    before = collect_inputs(write_project(tmp_path), COMPILED)
+    after = collect_inputs(write_project(tmp_path, file, old, new), COMPILED)
+    assert (after != before) == translated
+
+
+def test_the_tools_and_the_test_kit_are_not_inputs_of_mypyc():
+    packages = {name.split("/")[2] for name in collect_inputs(SOURCES, hot_modules()) if "/" in name}
+    assert "engine" in packages
+    assert not packages & {"cli", "web", "testing", "embedded", "fakeredis"}
+
+
+def test_a_listed_module_that_does_not_exist_is_named(tmp_path):
+    with pytest.raises(SystemExit, match=r"app\.core\.moved"):
+        collect_inputs(write_project(tmp_path), ["app.core.moved"])
+
+
+def test_the_libraries_whose_types_are_read_are_build_requirements():
+    required = tomllib.loads((ROOT / "pyproject.toml").read_text())["build-system"]["requires"]
+    assert set(TYPED_LIBRARIES) <= {requirement.partition(">")[0] for requirement in required}
+
+
+def test_a_new_function_and_literal_change_only_their_own_unit(tmp_path, units):
+    added = 'return default_size()\ndef added() -> str:\n    return "a new literal"'
+    edited = units_of(tmp_path, "app/core/store.py", "return default_size()", added)
+    assert {name for name in units if edited[name] != units[name]} == {"app.core.store", "gossamer"}
+
+
+def test_a_new_attribute_changes_the_units_that_use_the_class(tmp_path, units):
+    edited = units_of(tmp_path, "app/core/store.py", "self.name =", "self.first = 1; self.name =")
+    assert edited["app.front.commands"] != units["app.front.commands"]
+
+
+def test_every_rewrite_matches_what_mypyc_writes(units):
+    store, commands = units["app.core.store"], units["app.front.commands"]
+    assert "= import_native(" in commands and commands.count("CPyImport_ImportNative(") == 1
+    assert commands.count("CPy_AddTraceback(") == commands.count("CPy_TypeErrorTraceback(") == 1
+    assert "RUNS_ONCE char CPyDef_commands_____top_level__" in commands
+    assert "CALLED_BY_INTERPRETER static PyObject *\nstore___Store_get_name" in store
+    marked = [
+        part.partition("(")[0].split("___")[-1] for part in commands.split("CALLED_BY_INTERPRETER\n")[2:]
+    ]
+    assert marked == ["register"]  # compiled code uses `get` as a value
+
+
+def test_an_interrupted_step_runs_again(tmp_path):
+    target = tmp_path / "output"
+
+    def interrupted():
+        target.write_text("partial")
+        raise KeyboardInterrupt
+
+    assert build_if_stale(target, "first", target.touch)
+    assert not build_if_stale(target, "first", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        build_if_stale(target, "second", interrupted)
+    assert build_if_stale(target, "first", target.touch)
+
+
+@pytest.mark.skipif(reason_not_to_compile() is not None, reason="needs a C compiler")
+def test_a_warning_in_an_uncalled_inline_function_fails_the_check(tmp_path):
+    (tmp_path / "own.h").write_text("static inline int f(void) { int unset; return unset; }\n")
+    with pytest.raises(SystemExit, match="uninitialized"):
+        check_c.check(tmp_path / "own.h")
