@@ -53,11 +53,15 @@ class Client(threading.Thread):
         self.rng = random.Random()
         self.hosts: dict[str, str] = {}  # by tag
         self.connections: dict[str, WireClient] = {}
+        self.is_backing_off = False  # abandoned connections would overload a server that is starting
 
     def run(self) -> None:
         workload = self.workload
         with self.machine.inside():
             while not workload.stopping.wait(self.rng.uniform(0, 2 / OPERATIONS_A_SECOND)):
+                if self.is_backing_off:
+                    self.is_backing_off = False
+                    time.sleep(0.3)
                 tag = self.rng.choice(workload.tags)
                 if self.writes:
                     self.append(tag)
@@ -131,6 +135,7 @@ class Client(threading.Thread):
             reply = connection.pipeline(requests)[-1]
         except OSError:
             connection.close()
+            self.is_backing_off = True
             raise
         self.connections[host] = connection
         return reply
