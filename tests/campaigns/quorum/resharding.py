@@ -5,11 +5,13 @@ from __future__ import annotations
 import random
 import threading
 from collections import Counter
-from typing import Any
+from typing import Any, Final
 
 from campaigns.quorum.topologies import Member, Topology, call
 from support.machines import SERVER_PORT
 from support.wire import Argument
+
+ATOMIC_SHARE: Final = 0.8  # of the moves; one that goes key by key takes much longer
 
 
 class Interrupted(OSError):
@@ -41,7 +43,7 @@ class Mover(threading.Thread):
                 if source is None:
                     continue
                 target = (source + self.rng.randrange(1, len(primaries))) % len(primaries)
-                if self.rng.random() < 0.5:
+                if self.rng.random() < ATOMIC_SHARE:
                     self.move_atomically(slot, primaries[source], primaries[target])
                     continue
             except OSError as error:
