@@ -178,3 +178,33 @@ def test_the_fork_time_has_the_name_and_unit_of_redis_exporter():
     node = NodeSample("a:1", "s", 1, fields={"latest_fork_usec": "250000"})
     text = exposition(Readings().add_sample(Sample(1.0, [SystemSample("s", "single")], [node])))
     assert re.search(r"^redis_latest_fork_seconds\{.*\} 0.25$", text, re.MULTILINE)
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize(
+    ("state", "members", "online", "lag_ms", "alert"),
+    [
+        ("serving", 3, 3, 2, None),
+        ("serving", 3, 2, 2, "RedisQuorumAtRisk"),
+        ("serving", 5, 4, 2, "RedisQuorumMemberAbsent"),
+        ("serving", 3, 3, 900, "RedisQuorumCommitsSlow"),
+        ("stalled", 3, 1, 0, "RedisQuorumNotServing"),
+    ],
+)
+def test_each_state_of_a_quorum_fires_one_rule(tmp_path, state, members, online, lag_ms, alert):
+    values = {"state": state, "members": members, "members_online": online, "commit_lag_ms": lag_ms}
+    values["failures_tolerated"] = max(online - members // 2 - 1, 0)
+    node = NodeSample("a:1", "s", 1, fields={f"quorum_{name}": str(value) for name, value in values.items()})
+    text = exposition(Readings().add_sample(Sample(1.0, [SystemSample("s", "single")], [node])))
+    found = re.findall(r"^(redis_quorum.*) (\S+)$", text, re.MULTILINE)
+    firing = {
+        "expr": 'count by (alertname) (ALERTS{alertname=~"RedisQuorum.*", alertstate="firing"})',
+        "eval_time": "15m",
+        "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else [],
+    }
+    series = [{"series": name, "values": f"{value}x20"} for name, value in found]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}
+    path = tmp_path / "test.yml"
+    path.write_text(json.dumps({"rule_files": [str(MONITORING / "alerts.yml")], "tests": [test]}))
+    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -10,6 +10,7 @@ from support.accessibility import AXE, accessibility_faults
 from support.browser import Browser, BrowserAbsent
 from support.clusters import ClusterOfProcesses
 from support.pages import open_page, served
+from support.quorum import Servers
 from support.servers import ServerProcess, wait_until
 from support.tool_runs import succeed
 
@@ -125,3 +126,16 @@ def test_server_cards_fit_a_phone(browser, width):
         cells = "[...document.querySelectorAll('#rows td')]"
         assert browser.read(f"Math.max(...{cells}.map(cell => cell.getBoundingClientRect().right))") <= width
         assert browser.read(f"{cells}.every(cell => cell.scrollWidth <= cell.clientWidth)")
+
+
+def test_a_quorum_shows_its_members_and_its_loss(browser):
+    with Servers() as servers:
+        primary, first, second = servers.group()
+        with served(primary) as page:
+            open_page(browser, page)
+            browser.wait_for(shows("#rows td:not([hidden])", "3/3 members, term 1, commit lag"))
+            first.crash()
+            browser.wait_for(shows("#alerts li", "One more failure stops writes"))
+            second.crash()
+            browser.wait_for(shows("#rows td.critical", "no quorum"))
+            assert browser.messages == []
