@@ -1,11 +1,13 @@
 """`check-aof` on the log of a quorum member, and other servers on that file."""
 
+import io
 import re
 import shutil
 import time
 
 import pytest
 
+from gossamer.cli.main import play_role
 from support.data_path import data, do, fails, succeeds
 from support.quorum import AOF, QUORUM, Servers, await_group, call, info, restart
 from support.servers import ServerProcess, wait_until
@@ -62,6 +64,14 @@ def test_damage_is_cut_at_a_batch_and_ends_the_identity(member, options):
     succeeds("check-aof", member, "--fix", "--yes", "--dry-run")
     assert (member / STATE).exists()
     assert "sound now" in succeeds("check-aof", member, "--fix", "--yes", *options)
+    assert not (member / STATE).exists() and keys_in(member) == [b"first"]
+
+
+def test_the_identity_also_ends_under_the_name_redis_check_aof(member, monkeypatch):
+    content = (member / INCR).read_bytes()
+    (member / INCR).write_bytes(content.replace(b"$11\r\nvalue-right", b"?11\r\nvalue-right"))
+    monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
+    assert play_role("redis-check-aof", ["--fix", str(member / "appendonlydir/appendonly.aof.manifest")]) == 0
     assert not (member / STATE).exists() and keys_in(member) == [b"first"]
 
 

@@ -47,7 +47,6 @@ def quorum_state_file(path: str) -> str:
 
 def retire_state_file(name: str, backup: bool) -> None:
     """Make the member a new one. Under its old ID it would vote as if it still had what it acknowledged."""
-    check_change(f"remove {name}")
     if backup:
         os.rename(name, free_name(name))
     else:
@@ -78,11 +77,13 @@ def servers_excluded(path: str) -> Iterator[None]:
         yield
 
 
-def cut_file(request: CutRequest) -> str:
+def cut_file(request: CutRequest, state_file: str = "") -> str:
     """Cut the file durably. Returns the name of the copy, if one was made. Raises CheckError and OSError."""
     refuse_change(request)
     check_change(f"truncate {request.path} to {request.keep_bytes} bytes")
     kept = copy_beside(request.path) if request.backup else ""
+    if state_file:  # first: a crash in between must not leave the old identity with the shorter log
+        retire_state_file(state_file, request.backup)
     with open(request.path, "r+b", buffering=0) as file:
         refuse_change(request)
         file.truncate(request.keep_bytes)

@@ -21,8 +21,6 @@ from gossamer.ops.files.aof_repair import (
     CutRequest,
     cut_file,
     quorum_state_file,
-    refuse_change,
-    retire_state_file,
     servers_excluded,
 )
 from gossamer.ops.files.check_rdb import (
@@ -452,10 +450,7 @@ def agree_and_cut(
             if answer != "yes" and (request.careful or answer != "y"):
                 print_line("Aborted, nothing was changed")
                 return False
-        if state_file:  # first: a crash in between must not leave the old identity with the shorter log
-            refuse_change(request)
-            retire_state_file(state_file, options.backup)
-        kept = cut_file(request)
+        kept = cut_file(request, state_file)
     print_line(f"Cut to {request.keep_bytes} bytes" + (f"; the file as it was is {kept}" if kept else ""))
     examine(member, 0, -1, Progress(sys.stderr, False))
     faulty = [other for other in data_set.members if is_faulty(other)]

@@ -13,7 +13,15 @@ from gossamer.ops.common.console import ask, print_line
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings
 from gossamer.ops.files.aof_repair import CutRequest, cut_file, servers_excluded
-from gossamer.ops.files.check_aof import CheckAofOptions, DataSet, Member, examine, find_data_set, is_last
+from gossamer.ops.files.check_aof import (
+    CheckAofOptions,
+    DataSet,
+    Member,
+    examine,
+    find_data_set,
+    is_last,
+    state_file_to_retire,
+)
 from gossamer.ops.files.check_rdb import CheckError, open_file
 from gossamer.ops.files.rdb_findings import RdbFindings, scan_rdb, shown
 from gossamer.persistence.manifest import ManifestError
@@ -165,11 +173,14 @@ class AofCheck:
             f"This will shrink the AOF {name} from {size_bytes} bytes, with {size_bytes - keep_bytes} bytes, "
             f"to {keep_bytes} bytes"
         )
+        careful = fault.kind == DAMAGED or fault.found_commands > 0
+        request = CutRequest(member.path, size_bytes, keep_bytes, self.options.backup, careful)
+        state_file = state_file_to_retire(self.data_set, member, request, self.options, print_line)
         with servers_excluded(member.path):
             if not self.options.yes and ask("Continue? [y/N]: ").strip().lower() not in ("y", "yes"):
                 print_line("Aborting...")
                 return False
-            self.truncate(member, size_bytes, keep_bytes, f"Successfully truncated AOF {name}")
+            self.truncate(request, state_file, f"Successfully truncated AOF {name}")
         return True
 
     def truncate_to_timestamp(self, member: Member, name: str, size_bytes: int, keep_bytes: int) -> bool:
@@ -182,14 +193,14 @@ class AofCheck:
                 "because it is not the last file."
             )
             return False
+        request = CutRequest(member.path, size_bytes, keep_bytes, self.options.backup, False)
+        state_file = state_file_to_retire(self.data_set, member, request, self.options, print_line)
         with servers_excluded(member.path):
-            self.truncate(
-                member, size_bytes, keep_bytes, f"Successfully truncated AOF {name} to timestamp {until_s}"
-            )
+            self.truncate(request, state_file, f"Successfully truncated AOF {name} to timestamp {until_s}")
         return True
 
-    def truncate(self, member: Member, size_bytes: int, keep_bytes: int, success: str) -> None:
-        kept = cut_file(CutRequest(member.path, size_bytes, keep_bytes, self.options.backup, False))
+    def truncate(self, request: CutRequest, state_file: str, success: str) -> None:
+        kept = cut_file(request, state_file)
         print_line(success)
         if kept:
             print_line(f"The file as it was is {kept}")
