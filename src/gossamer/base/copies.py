@@ -1,6 +1,6 @@
 """The rule by which one copy of a data set may replace, delete or be chosen over another.
 
-Owns: the decision, based on replication history and key counts; the server and all tools use it. Must not know:
+Owns: the decision, based on replication history and key counts; the server and all tools use it. Must not know
 clocks, roles or file names. Being "newest" or "primary" does not make a copy better.
 """
 

@@ -1,7 +1,7 @@
 """The `gossamer` command: finds the subcommand and hands it the rest of the line.
 
 Owns: the server subcommands, --version, --help.
-Must not know: what a subcommand does. It imports nothing heavy, and only the subcommand that runs: a server
+Must not know what a subcommand does. It imports nothing heavy, and only the subcommand that runs: a server
 must start quickly.
 """
 

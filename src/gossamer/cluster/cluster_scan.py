@@ -1,4 +1,4 @@
-"""CLUSTERSCAN: iterate over all keys of a cluster, slot by slot, even while slots move (as Valkey 9.1).
+"""CLUSTERSCAN: iterate over all keys of a cluster, slot by slot, even while slots move (as in Valkey 9.1).
 
 A cursor is fingerprint-{tag}-position. The tag hashes to the next slot to scan, so clients route the command
 by the usual rules and MOVED redirects them. The position refers to this process's table for that slot. If the

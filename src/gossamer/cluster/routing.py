@@ -9,7 +9,7 @@
     fenced      a handover is undecided: writes get TRYAGAIN
 
 Invariant: routing changes no cluster state. While a slot migrates, a key is on one of two nodes, and the
-redirection leads the client there.
+redirection sends the client there.
 """
 
 from __future__ import annotations

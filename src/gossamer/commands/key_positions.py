@@ -2,7 +2,7 @@
 
 Owns matching a KeySpec against an argument list, and the first/last/step of COMMAND. Also owns the finders
 for a few commands: no specification can describe their keys (SORT, MIGRATE), or it misses keys that a request
-can hide (GEORADIUS, XREADGROUP), or their access depends on an option (SET, BITFIELD). Must not know:
+can hide (GEORADIUS, XREADGROUP), or their access depends on an option (SET, BITFIELD). Must not know
 clients, databases, what a command does. The rules are those of Redis's documentation, "Command key
 specifications".
 """

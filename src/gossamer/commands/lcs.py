@@ -1,8 +1,8 @@
 """LCS: the longest common subsequence of two strings.
 
-Row i of the dynamic programme is kept as a bit vector: bit j says whether the best length grows from column j
+Row i of the dynamic programming matrix is a bit vector: bit j is set if the LCS length grows from column j
 to j + 1. A whole row follows from the one before by a few operations on long integers (Hyyrö, "Bit-parallel
-LCS-length computation revisited", 2004), so the matrix takes one bit per cell, 1/32 of what Redis allows.
+LCS-length computation revisited", 2004), so the matrix takes one bit per cell, where Redis takes 32.
 Backtracking needs no lengths: where the two bytes differ, it goes up if the bit is set, else left.
 """
 
@@ -34,7 +34,7 @@ class Match:
 
 
 def growth_rows(first: bytes, second: bytes) -> bytes:
-    """The rows of growth bits: a row per byte of `first`, with a bit per byte of `second`, in whole bytes."""
+    """The matrix as bit vectors: a row per byte of `first`, with a bit per byte of `second`, in whole bytes."""
     width: i64 = (i64(len(second)) + 7) // 8
     if len(second) <= _WORD_BITS:
         return growth_rows_of_words(first, second, width)
@@ -91,7 +91,7 @@ def growth_rows_of_words(first: bytes, second: bytes, width: i64) -> bytes:
 
 
 def lcs_length(rows: bytes, second: bytes) -> i64:
-    """How long the common subsequence is: the growth in the last row."""
+    """The length of the common subsequence: the number of set bits in the last row."""
     width: i64 = (i64(len(second)) + 7) // 8
     if not rows:
         return 0

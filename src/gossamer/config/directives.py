@@ -1,7 +1,7 @@
 """Every configuration directive of the emulated releases, and our own, one line each.
 
 Owns: names, aliases, kinds, bounds, defaults, flags.
-Must not know: where values are kept or used.
+Must not know where values are kept or used.
 Invariants: no two directives that one version knows share a name or an alias; `limit` names a field of
 Limits.
 

@@ -1,7 +1,7 @@
 """Configuration files and command lines: read as redis-server reads them, rewritten as CONFIG REWRITE does.
 
 Owns: the file syntax (lines, quotes, includes), turning the command line into lines, the format of the fatal error,
-and what a rewrite keeps, changes and adds. Must not know: files (they come through the ConfigBackend), what
+and what a rewrite keeps, changes and adds. Must not know files (they come through the ConfigBackend), what
 directives mean.
 
     gossamer serve [file.conf] [-] [--directive value ...] [-]

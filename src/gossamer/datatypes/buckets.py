@@ -53,7 +53,7 @@ def merged(bucket: bytes, other: bytes) -> bytes:
 
 
 def key_start(bucket: bytes, entry: i64, extra: i64) -> i64:
-    """Where the key of an entry with so many extra bytes begins."""
+    """Where the key of an entry with this many extra bytes begins."""
     meta: i64 = bucket[entry + 1]
     start: i64 = entry + ENTRY_HEAD_BYTES + extra
     return start + EXPIRE_BYTES if meta & META_EXPIRE else start

@@ -134,7 +134,7 @@ def add(data: bytes, value: i64) -> bytes:
 
 
 def _widen(data: bytes, value: i64, width: i64, needed: i64) -> bytes:
-    """The set with `value`, too wide to be present: it goes to the front or the back of all others."""
+    """Add a `value` that needs a larger width. It is therefore the new minimum or maximum."""
     size: i64 = count(data)
     writer = _start(needed, size + 1)
     if value < 0:

@@ -435,7 +435,7 @@ class PackedTable:
         self.at_key = None
 
     def reserve(self, entries: i64) -> None:
-        """Make all buckets for so many entries, if the table is still new: loading need not grow it."""
+        """Make all buckets for this many entries, if the table is still new: loading need not grow it."""
         buckets: i64 = entries // ENTRIES_PER_BUCKET
         if self.count > 0 or len(self.buckets) > 1 or self.tracks_expires or buckets < 2:
             return

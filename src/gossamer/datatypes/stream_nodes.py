@@ -214,7 +214,7 @@ def empty_listpack(argv: list[bytes], start: i64) -> bytes:
 
 
 def _write_counts(out: BytesWriter, node: bytes, added: i64, deleted: i64, elements: i64) -> i64:
-    """Write the header and counts of a node that got and lost so many entries; where the old ones end."""
+    """Write the header and counts of a node that got and lost this many entries; where the old ones end."""
     pos: i64 = listpack.HEADER_BYTES
     live: i64 = listpack.integer_at(node, pos) + added - deleted
     pos += listpack.entry_bytes(node, pos)

@@ -1,7 +1,7 @@
 """Opener: one client process's handle on an embedded directory. It stores the settings, keeps the server alive, and
 starts one if none is running.
 
-Must not know: redis-py. server/embedded_directory.py describes the files and the locks.
+Must not know redis-py. server/embedded_directory.py describes the files and the locks.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ Owns the set of these keys. Must not know the server's role: the engine reports 
 wrote a key.
 
 Invariant: only keys in `tracked` are removed; written keys are examined outside commands (`track_written`), because
-a look-up moves the table's cursor.
+a look-up moves the hash table's current position, which a running command relies on.
 """
 
 from typing import Final, final
@@ -29,7 +29,7 @@ class OwnExpiringKeys:
         self.keyspace: Keyspace = keyspace
         self.clock: Clock = clock
         self.is_on: bool = False  # on a writable replica
-        self.written: dict[tuple[int, bytes], bool] = {}  # by clients, not examined yet
+        self.written: dict[tuple[int, bytes], bool] = {}  # written by clients, not examined yet
         self.tracked: dict[tuple[int, bytes], bool] = {}
         self.round: list[tuple[int, bytes]] = []  # tracked keys left to check in this round
 

@@ -7,7 +7,7 @@ Owns the current file, its buffer, and the `appendfsync` guarantee:
                seconds at most
     no         written by flush(); the OS decides when to sync
 
-Must not know: file names, or what happens to older files (aof_rewrite.py).
+Must not know file names, or what happens to older files (aof_rewrite.py).
 
 Invariants: bytes leave the buffer only once they are in the file; a partly written batch is truncated away, or else
 its remainder is written next; a failure under `always` calls `give_up` before flush() returns; each file selects

@@ -24,7 +24,7 @@ PIECE_BYTES: Final = 1 << 18
 def write_commands(
     sink: Callable[[bytes], None], keyspace: Keyspace, functions: list[bytes], timestamp_s: i64
 ) -> None:
-    """The whole data set; timestamp_s -1 for none."""
+    """Write the whole data set, after a timestamp annotation unless `timestamp_s` is -1."""
     out = BytesWriter()
     if timestamp_s >= 0:
         write_timestamp(out, timestamp_s)

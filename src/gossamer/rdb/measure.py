@@ -130,7 +130,7 @@ class KeyStatsVisitor:
 class KeyFilter:
     """Which keys count. Patterns are bound methods of compiled ones, as `re.compile(b"user.*").match`.
 
-    With `shares` only one of so many shares of the keys counts, so that several processes can divide a file.
+    With `shares` only one of this many shares of the keys counts, so that several processes can divide a file.
     """
 
     def __init__(

@@ -67,7 +67,7 @@ def string_value_bytes(size: i64) -> i64:
 
 
 def table_slots(count: i64) -> i64:
-    """The slots of a dictionary that was made for so many entries."""
+    """The slots of a dictionary that was made for this many entries."""
     slots: i64 = DICT_MIN_SLOTS
     while slots < count:
         slots += slots

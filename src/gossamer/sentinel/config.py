@@ -1,7 +1,7 @@
 """The `sentinel` lines of sentinel.conf: read into a SentinelState, and written from it.
 
 Owns: the directives, the order in which they take effect, the error messages (redis-sentinel's), the rows of
-a rewritten file. Must not know: the file (config/file.py keeps the user's lines, order and comments), nor
+a rewritten file. Must not know the file (config/file.py keeps the user's lines, order and comments), nor
 when it is written.
 
     sentinel monitor <name> <host> <port> <quorum>        first: the others name a primary

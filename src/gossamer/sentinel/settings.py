@@ -1,4 +1,4 @@
-"""Settings at run time: SENTINEL SET of a primary, SENTINEL CONFIG of the Sentinel, SENTINEL DEBUG of its timings.
+"""Run-time settings: SENTINEL SET (per primary), SENTINEL CONFIG (global) and SENTINEL DEBUG (timings).
 
 Owns the options, their validation and error messages. Invariants: options are applied in order, so those
 before an invalid one stay in force; a change is in the file before the reply.

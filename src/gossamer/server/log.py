@@ -4,7 +4,7 @@
     pid:role date and local time     level message
 
 Owns: levels, the format, where lines go. Roles: M primary, S replica, X Sentinel, C a child or a server that is
-starting. Must not know: what is logged. Invariants: a line is one write; a failed write loses only that line. The
+starting. Must not know what is logged. Invariants: a line is one write; a failed write loses only that line. The
 file is opened for every line, so that log rotation takes effect immediately.
 """
 

@@ -1,6 +1,6 @@
 """`gossamer serve`: from a command line to a running server, and its exit status.
 
-Owns: the order of startup and shutdown. Must not know: how any subsystem works.
+Owns: the order of startup and shutdown. Must not know how any subsystem works.
 """
 
 import functools

@@ -1,6 +1,6 @@
 """The ACL command: users, categories, ACL LOG and the ACL file.
 
-Must not know: what rules mean (rules.py, users.py) or how they affect clients (enforcing.py).
+Must not know what rules mean (rules.py, users.py) or how they affect clients (enforcing.py).
 """
 
 from typing import Final

@@ -1,6 +1,6 @@
 """ACL enforcement: authenticates clients and denies the requests that their user may not run.
 
-Owns: denial messages and ACL LOG entries. Must not know: rule syntax (rules.py), user management (managing.py), the
+Owns: denial messages and ACL LOG entries. Must not know rule syntax (rules.py), user management (managing.py), the
 ACL command's replies (commands.py).
 
 Invariant: CLIENT_ACL_RESTRICTED is set exactly while the client's user is restricted, so other clients skip the ACL

@@ -1,6 +1,6 @@
 """Adds, changes and removes ACL users, and disconnects clients that lose access as a result.
 
-Owns: loading users from the configuration or ACL file at startup, ACL LOAD and SAVE. Must not know: rule syntax
+Owns: loading users from the configuration or ACL file at startup, ACL LOAD and SAVE. Must not know rule syntax
 (rules.py), the ACL command's replies (commands.py).
 """
 

@@ -1,7 +1,7 @@
 """ACL rules: what a selector allows, how rules modify it, and its canonical text.
 
 Owns: Selector (commands, key patterns, channel patterns), rule parsing, and the text shown by ACL LIST and GETUSER.
-Must not know: users, passwords, clients.
+Must not know users, passwords, clients.
 
     ~app:* %R~shared:* resetchannels &news -@all +@read -keys +config|get +select|0
 

@@ -1,6 +1,6 @@
 """ACL users: their permissions and the lines that declare them.
 
-Owns: users with their passwords and selectors, permission checks, the ACL file format. Must not know: clients,
+Owns: users with their passwords and selectors, permission checks, the ACL file format. Must not know clients,
 sockets, files. See rules.py for selectors, acl_log.py for ACL LOG, and enforcing.py for connected clients.
 
 Invariants: the user `default` always exists and is always the same object; a change with any invalid rule changes

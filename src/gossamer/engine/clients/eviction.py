@@ -1,6 +1,6 @@
 """Memory used by client buffers: its share of `used_memory`, and `maxmemory-clients`.
 
-Owns both totals. Must not know: sockets; ClientTransport reports a connection's buffer sizes. While either limit is
+Owns both totals. Must not know sockets; ClientTransport reports a connection's buffer sizes. While either limit is
 set, code that fills or empties a buffer calls update(); otherwise readers of the totals call recount().
 
 Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no

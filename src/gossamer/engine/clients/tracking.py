@@ -1,6 +1,6 @@
 """Client-side caching: tracks which clients may have cached which keys, and sends them invalidations.
 
-Owns the tracking table, the BCAST prefixes and the invalidation messages. Must not know: the syntax of the CLIENT
+Owns the tracking table, the BCAST prefixes and the invalidation messages. Must not know the syntax of the CLIENT
 subcommands (engine/commands/tracking.py).
 
     CLIENT TRACKING on                 GET k -> table[k] has the client; k changes -> one message, entry removed

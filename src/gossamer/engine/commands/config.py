@@ -1,6 +1,6 @@
 """CONFIG GET, SET, REWRITE, RESETSTAT and HELP, and the callbacks that apply settings to the engine.
 
-Must not know: how directives are parsed or files written (config/config.py, config/file.py).
+Must not know how directives are parsed or files written (config/config.py, config/file.py).
 """
 
 from typing import Final

@@ -1,7 +1,7 @@
 """MIGRATE: moves keys to another server, each atomically.
 
 Owns: the options, the requests sent to the target, the handling of its replies, and the retry after a lost
-connection. Must not know: sockets (interfaces.py), the payload format (rdb/payload.py).
+connection. Must not know sockets (interfaces.py), the payload format (rdb/payload.py).
 
 Invariants: a key is removed here only after the target has confirmed it. AOF and replicas get one DEL for all
 removed keys, even if a later key failed. The server does nothing else meanwhile, and no single wait for the target

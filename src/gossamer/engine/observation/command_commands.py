@@ -1,7 +1,7 @@
 """COMMAND: describes the server's commands to clients.
 
 Owns: the reply formats of COMMAND and its subcommands. Their content comes from the command table, and for COMMAND
-DOCS from command_docs.py. Must not know: what any command does.
+DOCS from command_docs.py. Must not know what any command does.
 """
 
 from typing import Final

@@ -1,6 +1,6 @@
 """COMMAND DOCS: each command's summary, first release, group, complexity, history and argument tree.
 
-Owns: loading command_docs.json on first use, and the reply format. Must not know: the command table; commands are
+Owns: loading command_docs.json on first use, and the reply format. Must not know the command table; commands are
 looked up by full name.
 
 The file has one record per full name (`config|get`); all but the first three fields are optional:

@@ -1,6 +1,6 @@
 """Logs of expensive commands: slow ones, large requests and large replies.
 
-Owns the entries and the thresholds. Must not know: the COMMANDLOG and SLOWLOG commands.
+Owns the entries and the thresholds. Independent of the COMMANDLOG and SLOWLOG commands.
 """
 
 import marshal

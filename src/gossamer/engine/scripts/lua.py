@@ -1,4 +1,4 @@
-"""The Lua runtime for scripts: created once, sandboxed, and used through four calls.
+"""The Lua runtime for scripts: its creation, its sandbox, and compiling and running code in it.
 
 Owns lupa and the Lua sources (lua/sandbox.lua defines what a script sees). Must not know what a script's commands
 do: they go to a LuaHost.
@@ -28,7 +28,7 @@ FIRST_WORD: Final = 3  # index of the first key or argument in EVAL and FCALL
 WORDS_MAX: Final = 4000  # more keys and arguments are passed in a table: Lua's C stack holds 8000
 NO_ROOM: Final = b"-ERR not enough memory\r\n"
 COLLECTIONS_MAX: Final = 12
-RUN_SCRIPT: Final = 1  # runner indexes of lua_bridge.c
+RUN_SCRIPT: Final = 1  # entry points, as lua_bridge.c numbers them
 RUN_FUNCTION: Final = 2
 LOAD_BRIDGE: Final = b"return package.loadlib(..., 'gossamer_lua_bridge')"
 LIBRARIES: Final = ("bit", "cjson", "cmsgpack", "math", "struct")
@@ -114,8 +114,8 @@ class LuaHost:
     def source(self, text: bytes, name: bytes, is_main: bool) -> object:
         """Called before a text is compiled: False if it can be compiled as it is, else the text to compile.
 
-        Returns (False, error) for invalid source, and (text, False, head, libraries) for a script's main function;
-        see lua_source.opening().
+        Returns (False, error) for invalid source. For a script's main function it returns (text, False, prologue,
+        libraries); lua_source.opening() explains the last two.
         """
         raise NotImplementedError
 
@@ -318,7 +318,7 @@ class LuaWorld:
     ) -> bool:
         """Run a compiled script and write its result, or its error. Keys and arguments begin at argv[3].
 
-        Returns whether the result is an already counted error from one of the script's commands.
+        Returns True if the result is an error from one of the script's commands, which errorstats already counts.
         """
         return self.run_by(RUN_SCRIPT, function, name, keys_count, argv, reply)
 

@@ -28,7 +28,7 @@ _REWRITE: Final = 1
 _ROUND_INTEGERS: Final = 3  # -0, and integers that may exceed 64 bits
 
 _NAME_STACK_BYTES: Final = 2048
-_EXACT_DIGITS: Final = 15  # a decimal with so many digits is the shortest form of its double
+_EXACT_DIGITS: Final = 15  # a decimal with this many digits is the shortest form of its double
 
 
 def canonical(text: bytes, depth: i64 = 0) -> bytes:

@@ -198,7 +198,7 @@ class TDigest:
     # The estimates below need at least one observation. The first and last centroid are single observations.
 
     def value_at(self, rank: float) -> float:
-        """The value that has so many observations before it."""
+        """The value that has this many observations before it."""
         if rank < 1.0:
             return self.minimum
         nodes = self.centroids()

@@ -1,4 +1,4 @@
-"""Follows every shard of a live copy's source, through failovers, gaps, and shards that come and go.
+"""Replicates from every shard of a live copy's source, across failovers, backlog overruns and resharding.
 
 Each shard has a thread that writes its snapshot and then hands its stream to the `Applier`. A thread is matched
 to its shard by replication ID, which survives a failover.
@@ -43,7 +43,7 @@ RESTARTS_MAX: Final = 10
 
 
 class SourceChanged(Exception):
-    """A replication history has broken since the last topology check, so nothing read since then may be written."""
+    """A source shard may have lost data since the last topology check; nothing read since then may be written."""
 
 
 class Reporter:
@@ -107,7 +107,7 @@ class ShardCopy:
         self.problem: BaseException | None = None
         self.process = ""  # the run ID of the primary that last continued the stream
         self.done_offset = -1
-        self.written_offset = -1  # the end of the last write: losing the pings after it loses nothing
+        self.written_offset = -1  # the offset after the last write; only PINGs follow it
         self.thread = threading.Thread(target=self.run, name=f"copy of {self.name}")
 
     def run(self) -> None:
@@ -152,14 +152,14 @@ class ShardCopy:
         return first_database(reader.aux)
 
     def update(self, shard: Shard) -> bool:
-        """Adopt the shard's current slots. Returns whether any may have moved, if only there and back."""
+        """Adopt the shard's current slots. Returns whether any may have moved, even if it has moved back."""
         before = self.origin.slots, self.epoch
         self.origin.slots, self.epoch = slots_of(shard), shard.primary.config_epoch
         self.name, self.slots = str(shard.primary.address), ranges_of(shard)
         return before != (self.origin.slots, self.epoch)
 
     def followed(self) -> Followed:
-        offset = self.feed.offset  # first: the thread may meanwhile continue under a new ID
+        offset = self.feed.offset  # read before the ID, which the thread may change meanwhile
         return Followed(self.name, self.slots, Copy(0, self.feed.replication_id, offset), self.process)
 
     def written(self) -> Followed:
@@ -191,12 +191,12 @@ class SourceShards:
         self.reporter = reporter
         self.stop = stop
         self.shards: list[ShardCopy] = []
-        self.restarts = 0  # of threads, since all last caught up
+        self.restarts = 0  # threads started since all shards last caught up
         self.is_following = False
         self.guard = guard
 
     def record(self) -> bytes:
-        """The histories that the target has data of. Any thread may call this."""
+        """The replication IDs and offsets of the data in the target, serialized. Any thread may call this."""
         current = [copy.written() for copy in list(self.shards) if copy.feed.replication_id]
         return record_of([*current, *self.guard.dropped])
 
@@ -210,7 +210,7 @@ class SourceShards:
             while time.monotonic() < survey_s:
                 if all(copy.done_offset >= offset for copy, (_, offset) in goals.items()):
                     moved = [copy.update(shard) for copy, (shard, _) in goals.items()]
-                    if self.restarts and any(moved):  # two snapshots may have the same slot, or none has it
+                    if self.restarts and any(moved):  # a moved slot may be in two snapshots, or none
                         self.applier.needs_repair = True
                     self.restarts, self.is_following = 0, True
                     return
@@ -238,7 +238,10 @@ class SourceShards:
                 return found
 
     def match(self, refreshes: bool = True) -> tuple[list[Shard], dict[ShardCopy, tuple[Shard, int]]]:
-        """The shards, and for each thread the one whose primary has all its writes, with that primary's offset."""
+        """Match each thread to the shard whose primary has all the writes that the thread has received.
+
+        Returns all shards, and for each matched thread its shard and that primary's offset.
+        """
         positions = {copy: copy.followed() for copy in self.shards}  # before the primaries are asked
         if refreshes:
             self.reading.refresh()

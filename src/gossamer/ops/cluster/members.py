@@ -126,7 +126,7 @@ def admit_node(session: ClusterSession, others: list[Member], new: Member, prima
 def report_membership(
     session: ClusterSession, view: ClusterView, new: Member, primary: Member | None
 ) -> None:
-    """In a cluster with `durability quorum`, wait until a new replica is a member, or say why it is none."""
+    """In a cluster with `durability quorum`, wait until a new replica can vote, or print why it cannot."""
     if not quorum_of(new).state:
         if any(quorum_of(each).state for each in ([primary] if primary else view.primaries())):
             session.print_line(
@@ -314,7 +314,7 @@ def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNo
 def stay_away(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
     """Watch until gossip cannot bring the nodes back.
 
-    That takes a moment if all nodes have run CLUSTER FORGET, else until nodes would accept them again.
+    That takes QUIET_S if all nodes have run CLUSTER FORGET. Otherwise it lasts until the 60-second ban has expired.
     """
     gone = set(node_ids)
     untold = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]

@@ -23,7 +23,7 @@ from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import duration_text, size_text
 
-SAMPLE_KEYS: Final = 20000  # at most so many keys of a primary are measured
+SAMPLE_KEYS: Final = 20000  # at most this many keys of a primary are measured
 KEYS_PER_S: Final = 50000.0  # roughly what one primary sends, for small keys
 BYTES_PER_S: Final = 60e6
 SLOTS_PER_S: Final = 1500.0

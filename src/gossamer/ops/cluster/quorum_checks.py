@@ -43,7 +43,7 @@ def wait_until_serving(session: ClusterSession, primary: ServerInfo) -> None:
 
 
 def wait_for_members(session: ClusterSession, primary: ServerInfo, count: int) -> None:
-    """Wait until the primary serves, and so many members confirm its writes."""
+    """Wait until the primary serves, and this many members confirm its writes."""
     if not wait_for_status(session, primary, lambda status: status.is_serving and status.online >= count):
         raise Stop(
             f"[ERR] The quorum of {primary} is not complete after {session.options.wait_s:.0f} s (--wait): "

@@ -24,7 +24,7 @@ from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
 
 SLOTS: Final = 16384
-CHAIN_MAX: Final = 8  # replicas of replicas: the search goes up at most so many levels
+CHAIN_MAX: Final = 8  # replicas of replicas: the search goes up at most this many levels
 NO_HISTORY: Final = "0" * 40
 OTHER_SERVER: Final = "an unrelated server answers at this address; check NAT and the announced addresses"
 

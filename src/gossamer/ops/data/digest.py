@@ -58,10 +58,10 @@ def visit(entry: Entry, visitor: ElementVisitor) -> None:
 
 class Digest(NamedTuple):
     kind: int
-    content: int  # without the fields that expire; 0 if there are no others
+    content: int  # hash of the elements that have no expiry time; 0 if there are no others
     fields: dict[int, int]  # hash of an expiring field with its value -> its expiry time
-    counters: int  # of a stream; 0 if its encoding has none
-    consumers: int  # the names of those of a stream
+    counters: int  # hash of a stream's counters; 0 if its encoding has none
+    consumers: int  # hash of a stream's consumer names
     expire_at_ms: int
 
     def ends_ms(self, shift_ms: int = 0) -> int:
@@ -164,7 +164,7 @@ class Digester(ElementVisitor):
     def vector_set(self, items: list[int | bytes]) -> None:
         """Loading a vector set reorders its elements and the links between them.
 
-        id, dimensions, count, settings, flags | [dimensions, projection] | element ...
+        Items: id, dimensions, count, settings, flags | [dimensions, projection] | element ...
         element: name, [attributes], vector | numbers: its links, and last its norm and range
         """
         start = 7 if len(items) > 5 and isinstance(items[5], int) else 5

@@ -41,7 +41,7 @@ from gossamer.persistence.aof_format import (
 from gossamer.rdb.format import MAGIC_VALKEY, begins_snapshot
 
 READ_BYTES: Final = 1 << 18
-# The search after the damage reads at most so many times the remaining bytes: hostile bytes could cause more.
+# The search after the damage reads at most this many times the remaining bytes: hostile bytes could cause more.
 SEARCH_PASSES: Final = 4
 
 TORN: Final = "torn"

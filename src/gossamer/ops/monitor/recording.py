@@ -26,7 +26,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
 
 READ_BYTES: Final = 1 << 16
-PACKED_READ_BYTES: Final = 1 << 10  # at most so many bytes are lost before the point where a run was killed
+PACKED_READ_BYTES: Final = 1 << 10  # at most this many bytes are lost before the point where a run was killed
 PACKED_BEGIN: Final = b"\x1f\x8b\x08"
 
 

@@ -1,6 +1,6 @@
 """Finds the biggest and hottest keys of one server with SCAN: --bigkeys, --memkeys, --hotkeys.
 
-Texts are redis-cli's. `gossamer rdb` reports more, and needs only a snapshot from the server.
+The output matches redis-cli's. `gossamer rdb` reports more, and needs only a snapshot from the server.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def key_text(key: bytes) -> str:
 def sizes_of(
     connection: Connection, keys: Sequence[bytes], types: Sequence[str], samples: int
 ) -> list[Reply]:
-    """The size of each key: with `samples` -1 its number of elements, else its memory in bytes."""
+    """The size of each key: its number of elements if `samples` is -1, else its memory in bytes."""
     requests: list[list[bytes | str]] = []
     for key, kind in zip(keys, types, strict=True):
         if samples < 0:

@@ -1,6 +1,6 @@
 """Turns accepted connections into clients, and applies the connection limits.
 
-Owns: maxclients, protected mode, TLS of accepted connections, keepalive, output buffer limits. Must not know:
+Owns: maxclients, protected mode, TLS of accepted connections, keepalive, output buffer limits. Must not know
 commands and data; a Sentinel uses it as well.
 """
 

@@ -1,6 +1,6 @@
 """The listening sockets: those that `bind`, `port`, `tls-port` and `unixsocket` ask for, now and after CONFIG SET.
 
-Owns: the listeners, and how CONFIG SET moves them. Must not know: clients; an accepted socket goes to
+Owns: the listeners, and how CONFIG SET moves them. Must not know clients; an accepted socket goes to
 `accept_connection`. Invariant: after a failed change the server listens on the old addresses again (Config applies
 the old values).
 """

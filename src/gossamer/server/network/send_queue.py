@@ -1,7 +1,7 @@
 """The queue of bytes that a socket could not send yet.
 
 Owns the order of the bytes and how they are written: the remainder of a long piece is never copied, and short
-pieces are sent together. Must not know: whose socket it is, or what happens when it fails.
+pieces are sent together. Must not know whose socket it is, or what happens when it fails.
 
 Invariant: `size` is the number of queued bytes; the first `offset` bytes of the first piece are already sent.
 """

@@ -1,6 +1,6 @@
 """One connection's TLS: from ciphertext to plaintext and back.
 
-Owns: the handshake's progress. Must not know: sockets. The event loop moves the bytes:
+Owns: the handshake's progress. Must not know sockets. The event loop moves the bytes:
 
     plaintext = transport.receive(what arrived)     then send transport.output()
     send transport.send(reply)

@@ -1,6 +1,6 @@
 """The lifecycle of a server or Sentinel process: pid file, signals, crash report, shutdown, exit status.
 
-Must not know: what is served.
+Must not know what is served.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """oom-score-adj: which process the kernel kills first when memory runs out.
 
 Owns: the score of this process and its background children by role, and the original score, which `no` restores.
-Must not know: why a role changes; `apply` is called after each change.
+Must not know why a role changes; `apply` is called after each change.
 """
 
 from typing import Final, final

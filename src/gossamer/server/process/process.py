@@ -1,6 +1,6 @@
 """The server as a process: daemon, pid file, supervisor, signals.
 
-Owns: process setup and supervisor notifications. Must not know: how the server handles a request to stop.
+Owns: process setup and supervisor notifications. Must not know how the server handles a request to stop.
 """
 
 import contextlib

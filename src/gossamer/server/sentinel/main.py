@@ -1,6 +1,6 @@
 """`gossamer sentinel`: from a command line to a running Sentinel, and its exit status.
 
-Owns: the order of startup and shutdown. Must not know: how any subsystem works.
+Owns: the order of startup and shutdown. Must not know how any subsystem works.
 """
 
 import os

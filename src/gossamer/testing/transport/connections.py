@@ -3,7 +3,7 @@
 Owns the few methods of these libraries that open a connection, and the pools that make such connections.
 Encoding, replies and retries are the libraries' own.
 
-Invariant: a client never holds a pool of other connection types at a moment when it could connect.
+Invariant: a client's pool is replaced or adapted before it can connect, so it never opens a real socket.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ def address_of(connection: Any) -> tuple[str, int]:
 
 
 def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str = "_RESP") -> ClientSocket:
-    """Replaces `_connect()` of a synchronous connection. `any_login`: see logins.py."""
+    """Replaces `_connect()` of a synchronous connection.
+
+    With `any_login`, a server without a password accepts the client's credentials (see testing/runtime/logins.py).
+    """
     sock = connect(*address_of(connection))
     sock.settimeout(connection.socket_timeout)
     if any_login and (connection.password or connection.username or connection.credential_provider):
@@ -69,7 +72,7 @@ def close_streams(connection: Any) -> None:
 
 
 class InProcess(Mixin):  # type: ignore[misc]
-    """Mixed in before a connection class of a library. TLS and unix sockets make no difference to it."""
+    """Mixin for a library's connection class. TLS and unix socket options are ignored."""
 
     reach: Connect
     any_login = False
