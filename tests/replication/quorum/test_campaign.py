@@ -18,7 +18,7 @@ FIRST = Append("k", 1, 0, 1, "ok", 1)
     ("history", "final", "kinds"),
     [
         ([FIRST, Append("k", 2, 2, 3, "ok", 2), Read("k", (1, 2), 4, 5)], [1, 2], set()),
-        ([FIRST, Read("k", (), 0.5, 2), Read("k", (1,), 0.2, 0.4)], [1], set()),
+        ([FIRST, Read("k", (), 0.3, 2), Read("k", (1,), 0.2, 0.4)], [1], set()),
         ([FIRST, Append("k", 2, 2, 3, "unknown"), Append("k", 3, 2, 3, "refused")], [1], set()),
         ([Append("k", 2, 0, 1, "unknown"), Append("k", 1, 2, 3, "ok", 1)], [1, 2], set()),
         ([FIRST], [], {"lost"}),
