@@ -68,7 +68,7 @@ _INTEGRAL_LIMIT: Final = 4611686018427387904.0
 _INFINITY: Final = float("inf")
 
 _MANTISSA_BITS: Final = 64
-_LEAST_EXPONENT: Final = -16445  # of the last bit of a denormal long double
+_LEAST_EXPONENT: Final = -16445  # exponent of the last bit of a denormal long double
 _BIT_LENGTH_LIMIT: Final = 16384  # a long double of this many bits before the point is infinite
 _FRACTION_DIGITS: Final = 17
 _CHUNK_DIGITS: Final = 4000  # CPython refuses to convert more than 4300 digits at once
@@ -372,7 +372,7 @@ def format_double_shortest(value: float) -> bytes:
         return b"-0" if double_bits(value) < 0 else b"0"
     digits, exponent = shortest_digits(abs(value))
     count = digit_count(digits)
-    first_exponent = exponent + count - 1  # of the first digit
+    first_exponent = exponent + count - 1  # exponent of the first digit
     out = BytesWriter()
     if exponent >= 0 and first_exponent < count + 7:
         write_parts(out, value < 0.0, digits, 0, 0)

@@ -91,7 +91,7 @@ class Node:
         # Fields read on every tick and packet are adjacent: a large cluster does not fit in the CPU caches.
         self.flags: i64 = flags
         self.link: Link | None = None  # the link that this node opened
-        self.ping_sent_ms: i64 = 0  # of the oldest unanswered PING
+        self.ping_sent_ms: i64 = 0  # time of the oldest unanswered PING
         self.pong_received_ms: i64 = 0  # by this node, or by another according to gossip
         self.gossiped: i64 = 0  # the number of the last packet that gossiped about it
         self.slot_count: i64 = 0
@@ -137,7 +137,7 @@ class Node:
         self.is_in_group: bool = False  # of `durability quorum`, as of its last packet
         self.groups: list[bytes] = []  # of its last EXT_QUORUM_GROUP
         self.term: i64 = 0  # see succession.py; NO_TERM for Redis and Valkey nodes
-        self.replaced_epoch: i64 = 0  # of the failover that replaced it, until it has noticed
+        self.replaced_epoch: i64 = 0  # epoch of the failover that replaced it, until it has noticed
         self.sent_extensions: i64 = 0  # a bit for each extension type that it has sent
 
     def ip_for(self, over_ipv6: bool) -> bytes:

@@ -102,9 +102,9 @@ class Router(ClusterRouting):
         self.failed_transfers: i64 = 0
         self.fingerprint: bytes = core.backend.random_id()[:8]  # identifies this process's key order
         self.usage: SlotUsage = SlotUsage(engine)
-        self.request_slot: i64 = -1  # of the request that was checked last
+        self.request_slot: i64 = -1  # slot of the request that was checked last
         self.script_crosses: bool = False  # that request ran a script that may use several slots
-        self.queued_bytes: i64 = 0  # of the transaction that this request (EXEC) ended
+        self.queued_bytes: i64 = 0  # size of the transaction that this request (EXEC) ended
         self.endpoint_type: i64 = ENDPOINT_IP
         self.lost_kind: i64 = -1
         self.closes_where_lost: bool = False

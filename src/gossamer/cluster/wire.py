@@ -189,7 +189,7 @@ class Message:
         self.plain_port: i64 = 0  # the port without TLS, if `port` is the one with TLS
         self.ip: bytes = b""  # empty: use the socket's peer address
         self.flags: i64 = 0
-        self.state: i64 = 0  # of the cluster as the sender sees it: 0 ok, 1 fail
+        self.state: i64 = 0  # state of the cluster as the sender sees it: 0 ok, 1 fail
         self.message_flags: i64 = 0
         self.current_epoch: i64 = 0
         self.config_epoch: i64 = 0  # a replica sends its primary's epoch and slots
@@ -198,7 +198,7 @@ class Message:
         self.primary: bytes = NO_ID  # which node the sender replicates
         self.voters: bytes = NO_VOTERS  # the hash of the sender's cluster-voters
         self.features: i64 = 0
-        self.term: i64 = NO_TERM  # of the sender's primary; in an UPDATE, of the node that it is about
+        self.term: i64 = NO_TERM  # term of the sender's primary; in an UPDATE, of the node that it is about
         self.gossip: bytes = b""  # encoded entries, GOSSIP_BYTES each
         self.extensions: list[Extension] = []
         self.about: bytes = NO_ID  # FAIL, UPDATE: the node that it is about

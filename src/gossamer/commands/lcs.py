@@ -104,7 +104,7 @@ def lcs_matches(rows: bytes, first: bytes, second: bytes) -> list[Match]:
     matches: list[Match] = []
     i: i64 = len(first)
     j: i64 = len(second)
-    length: i64 = 0  # of the current range, which begins at (i, j)
+    length: i64 = 0  # length of the current range, which begins at (i, j)
     while i > 0 and j > 0:
         if first[i - 1] == second[j - 1]:
             i -= 1

@@ -67,8 +67,8 @@ class SizeClass:
     """The pages whose cells have one size."""
 
     def __init__(self) -> None:
-        self.numbers: list[int] = []  # of its pages in the arena
-        self.count: i64 = 0  # of cells in use, with the hole
+        self.numbers: list[int] = []  # indexes of its pages in the arena
+        self.count: i64 = 0  # number of cells in use, with the hole
         self.hole: i64 = -1  # its place; evicting a value and storing another then moves nothing
         self.last: i64 = 0  # the number of the last page
         self.filled: i64 = 0  # bytes in use of the last page

@@ -20,7 +20,7 @@ UNKNOWN: Final = 0
 LONG: Final = 1
 SHORT: Final = 2
 
-LEAST_BYTES: Final = 16392  # of a listpack with an ambiguous entry
+LEAST_BYTES: Final = 16392  # minimum size of a listpack with an ambiguous entry
 DESCRIPTION: Final = "a field or value of exactly 16,378, 2,097,146 or 268,435,450 bytes"
 
 _HEAD: Final = b"\xf0\xfa"  # all three entries begin so

@@ -208,7 +208,7 @@ class Shape:
         self.width: float = 0.0
         self.height: float = 0.0
         self.unit_m: float = 1.0
-        self.distance_m: float = 0.0  # of the position that contains() checked last
+        self.distance_m: float = 0.0  # distance to the position that contains() checked last
         self.latitude_cosine: float = 1.0  # of the centre
         # A position outside these finest cells, in either direction, is outside the shape; others may be,
         # too.
@@ -377,7 +377,7 @@ class Cover:
         self.highs: list[float] = []
         bounds = Bounds(shape)
         self.step: i64 = step_for(shape.reach_m(), shape.latitude)
-        self.cells: i64 = 0  # of the grid in each direction
+        self.cells: i64 = 0  # grid cells in each direction
         self.x: i64 = 0  # the cell of the centre
         self.y: i64 = 0
         self.place(shape)

@@ -10,7 +10,7 @@ from gossamer.base.intrinsics import detached, lent, write_span
 from gossamer.datatypes.value import heap_bytes
 
 SLOT_BYTES: Final = 8
-OVERFLOW_BYTES: Final = 160  # of the object and its list
+OVERFLOW_BYTES: Final = 160  # size of the object and its list
 
 
 def held_bytes(held: object) -> i64:

@@ -76,7 +76,7 @@ ARENA_FROM_BYTES: Final = 97
 ARENA_COLLECTION_MAX_BYTES: Final[i64] = 1023 if compiled() else VALUE_MAX_BYTES
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
-EMPTY_BYTES: Final = 384  # of a table without entries: the object, its list, one bucket
+EMPTY_BYTES: Final = 384  # size of a table without entries: the object, its list, one bucket
 _NO_OVERFLOW: Final = OverflowStore()  # of every table without overflow entries; never filled
 
 
@@ -104,7 +104,7 @@ class PackedTable:
         # Where the last find() ended: valid until an entry is added or removed. `at_key` is the very object
         # that was found there, so that looking a key up again before it is written costs nothing.
         self.at_key: bytes | None = None
-        self.at_tag: i64 = 0  # of the key that was looked for
+        self.at_tag: i64 = 0  # tag of the key that was looked for
         self.at_bucket: i64 = 0
         self.at_slot: i64 = 0  # after a miss: the end of the directory
         self.at_entry: i64 = 0

@@ -44,7 +44,7 @@ from gossamer.datatypes.list_nodes import (
 from gossamer.datatypes.listpack_replies import write_bulk, write_run
 from gossamer.resp.writer import ReplyWriter
 
-PREFETCHED_BYTES: Final = 192  # of an open element, with the header of its object
+PREFETCHED_BYTES: Final = 192  # bytes prefetched from an open element, with the header of its object
 _ROOM: Final = QuicklistNode(b"", 0, 0, False)  # fills nodes[:first]; never read
 
 

@@ -27,12 +27,12 @@ class ScoreCursor:
 
     def __init__(self, index: ScoreIndex, low: float) -> None:
         self.pages: list[Page] = index.pages
-        self.number: i64 = 0  # of the page
-        self.at: i64 = -1  # of the chunk in it
+        self.number: i64 = 0  # index of the page
+        self.at: i64 = -1  # index of the chunk in it
         self.chunk: bytes = b""
         self.entry: i64 = 0
         self.next_entry: i64 = 0
-        self.score: float = 0.0  # of the entry that next_near() came to
+        self.score: float = 0.0  # score of the entry that next_near() came to
         if len(self.pages) > 0:
             self.seek(low)
 

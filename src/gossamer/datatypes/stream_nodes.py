@@ -259,7 +259,7 @@ class OpenNode:
         pos += listpack.entry_bytes(node, pos)
         self.deleted: i64 = listpack.integer_at(node, pos)
         pos += listpack.entry_bytes(node, pos)
-        self.kept_bytes: i64 = len(node) - ID_BYTES - pos  # of the listpack after its counts
+        self.kept_bytes: i64 = len(node) - ID_BYTES - pos  # size of the listpack after its counts
         self.added: i64 = 0
         self.elements: i64 = 0  # of `body`
         self.body: BytesWriter = BytesWriter()

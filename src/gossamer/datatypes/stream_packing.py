@@ -52,12 +52,12 @@ PACKED_MAX_BYTES: Final = 256 * 1024
 # A command searches the groups, and copies the one that it names.
 GROUPS_MAX: Final = 256
 GROUP_MAX_BYTES: Final = 8 * 1024
-SHRUNK_MAX_BYTES: Final = 32 * 1024  # of a held stream that is packed again
+SHRUNK_MAX_BYTES: Final = 32 * 1024  # maximum size of a held stream that is packed again
 PACKED_BYTES: Final = 3 * OBJECT_BYTES + 32
 
 _PADDING: Final = bytes(PADDING_STEP_BYTES)
-_PREFETCHED_BYTES: Final = 256  # of a block whose size is not known yet
-_PREFETCHED_NODE_BYTES: Final = 4096  # of the last node, which XADD copies
+_PREFETCHED_BYTES: Final = 256  # bytes prefetched from a block whose size is not known yet
+_PREFETCHED_NODE_BYTES: Final = 4096  # bytes prefetched from the last node, which XADD copies
 _IDS_AT: Final = 2 * SIZE_BYTES
 _ADDED_AT: Final = _IDS_AT + 3 * ID_BYTES
 _COUNT_AT: Final = _ADDED_AT + 8

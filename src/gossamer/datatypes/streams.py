@@ -53,7 +53,7 @@ from gossamer.datatypes.stream_replies import write_entry
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 from gossamer.resp.writer import ReplyWriter
 
-NODE_BYTES_MAX: Final = 1 << 30  # of a node, and of the fields and values of one entry
+NODE_BYTES_MAX: Final = 1 << 30  # maximum size of a node, and of the fields and values of one entry
 NODE_OVERHEAD_BYTES: Final = BYTES_OVERHEAD + 16
 OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 560
 COPIED_NODE_MAX_BYTES: Final = 16384
@@ -90,7 +90,7 @@ class Stream(Value):
         self.open_node: OpenNode | None = None
         self.entry_count: i64 = 0
         self.last_id: bytes = ID_MIN
-        self.top_id: bytes = ID_MIN  # of the last entry; empty where it must be looked for
+        self.top_id: bytes = ID_MIN  # ID of the last entry; empty where it must be looked for
         self.first_id: bytes = ID_MIN
         self.max_deleted_id: bytes = ID_MIN
         self.entries_added: i64 = 0  # unsigned in Redis: the same bits

@@ -34,7 +34,7 @@ KIND_LAST_STRING: Final = KIND_STRING_RAW
 OBJECT_BYTES: Final = 64  # a native instance with its fields
 BYTES_OVERHEAD: Final = 33 + 7  # header of a bytes object and the mean of the rounding to 16
 SMALL_MAX_BYTES: Final = 512 - 33  # a longer `bytes` comes from malloc by itself
-LIST_HEAD_BYTES: Final = 32  # of a list, with its length and the address of its items
+LIST_HEAD_BYTES: Final = 32  # size of a list header, with its length and the address of its items
 PREFETCH_STEPS: Final = 4
 
 # The bounds of the compact form: a command searches and copies all of it.
@@ -71,7 +71,7 @@ def heap_bytes(length: i64) -> i64:
 
 
 def in_heap(data: bytes) -> bytes:
-    """The same content from malloc, where stored data belongs."""
+    """The same bytes, allocated by malloc as all stored data must be."""
     return data if len(data) > SMALL_MAX_BYTES else heap_copy(data)
 
 

@@ -164,7 +164,10 @@ class ClusterRouting:
         return b""
 
     def migrate_fence(self, key: bytes) -> list[bytes]:
-        """With `durability quorum`: the request that begins a connection on which this key changes its node."""
+        """With `durability quorum`: the request to send first on this key's MIGRATE connection.
+
+        It makes the target close the shard's previous connection, so that a delayed RESTORE cannot arrive later.
+        """
         return []
 
     def has_lease(self) -> bool:

@@ -78,7 +78,7 @@ class Persistence:
         )
         engine.backends.snapshots = self.snapshots
         self.loading: SnapshotLoading | AofLoading | None = None
-        self.manifest: Manifest | None = None  # of the AOF being loaded
+        self.manifest: Manifest | None = None  # manifest of the AOF being loaded
         self.loading_since_us: i64 = 0
         self.aof_has_error = False
         self.disk_is_nearly_full = False  # then admission checks that each write fits

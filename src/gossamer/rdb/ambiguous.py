@@ -42,7 +42,7 @@ from gossamer.rdb.output import Output
 from gossamer.rdb.sanitize import checked_count
 from gossamer.rdb.streams import skip_after_nodes
 
-LEAST_STORED_BYTES: Final = LEAST_BYTES // LZF_MAX_RATIO  # of a value with an ambiguous entry
+LEAST_STORED_BYTES: Final = LEAST_BYTES // LZF_MAX_RATIO  # minimum size of a value with an ambiguous entry
 
 
 def is_stream(value_type: i64) -> bool:

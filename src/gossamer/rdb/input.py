@@ -391,7 +391,7 @@ class Input:
         return size
 
     def ends_with_digit(self) -> bool:
-        """Whether the last byte before the position is a digit; if not, the string is no number."""
+        """Whether the last byte before the position is a digit; if not, the string is not a number."""
         return self.position > 0 and 48 <= self.data[self.position - 1] <= 57
 
     def last_passed(self, size: i64) -> bytes:

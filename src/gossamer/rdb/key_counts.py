@@ -45,7 +45,7 @@ class KeyCounts(Visitor):
         self.losses: set[str] = set()  # likewise
         self.protected: i64 = 0  # keys that are never evicted
         self.last_key: bytes = b""
-        self.last_offset: i64 = -1  # of the last complete key's type byte
+        self.last_offset: i64 = -1  # offset of the last complete key's type byte
         self.end_offset: i64 = end_offset  # after the last complete key, or the header
 
     def on_key(self, key: bytes, value: bytes | Value, attributes: KeyAttributes) -> None:

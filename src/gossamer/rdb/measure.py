@@ -112,7 +112,7 @@ class KeyStats:
     def __init__(self) -> None:
         self.kind: i64 = KIND_STRING
         self.encoding: i64 = ENCODING_STRING
-        self.elements: i64 = 0  # of a string its length
+        self.elements: i64 = 0  # for a string: its length
         self.largest: i64 = 0  # the longest element, 0 where that was not looked for
         self.memory_bytes: i64 = 0  # what MEMORY USAGE answers
         self.unseen_bytes: i64 = 0  # what the key takes beyond that
@@ -504,7 +504,7 @@ def _bitmap(source: Input, stats: KeyStats) -> None:
 
 
 def _number_bytes(source: Input, size: i64, least: i64) -> i64:
-    """The width of an intset for the string that was just passed and others that need `least`; 0 if it is no number."""
+    """The intset width, at least `least`, that the string just skipped needs; 0 if it is not a number."""
     width = source.number_bytes
     if (
         width == 0

@@ -60,7 +60,7 @@ def text_bytes(size: i64) -> i64:
 
 
 def string_value_bytes(size: i64) -> i64:
-    """A value of type string that is no number."""
+    """A value of type string that is not a number."""
     if size <= EMBEDDED_MAX:
         return allocated(size + EMBEDDED_HEADER_BYTES)
     return OBJECT_BYTES + text_bytes(size)

@@ -72,8 +72,8 @@ class KeyAttributes:
         self.idle_seconds: i64 = -1
         self.frequency: i64 = -1
         self.is_protected: bool = False  # from eviction
-        self.offset: i64 = 0  # of the type byte
-        self.size_bytes: i64 = 0  # of type, key and value in the file
+        self.offset: i64 = 0  # offset of the type byte
+        self.size_bytes: i64 = 0  # size of type, key and value in the file
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

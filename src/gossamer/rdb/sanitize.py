@@ -77,7 +77,7 @@ class DuplicateFilter:
 
 
 def _short_signature(lp: bytes, start: i64, size: i64) -> i64:
-    """The signature of a string that is no number; there must be eight bytes to load from its start on."""
+    """The signature of a string that is not a number; there must be eight bytes to load from its start on."""
     word = read_i64_le(lp, start)
     if size < 8:
         beyond: i64 = 1

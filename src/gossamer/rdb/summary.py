@@ -19,7 +19,7 @@ from gossamer.rdb.reader import KeyAttributes
 
 PREFIXES_MAX: Final = 20000
 PREFIX_MAX_BYTES: Final = 200
-KEY_MAX_BYTES: Final = 1000  # of the largest keys no more of the name is kept
+KEY_MAX_BYTES: Final = 1000  # the names of the largest keys are truncated to this
 IDENTIFIER_BYTES: Final = 8  # a hexadecimal part of this length counts as an identifier
 SIZES: Final = 48  # powers of two
 

@@ -43,7 +43,7 @@ class Failover:
         self.follow: Callable[[bytes, i64], None] = follow  # callbacks that change this server's role
         self.promote: Callable[[], None] = promote
         self.state: i64 = NOTHING
-        self.host: bytes = b""  # of the target; empty: the first replica to catch up
+        self.host: bytes = b""  # address of the target; empty: the first replica to catch up
         self.port: i64 = 0
         self.forced: bool = False
         self.until_us: i64 = 0  # deadline for the replica to catch up; 0: none

@@ -127,7 +127,7 @@ class IncomingSnapshot(LinkBackend):
         self.environment: ReplicationEnvironment = environment
         self.log: EventLog = engine.backends.log
         self.link: PrimaryLink = PrimaryLink(engine, replicas, self)
-        self.path: str = ""  # of the incoming file
+        self.path: str = ""  # path of the incoming file
         self.file: OutputFile | None = None  # open while it is being received
         self.unsynced_bytes: i64 = 0
         self.arriving: ArrivingFile | None = None

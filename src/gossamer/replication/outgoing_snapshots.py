@@ -104,7 +104,7 @@ class OutgoingSnapshots(TransferBackend):
         self.child_id: i64 = -1
         self.ended: i64 | None = None  # exit status of a child whose last bytes are still being forwarded
         self.pipe: ChildPipe | None = None
-        self.path: str = ""  # of the file that the child writes, if it writes one
+        self.path: str = ""  # path of the file that the child writes, if it writes one
         self.files: dict[i64, FileToSend] = {}  # by client id
 
     def may_start(self) -> bool:

@@ -3,8 +3,8 @@
 REPLICAOF (from a client or a Sentinel), FAILOVER, PSYNC ... FAILOVER and the cluster all call it. It owns every
 step of a change: the configuration, the engine, the stream to replicas, and the link to the primary.
 
-Invariant: `engine.is_replica` exactly while this server adds nothing to the stream: it follows a primary, or it is a
-primary with `durability quorum` that has not been elected.
+Invariant: `engine.is_replica` is true exactly while this server adds nothing to the stream: it follows a primary, or
+it is a primary with `durability quorum` that has not been elected.
 """
 
 from typing import final
@@ -110,7 +110,7 @@ class Role(RoleBackend):
         link.incoming.database = file_position.database
 
     def begin_as_replica(self, host: bytes, port: i64, file_position: Position) -> None:
-        """Start up as a replica. `file_position` is the position in the loaded file, if that has an ID."""
+        """Start up as a replica. `file_position` has the loaded file's replication ID and offset, if any."""
         link = self.link
         if file_position.replication_id and not link.health.divergence:
             self.replicas.stream.restart(file_position.replication_id, file_position.offset)

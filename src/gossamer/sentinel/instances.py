@@ -189,8 +189,8 @@ class Instance:
         self.config_epoch: int = 0
         # times
         self.last_publish_ms: int = now_ms
-        self.last_hello_ms: int = now_ms  # of a Sentinel
-        self.last_primary_down_reply_ms: int = now_ms  # of a Sentinel
+        self.last_hello_ms: int = now_ms  # only for a Sentinel
+        self.last_primary_down_reply_ms: int = now_ms  # only for a Sentinel
         self.subjectively_down_since_ms: int = 0
         self.objectively_down_since_ms: int = 0
         self.info_refreshed_ms: int = 0

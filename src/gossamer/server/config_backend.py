@@ -14,7 +14,7 @@ from gossamer.server.storage import SystemDisk
 
 
 def embedded_directory(config: Config) -> EmbeddedDirectory | None:
-    """The `gossamer.open()` directory whose data this configuration uses; None if its AOF has other names."""
+    """The `gossamer.open()` directory whose data this configuration uses; None if there is none."""
     settings = config.settings
     if settings.appenddirname != AOF_DIRECTORY.encode() or settings.appendfilename != AOF_PREFIX.encode():
         return None

@@ -62,7 +62,7 @@ class Loop:
         self.hooks: LoopHooks = hooks
         self.endpoints: list[Endpoint | None] = []  # by descriptor
         self.timers: list[Timer] = []
-        self.next_due_us: i64 = NEVER_US  # of the earliest timer
+        self.next_due_us: i64 = NEVER_US  # time of the earliest timer
         self.stopped: bool = False
         self.woke_us: i64 = 0  # 0: already accounted for
         self.gather_bytes: i64 = GATHER_BYTES

@@ -35,7 +35,7 @@ class Mock:
         self.borrowed: set[tuple[str, int]] = set()  # addresses of previously open connections
 
     def has(self, connection: Any) -> bool:
-        """Whether the connection is open and usable. A connection to another server is closed."""
+        """Whether the connection is open to this mock. If it is open to another server, close it."""
         if is_fake(type(connection)):
             return True
         transport = transport_of(connection)

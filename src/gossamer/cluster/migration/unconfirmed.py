@@ -7,8 +7,8 @@ crashes before that, the source may keep the slots, and a replica may be elected
 after a restart the claim must be verified: this node keeps the keys, reports the cluster as down, omits the
 slots from its packets, and pings all nodes in two rounds.
 
-    with its former epoch   a replica that has replaced this node wins, as if there had been no migration
-    with the new epoch      a node that has seen this epoch ignores UPDATEs with the claim, so its answer is final
+    1. former epoch   a replica that has replaced this node wins, as if there had been no migration
+    2. new epoch      a node that has seen this epoch ignores UPDATEs with the claim, so its answer is final
 
 A primary that claims the slots in its second answer keeps them. If none does, the source has deleted its
 keys, and the claim becomes final.

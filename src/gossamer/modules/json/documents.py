@@ -18,7 +18,7 @@ from gossamer.modules.json.selection import Match, Selection
 
 NO_KEY: Final = b"ERR could not perform this operation on a key that doesn't exist"
 ANY_KIND: Final = 0
-MAX_BYTES: Final = 512 * 1024 * 1024  # of a document, and of a reply
+MAX_BYTES: Final = 512 * 1024 * 1024  # maximum size of a document, and of a reply
 
 
 def document(session: Session, key: bytes, for_write: bool) -> ModuleValue | None:

@@ -19,7 +19,7 @@ from gossamer.modules.json.parsing import canonical, quoted
 from gossamer.modules.json.scanning import BACKSLASH, QUOTE
 
 MAX_PATH_BYTES: Final = 65536
-MAX_NESTING: Final = 32  # of parentheses and filters
+MAX_NESTING: Final = 32  # depth of parentheses and filters
 FAR: Final = 1 << 60  # an index beyond every array
 
 # Kinds of step.

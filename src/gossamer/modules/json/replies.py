@@ -58,7 +58,7 @@ def write_structure(reply: ReplyWriter, node: Node) -> None:
 
 
 def indented(reply: ReplyWriter, text: bytes, indent: bytes, newline: bytes, space: bytes) -> bytes:
-    """The text with this layout; empty once it is longer than `reply` accepts."""
+    """Pretty-print JSON text. Returns b"" if the result would exceed the client's output limit."""
     out = BytesWriter()
     size: i64 = len(text)
     depth: i64 = 0

@@ -66,7 +66,7 @@ class _Assignment:
     def __init__(self, edit: Edit, text: bytes, may_add: bool, may_replace: bool) -> None:
         self.edit: Edit = edit
         self.text: bytes = text
-        self.name: bytes = b""  # of the new member; the target is then its parent
+        self.name: bytes = b""  # name of the new member; the target is then its parent
         path = edit.path
         if may_add and not path.definite and not (may_replace and edit.matches):
             raise CommandError(b"Err wrong static path")

@@ -110,7 +110,7 @@ class TDigest:
         self.minimum = _LARGEST
         self.maximum = -_LARGEST
         self.total = 0.0
-        self.count = 0  # of nodes, the pending ones included
+        self.count = 0  # number of nodes, the pending ones included
         self.compressions = 0
         self.merged_count = 0
         self.merged_total = 0.0

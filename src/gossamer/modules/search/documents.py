@@ -13,7 +13,7 @@ from mypy_extensions import i64
 ID_BITS: Final = 26
 ID_MASK: Final = 0x3FFFFFF
 LAST_SERIAL: Final = 0x1FFFFFFFFF
-BYTES_OVERHEAD: Final = 41  # of a bytes object, with the allocator's average rounding
+BYTES_OVERHEAD: Final = 41  # size of a bytes object, with the allocator's average rounding
 _ROW_BYTES: Final = 80
 
 
@@ -47,7 +47,7 @@ class Documents:
         self.ids: dict[bytes, int] = {}
         self.keys: list[bytes] = []
         self.stamps: vec[i64] = vec[i64]()  # 0 in a free row
-        self.fingerprints: vec[i64] = vec[i64]()  # of the values that were indexed
+        self.fingerprints: vec[i64] = vec[i64]()  # hashes of the values that were indexed
         self.deadlines: vec[i64] = vec[i64]()  # the key's expire time, or 0
         self.lengths: vec[float] = vec[float]()  # words, weighted
         self.peaks: vec[float] = vec[float]()  # the highest frequency of a term

@@ -35,7 +35,7 @@ class Index:
             FieldIndex(field, documents, schema.language) for field in schema.fields
         ]
         self.failures: Failures = Failures()
-        self.revision: i64 = 0  # of the schema; part of each fingerprint
+        self.revision: i64 = 0  # revision of the schema; part of each fingerprint
         self.building: bool = False
         # What the running scan has yet to supply. Other queries need not wait for it.
         self.lacks_documents: bool = False

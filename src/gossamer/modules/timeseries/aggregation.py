@@ -139,7 +139,7 @@ class Buckets:
     def __init__(self, duration: int, alignment: int) -> None:
         self.duration = duration
         self.alignment = alignment
-        self.offset = 0  # of the reported timestamp within a bucket
+        self.offset = 0  # offset of the reported timestamp within a bucket
         self.with_empty = False
 
     def start_of(self, time: int) -> int:

@@ -38,7 +38,7 @@ class DatabaseIndex:
         self.keys: dict[bytes, set[bytes]] = {}  # by single label
         self.entry_bytes = 0
         self.most_keys = 0  # since the tables were made
-        self.cursor: int | None = None  # of the scan that follows a load
+        self.cursor: int | None = None  # cursor of the scan that follows a load
 
     def update(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
         series = as_series(value)

@@ -45,7 +45,7 @@ def reply_labels(reply: ReplyWriter, labels: Sequence[tuple[bytes, bytes | None]
 
 
 def _selected(db: Database, key: bytes) -> Series:
-    """One at a time, since a series may be a copy."""
+    """Look up one series. A look-up may decode a copy, so callers hold only one at a time."""
     series = peek(db, key)
     assert series is not None
     return series
@@ -62,7 +62,7 @@ def _position(words: list[bytes], keyword: bytes) -> int:
 
 
 class LabelChoice:
-    """WITHLABELS or SELECTED_LABELS, which it removes from the options."""
+    """Parses WITHLABELS or SELECTED_LABELS, and removes it from `options`."""
 
     def __init__(self, options: list[bytes]) -> None:
         start = _position(options, b"SELECTED_LABELS")

@@ -1,7 +1,7 @@
 """`config set durability`: which servers are switched, in which order, and when a switch is refused.
 
-A primary is switched before its replicas. On the way to `quorum` it keeps serving until two of them have the
-directive. On the way back it would lose its majority if they went first.
+A primary is switched before its replicas. When switching to `quorum`, it serves as before until two of them have
+the directive. When switching to `async`, it would lose its majority if they went first.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ class KeyMoves:
         limits = Limits()
         limits.proto_max_bulk_len_bytes = ANY_SIZE_BYTES
         self.parsers = [RequestParser(limits) for _ in range(shards)]
-        self.names: set[bytes] = set()  # of the commands seen
+        self.names: set[bytes] = set()  # names of the commands seen
         self.databases = [b"0"] * shards
         self.halves: dict[tuple[bytes, bytes], tuple[bool, int, int]] = {}  # is the DEL, shard, arrival
         self.spans: list[tuple[int, int]] = []  # sorted and disjoint

@@ -51,7 +51,7 @@ class Replayed:
         self.db_index = 0
         self.module_aux: list[bytes] = []  # of the snapshot, if the server does not keep it
         self.program = program
-        self.names: set[bytes] = set()  # of the commands in the stream
+        self.names: set[bytes] = set()  # names of the commands in the stream
         self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
         with ExitStack() as resources:
             with socket.create_server(("127.0.0.1", 0)) as listener:

@@ -96,7 +96,7 @@ def connect_node(session: ClusterSession, view: ClusterView, place_of: str, inde
 
 
 def check_durability(session: ClusterSession, view: ClusterView) -> bool:
-    """Whether all shards will have `durability quorum`. Raises Stop if one of them could not serve."""
+    """Whether all shards will have `durability quorum`. Raises Stop if a shard could not form a quorum."""
     wanted = session.options.durability
     for member in view.members if wanted else ():
         if "gossamer_version" not in member.info("server"):
@@ -137,7 +137,7 @@ def is_empty(member: Member) -> bool:
 
 
 def design_of(begun: dict[str, object], view: ClusterView) -> Design | None:
-    """The design of an earlier run, if that run had exactly the same nodes."""
+    """The planned roles from an earlier run's journal, if that run had exactly the same nodes."""
     slots, primary_of = begun.get("slots"), begun.get("primary_of")
     if not isinstance(slots, dict) or not isinstance(primary_of, dict):
         return None
@@ -323,7 +323,7 @@ def wait_to_join(
     everybody: Sequence[Member],
     put: Callable[[str], None] | None = None,
 ) -> None:
-    """Wait until all nodes know each other; `put` gets a dot each second. Raises Stop as `introduce`."""
+    """Wait until all nodes know each other; `put` prints a dot each second. Raises Stop on timeout."""
     seconds = 0
 
     def each_second() -> None:
@@ -347,7 +347,7 @@ def wait_to_join(
 
 
 def meet_all(newcomers: Sequence[Member], everybody: Sequence[Member]) -> None:
-    """Repeat CLUSTER MEET: nodes give up after a while, and refuse a node that they forgot for a minute."""
+    """Repeat CLUSTER MEET: a handshake times out, and CLUSTER FORGET bans a node for a minute."""
     pairs = [
         (new, member)
         for new in newcomers

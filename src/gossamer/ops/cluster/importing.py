@@ -38,7 +38,7 @@ ATTEMPTS: Final = 20
 
 
 def run_import(session: ClusterSession, source: Target) -> int:
-    """Keys from an earlier run are no conflict."""
+    """Run the import. Keys that an earlier run has copied do not count as conflicts."""
     options, address = session.options, source.seeds[0]
     session.print_line(f">>> Importing data from {place(address)} to cluster {place(options.seeds[0])}")
     with session.view() as view:
@@ -68,7 +68,7 @@ def with_transport(session: ClusterSession, source: Target) -> Target:
     own, cluster = source.access, session.options.access
     tls = (cluster.tls or own.tls) if own.tls in (None, Tls()) else own.tls
     access = replace(own, tls=tls, via=own.via or cluster.via)
-    if tls and not own.tls:  # as in redis-cli, --tls describes the cluster; rediss:// insists on it here too
+    if tls and not own.tls:  # as in redis-cli, --tls is for the cluster: try the source without it first
         plain = replace(access, tls=None)
         with suppress(Unreachable), session.connect(source.seeds[0], plain.without_login()) as connection:
             connection.call_each([["PING"]])

@@ -1,6 +1,6 @@
 """A small synchronous client: one connection to one server (Redis, Valkey, Gossamer ...).
 
-Owns the socket, TLS and the login. Must not know what is asked, nor other nodes: `discovery.py` finds them.
+Owns the socket, TLS and the login. Must not know the commands' meaning or other nodes: `discovery.py` finds them.
 
 Invariants: a connection that failed is closed, and stays closed. Every wait has a time limit. In a dry run
 and on a read-only target, no request that may change the server is sent (`guard.py`).
@@ -186,7 +186,8 @@ class Connection:
     def log_in(self) -> None:
         """Any address may turn out to be a Sentinel, which can have another password than its servers, or none.
 
-        Passwords are renewed only after both have failed, or each connection to a Sentinel would run a command.
+        Passwords are renewed only after both the server's and the Sentinel's have failed. Otherwise every connection
+        to a Sentinel would run the external password command.
         """
         access = self.access
         for may_renew in (True, False):
@@ -321,7 +322,7 @@ class Connection:
         return self.access.read_only or (is_dry_run() and not self.access.is_scratch)
 
     def check_write(self, what: str) -> None:
-        """Raise Blocked unless this connection may change the server."""
+        """Raise Blocked or ReadOnlyError unless this connection may change the server."""
         if self.is_guarded():
             check_change(f"send {what} to {self.address}")
             raise ReadOnlyError(f"{self.address} is a read-only target: {what} was not sent")
@@ -417,7 +418,7 @@ def is_expired_login(reply: Reply) -> bool:
 
 
 def login_error(refused: Refused, password: str) -> Refused:
-    """The reply to AUTH is also the first chance for errors of the connection, such as too many clients."""
+    """LoginRefused for a rejected login. Other errors in reply to AUTH, such as too many clients, pass through."""
     if not (is_login_error(refused.error.message) or refused.is_denial()):
         return refused
     problem = password.problem if isinstance(password, RenewablePassword) else ""
@@ -425,7 +426,7 @@ def login_error(refused: Refused, password: str) -> Refused:
 
 
 def send_large(connection: Connection, words: Sequence[Word]) -> None:
-    """Everything up to the large argument's length goes in one write.
+    """Send a request with a LargeWord. Everything up to and including that argument's length goes in one write.
 
     If a length above its limit arrives later than the start of the request, Redis 8.8 neither replies nor
     closes the connection.

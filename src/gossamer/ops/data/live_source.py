@@ -61,7 +61,7 @@ class LiveSource:
         self.scope: Scope | None = None  # a hint: other keys need not be read
         self.layout = Layout(target, connect)
         self.only_shard: Shard | None = None  # of a cluster, if the others are not read
-        self.info: dict[str, str] = {}  # of the node being read, from just before its snapshot
+        self.info: dict[str, str] = {}  # INFO of the node being read, from just before its snapshot
 
     def read_shard(self, shard: Shard, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         """Call `consume` with the snapshot of one node after another, until it succeeds.

@@ -1,4 +1,4 @@
-"""The one reader: turns the parts of a data set into entries, each key once, and counts them in a ledger.
+"""Reads a data set's parts (one per shard or file), yields each key once, and counts the keys in a `Ledger`.
 
 While a slot moves, two shards may have the same key. The copy of the slot's owner is the one that clients see,
 so other copies are held back until all parts are read, and used only if the owner has none.
@@ -58,7 +58,7 @@ class Discarding(Gatherer):
 
 
 def slot_ranks(part: Part) -> bytearray:
-    """For each slot, how good the part's claim to its keys is."""
+    """For each slot, whether this part's shard owns it, is importing it, or neither."""
     ranks = bytearray([FOREIGN]) * SLOT_COUNT
     for first, last in part.slots or ():
         ranks[first : last + 1] = bytes([OWNED]) * (last + 1 - first)
@@ -68,7 +68,7 @@ def slot_ranks(part: Part) -> bytearray:
 
 
 def released_form(entry: Entry) -> Entry:
-    """Re-encode the hashes of Redis 7.4's release candidates. From here on, their type byte means Valkey's."""
+    """Re-encode the hashes of Redis 7.4's release candidates. Valkey uses one of their type bytes too."""
     if entry.value_type in (TYPE_HASH_METADATA_PRE_GA, TYPE_HASH_LISTPACK_EX_PRE_GA):
         payload = dump(
             Decoder(Limits()).read(Input(entry.value), entry.value_type), VERSION_WITH_FIELD_EXPIRY
@@ -78,7 +78,7 @@ def released_form(entry: Entry) -> Entry:
 
 
 class DataReader:
-    """One skip a data set. Entries come with their database in the target.
+    """One pass over a data set. Each entry has the database number that it will have in the target.
 
     `index` is the part of the current entry. `extras` is complete when `entries` has ended.
     """
@@ -89,7 +89,7 @@ class DataReader:
         self.ledger = ledger
         self.progress = progress
         self.extras = Extras()
-        self.databases: set[int] = set()  # of the entries so far, in the source
+        self.databases: set[int] = set()  # source databases of the entries so far
         self.index = 0
         self.is_releasing = False  # all parts are read, and the keys that were held back follow
         self.version = 0  # the RDB version of the current part

@@ -60,7 +60,7 @@ class ReplicaFeed:
         self.access = access
         self.connect = connect
         self.node: DiscoveredNode | None = None
-        self.info: dict[str, str] = {}  # of the node, just before its snapshot
+        self.info: dict[str, str] = {}  # INFO of the node, just before its snapshot
         self.connection: Connection | None = None
         self.replication_id = ""
         self.offset = 0

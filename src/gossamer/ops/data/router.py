@@ -117,8 +117,8 @@ class Router:
         self.access = access
         self.connect = connect
         self.asks = asks
-        self.owners = [address]  # of each slot; a single entry outside a cluster
-        self.addresses = [address]  # of all primaries
+        self.owners = [address]  # owner of each slot; a single entry outside a cluster
+        self.addresses = [address]  # addresses of all primaries
         self.links: dict[Address, RouterLink] = {}
 
     def is_cluster(self) -> bool:

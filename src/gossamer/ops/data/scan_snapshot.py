@@ -67,7 +67,7 @@ class ScanSnapshot:
         self.written = bytearray()
         self.omitted: list[bytes] = []
         self.may_have_dictionaries = False  # no command of Redis lists them
-        self.version = 0  # of the file; 0 until its header is written
+        self.version = 0  # RDB version of the file; 0 until its header is written
         self.writer = Writer(self.written.extend, VERSION_DEFAULT, False)
         self.steps = self.run()
 

@@ -1,4 +1,4 @@
-"""The one writer of keys into live servers.
+"""Writes keys into live servers, for all tools.
 
 Owns the encoding that each node gets, and what an error reply to RESTORE means. Nothing is assumed from a
 server's name: a value goes in its own encoding first, and is converted only for a node that rejects it.
@@ -333,7 +333,7 @@ class KeyWriter:
             self.reject(entry, f"values that the target does not accept ({reason})")
 
     def settle_conflicts(self) -> None:
-        """A key with the same value is no conflict: an earlier run, or a repeated request, has written it."""
+        """A key with the same value does not conflict: an earlier run, or a repeated request, has written it."""
         conflicts, self.conflicts = self.conflicts, []
         entries = [each.entry for each in conflicts if each.entry]
         for encoded, is_held in zip(conflicts, already_held(self.router, entries), strict=True):

@@ -84,7 +84,7 @@ class TimestampCut:
 
     keep_bytes: int
     keep_commands: int
-    timestamp_s: int  # of the first annotation after the cut
+    timestamp_s: int  # time of the first annotation after the cut
     lost_commands: int = 0
 
 
@@ -97,7 +97,7 @@ class AofFindings:
     snapshot: RdbFindings | None = None  # the RDB part at the beginning of the file
     snapshot_bytes: int = 0
     commands: int = 0
-    lines: int = 0  # of the complete commands and annotations, an argument counted as one
+    lines: int = 0  # lines in the complete commands and annotations, an argument counted as one
     units: int = 0  # complete transactions, MULTI ... EXEC
     batches: int = 0  # #QUORUM batches: the file is the log of a quorum member
     checksum_lines: int = 0
@@ -109,7 +109,7 @@ class AofFindings:
 
 
 class AofScan:
-    """One skip a file."""
+    """One pass over a file."""
 
     def __init__(self, file: BinaryIO, name: str, size_bytes: int, progress: Progress) -> None:
         self.file = file

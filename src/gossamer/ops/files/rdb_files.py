@@ -191,7 +191,7 @@ def form_like(source: Source) -> int:
             reader = EntryReader(stream.read, False, Discarding())
             reader.batch(1)
         except CorruptError:
-            return UNKNOWN  # the skip the file reports it
+            return UNKNOWN  # the pass over the file reports it
         return int(form_of_file(reader.version(), dict(reader.aux())))
 
 

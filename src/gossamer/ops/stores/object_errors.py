@@ -37,7 +37,7 @@ def element(name: str, text: str) -> str:
 
 
 def explained(error: Exception) -> tuple[str, bool]:
-    """One line that gives the cause, and whether it is temporary. The line has no signature of a signed URL."""
+    """One line that gives the cause, and whether it is temporary. URL signatures are removed."""
     text, _, causes = str(error).partition("\n\nDebug source:")
     host = found[1] if (found := re.search(r" (https?://[^/\s]+)", text)) else ""
     code = element("Code", text)

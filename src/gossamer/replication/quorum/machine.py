@@ -129,7 +129,7 @@ class Quorum:
         self.backend: QuorumBackend = backend
         self.state: i64 = OFF
         self.vote: Vote = Vote(b"", 0, b"", 0)
-        self.address: bytes = b""  # of this node; the server keeps both up to date
+        self.address: bytes = b""  # address of this node; the server keeps both up to date
         self.cluster_node: bytes = b""
         self.membership: Membership | None = None  # the last entry of the log in memory
         self.durable: LogPosition = no_position()  # the end of the log on the disk

@@ -179,7 +179,7 @@ class Report:
         self.term: i64 = 0
         self.voted_for: bytes = b""
         self.acknowledged: i64 = 0  # the offset on its disk, if its log there ends in `term`
-        self.stamp_us: i64 = 0  # of the last Status from the leader of `term`
+        self.stamp_us: i64 = 0  # timestamp in the last Status from the leader of `term`
         self.lease_holder: bytes = b""  # who may still serve reads because of this node
         self.is_intact: bool = False  # its data set is exactly its log, so others can copy it
         self.is_linked: bool = False  # it receives the replication stream

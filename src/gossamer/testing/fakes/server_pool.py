@@ -1,4 +1,4 @@
-"""Reuses the servers of dropped fake clients: emptying one costs a fraction of starting one.
+"""Reuses the servers of garbage-collected fakeredis clients: emptying one costs a fraction of starting one.
 
 Invariant: a server is reused only if it has run nothing but key, transaction, pub/sub and connection commands.
 These leave only keys and statistics behind, and both are cleared.
