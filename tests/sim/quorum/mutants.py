@@ -310,6 +310,10 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
         "a_replacement_arrives_before_the_member_times_out",
         edit(Quorum, "next_to_join", "not self.may_be_restart(peer)", "True"),
     ),
+    "Founds a group on old reports": (
+        "the_primary_changes_during_the_founding",
+        edit(Quorum, "find_group", " if each.term == self.vote.term]", "]"),
+    ),
     "Removes a member that is needed": (
         "the_operator_removes_a_member_that_is_needed",
         edit(Quorum, "remove", "not self.may_shrink()", "False"),

@@ -386,6 +386,20 @@ def the_operator_removes_a_member_that_is_needed(s: Scene) -> None:
 # -- other groups ---------------------------------------------------------------------------------------------
 
 
+def the_primary_changes_during_the_founding(s: Scene) -> None:
+    """The second primary still has reports from the time before the first one founded a group."""
+    s.nodes = a, b, c = [Node(s, number) for number in range(3)]
+    a.primary, b.primary, c.primary = b, a, a
+    for node in s.nodes:
+        node.start()
+    s.wait(300)
+    for node in (b, c):
+        process(node).channel = None  # the other end does not learn that it is closed
+    s.when("elected", b, lambda: s.separate(a))
+    s.promote(b, c, wait_ms=500)
+    s.promote(a, wait_ms=300)
+
+
 def a_primary_comes_back_empty(s: Scene) -> None:
     a, _, _ = s.group()
     s.write(a)
@@ -451,6 +465,7 @@ SCENES: Final = {
         a_replacement_loses_its_disk_too,
         a_replacement_arrives_before_the_member_times_out,
         the_operator_removes_a_member_that_is_needed,
+        the_primary_changes_during_the_founding,
         a_primary_comes_back_empty,
         a_member_is_pointed_at_another_group,
         a_survivor_that_is_behind_is_forced,

@@ -330,7 +330,7 @@ class Quorum:
         # A node without a log of the group has acknowledged nothing of it. Its vote counts if it is a founder.
         if status.term > 0 and (not position.group or position.group == status.position.group):
             if status.term > vote.term:
-                self.store(status.term, status.sender if status.state == CANDIDATE else b"", vote.log_term)
+                self.store(status.term, b"" if status.state == LEADER else status.sender, vote.log_term)
             if status.state == LEADER and status.term == self.vote.term:
                 self.lease_holder = status.sender
                 self.promised_until_us = self.backend.now_us() + PROMISE_US
@@ -447,11 +447,18 @@ class Quorum:
             return
         self.stop_fetching()
         founders = [each for each in reports if each.is_linked][: MEMBERS_MAX - 1]
-        if len(founders) >= MEMBERS_MIN - 1 and self.backend.is_intact():
-            term: i64 = self.next_term(reports)
-            if self.store(term, self.vote.member_id, self.vote.log_term):
-                members = [self.myself(), *[each.sender for each in founders]]
-                self.lead(Membership(self.backend.new_id(), term, members, no_position()))
+        if len(founders) < MEMBERS_MIN - 1 or not self.backend.is_intact():
+            return
+        # The founders vote first. An older report may come from a node that has founded a group of its own since.
+        if not self.is_asking or any([self.is_promised_elsewhere(each) for each in founders]):
+            self.ask_for_votes(reports)
+            return
+        voters = [each.sender for each in founders if each.term == self.vote.term]
+        if len(voters) == len(founders) or (
+            len(voters) >= MEMBERS_MIN - 1 and self.grace_ticks >= GRACE_TICKS
+        ):
+            members = [self.myself(), *voters]
+            self.lead(Membership(self.backend.new_id(), self.vote.term, members, no_position()))
 
     def may_adopt(self, grouped: list[Report]) -> bool:
         """Whether the group's log may replace this data set: it must not be the only copy of something else."""
@@ -493,10 +500,7 @@ class Quorum:
         if not self.is_asking or any(
             [self.is_promised_elsewhere(each) for each in [*reports, self.report()]]
         ):
-            if self.store(self.next_term(reports), self.vote.member_id, self.vote.log_term):
-                self.is_asking = True
-                self.grace_ticks = 0
-                self.broadcast()
+            self.ask_for_votes(reports)
             return
         if (
             not is_intact
@@ -512,6 +516,12 @@ class Quorum:
             return
         self.stop_fetching()
         self.lead(Membership(membership.group, self.vote.term, membership.members, membership.origin))
+
+    def ask_for_votes(self, reports: list[Report]) -> None:
+        if self.store(self.next_term(reports), self.vote.member_id, self.vote.log_term):
+            self.is_asking = True
+            self.grace_ticks = 0
+            self.broadcast()
 
     def is_promised_elsewhere(self, report: Report) -> bool:
         """Whether this node can get no vote from that one in the present term, or it has a later term's log."""
