@@ -51,7 +51,7 @@ SUBCOMMANDS: Final = (
         ],
         Writes.SERVERS,
         ["gossamer quorum remove @orders 10.0.0.4:6379"],
-        needs=f"{DISCOVERY} replconf",
+        needs=f"{DISCOVERY} replconf replicaof",
     ),
     Subcommand(
         "quorum force",

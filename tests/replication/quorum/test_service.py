@@ -280,3 +280,12 @@ def test_a_transaction_cannot_write_and_change_the_role(servers):
         replies = client.pipeline([["MULTI"], ["SET", "k", 1], ["REPLICAOF", "127.0.0.1", b.port], ["EXEC"]])
     assert replies[-1].raw.startswith(b"-EXECABORT")
     assert call(a, "GET", "k") is None
+
+
+def test_a_replication_user_cannot_force_a_group_or_remove_a_member(servers):
+    server = servers.start()
+    with server.client() as client:
+        client.call("ACL", "SETUSER", "backup", "on", "nopass", "+psync", "+replconf")
+        client.call("AUTH", "backup", "any")
+        for words in (["FORCE"], ["REMOVE", "127.0.0.1:1"]):
+            assert client.call("REPLCONF", "QUORUM", *words).raw.startswith(b"-NOPERM")

@@ -25,6 +25,7 @@ def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) ->
         raise CommandError(b"ERR Malformed quorum message: " + str(error).encode()) from error
     if not service.is_on():
         raise CommandError(b"ERR durability is not quorum on this server")
+    check_permission(client)
     loop_state = client.engine.loop_state
     if loop_state.depth > 0 or client.engine.scripts.running is not None or service.sync.loading is not None:
         raise CommandError(
@@ -37,6 +38,17 @@ def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) ->
         client.reply.bulk(force(service))
     else:
         raise CommandError(b"ERR Usage: REPLCONF QUORUM REMOVE <id or host:port> | FORCE")
+
+
+def check_permission(client: Caller) -> None:
+    """Replicas and backup users may run REPLCONF too, so changing the members also needs the right to REPLICAOF."""
+    engine = client.engine
+    argv = [b"REPLICAOF", b"NO", b"ONE"]
+    command = engine.commands.find(argv)
+    if client.user.unrestricted:
+        return
+    if command is None or client.user.check(command, argv, client.db.index) is not None:
+        raise CommandError(b"NOPERM Changing the members of a quorum group needs the permission +replicaof")
 
 
 def force(service: QuorumService) -> bytes:
