@@ -15,7 +15,7 @@ _INT64_MAX: Final = 0x7FFFFFFFFFFFFFFF
 
 
 def parse_timeout_ms(argument: bytes, compat: Compat, now_ms: i64) -> i64:
-    """Seconds with a fraction, in ms rounded up; 0 waits for ever. Raises CommandError.
+    """Parse fractional seconds into ms, rounded up; 0 waits forever. Raises CommandError.
 
     Redis 7.0 calls a timeout beyond 64 bits negative; later versions call it out of range.
     """

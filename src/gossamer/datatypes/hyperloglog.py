@@ -1,8 +1,8 @@
 """HyperLogLog in Redis's own bytes: 16384 registers of six bits, dense or as runs.
 
 Owns the format, the hash, the estimate (Ertl, "New cardinality estimation algorithms for HyperLogLog
-sketches", 2017) and the change from the sparse to the dense form. It knows strings of bytes; no keys, no
-replies.
+sketches", 2017) and the change from the sparse to the dense form. It works on byte strings, and knows
+nothing of keys or replies.
 
     header, 16 bytes    "HYLL"  encoding  0 0 0  cached cardinality (8 bytes, little-endian; its top bit: stale)
     dense (encoding 0)  12288 bytes, register r in the bits 6r to 6r + 5, low bits first
@@ -13,7 +13,7 @@ replies.
 
 An empty one is 7f ff after the header: a run of 16384 zeros.
 
-Invariants: the sparse form never shrinks into fewer runs than Redis would leave, so that equal PFADDs give
+Invariants: sparse runs are merged exactly where Redis merges them, so that equal PFADDs give
 equal bytes; a string whose runs do not add up to 16384 registers is refused where that is noticed, and never
 read beyond its end.
 """
@@ -70,7 +70,7 @@ def hash64(element: bytes) -> i64:
 
 
 def place_of(element: bytes) -> i64:
-    """Which register an element belongs to, and the rank it puts there: register << 6 | rank."""
+    """Which register an element belongs to, and its rank (trailing zero bits + 1): register << 6 | rank."""
     hashed = hash64(element)
     register: i64 = hashed & (REGISTERS - 1)
     rest: i64 = ((hashed >> 14) & _REST_MASK) | _REST_MARK
@@ -171,12 +171,12 @@ def with_header(header: bytes, dense: bytes) -> bytes:
 
 
 def group_at(dense: bytes, position: i64) -> i64:
-    """The eight registers from an offset on. The two bytes before them always exist, those after them may not."""
+    """The eight registers at an offset. The 8-byte load starts two bytes early, so it never passes the end."""
     return read_i64_le(dense, position - 2) >> 16 & 0xFFFFFFFFFFFF
 
 
 def larger_group(left: i64, right: i64) -> i64:
-    """The larger one of each two registers of two groups."""
+    """The register-wise maximum of two groups."""
     differing: i64 = left ^ right
     by_low_bits: i64 = (left | _TOP_BITS) - (right & _LOW_BITS)  # a top bit stays where left is no lower
     left_wins: i64 = (differing & left | ~differing & by_low_bits) & _TOP_BITS
@@ -184,7 +184,7 @@ def larger_group(left: i64, right: i64) -> i64:
 
 
 def larger_registers(left: bytes, right: bytes) -> bytes:
-    """A dense string with the larger one of each two registers of two dense strings."""
+    """The register-wise maximum of two dense strings."""
     out = opened(left)  # for its size
     out.truncate(HEADER_BYTES)
     position: i64 = HEADER_BYTES
@@ -223,7 +223,7 @@ def raise_to_runs(dense: bytearray, sparse: bytes) -> None:
 
 @final
 class Union:
-    """The highest registers of any number of strings."""
+    """The register-wise maximum of any number of HyperLogLogs."""
 
     def __init__(self) -> None:
         self.dense: bytes = EMPTY_DENSE
@@ -372,7 +372,7 @@ def sparse_raise(data: bytes, register: i64, rank: i64, limit_bytes: i64) -> byt
 
 
 def sparse_raised_to(data: bytes, union: bytes, limit_bytes: i64) -> bytes:
-    """A sparse string with every register raised to that of a dense one, where no register is lower."""
+    """A sparse string with its registers raised to those of `union`, a dense string that includes it."""
     own = as_dense(data)
     position: i64 = HEADER_BYTES
     while position < DENSE_BYTES:
@@ -454,7 +454,7 @@ def describe_runs(data: bytes) -> bytes:
 
 def dense_histogram(data: bytes) -> vec[i64]:
     """How many registers hold each value from 0 to 63."""
-    # Neighbours count in four separate rows: increments of one counter would wait for each other.
+    # Four separate histograms let the CPU overlap the increments; those of one counter would be serialized.
     counts: vec[i64] = vec[i64]([0] * 256)
     empty_groups: i64 = 0
     position: i64 = HEADER_BYTES

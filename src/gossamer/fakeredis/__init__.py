@@ -40,7 +40,7 @@ class FakeRedis(FakeClient, redis.client.Redis):
 
 
 class FakeStrictRedis(FakeRedis):
-    """The same."""
+    """An alias of FakeRedis."""
 
 
 FakeConnection = FakeRedisConnection

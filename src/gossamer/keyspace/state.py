@@ -76,8 +76,8 @@ class KeyspaceState:
         return self.expires_now and not self.expiry_paused
 
     def removes_for_write(self) -> bool:
-        """Whether a key hidden by import mode must be deleted: replicas would otherwise run the write with the key
-        visible."""
+        """Whether a write in import mode must first delete an expired key. Replicas would otherwise apply the write
+        to the old value."""
         return self.importing and self.hides_expired and self.listener.is_writing()
 
     def is_replaying(self) -> bool:

@@ -28,7 +28,7 @@ class DatabaseCount:
 
 @final
 class KeyCounts(Visitor):
-    """One skip one file."""
+    """One pass over one file."""
 
     def __init__(self, head: Visitor, now_ms: int, end_offset: int) -> None:
         self.head: Visitor = head

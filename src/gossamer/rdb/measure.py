@@ -1,6 +1,6 @@
 """The type, encoding and memory of each key, found without building its value.
 
-Owns the skip each type. Must not know the caller: each key goes to a `KeyStatsVisitor`. The sizes are those
+Owns the pass over each type. Must not know the caller: each key goes to a `KeyStatsVisitor`. The sizes are those
 of a server that has loaded the file with the default limits of packed values (`memory.py`), so a hash that is
 stored as a table in the file counts as packed where the server would pack it.
 """

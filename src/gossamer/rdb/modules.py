@@ -36,7 +36,7 @@ _ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz01234567
 
 
 def skip_module(source: Input) -> bytes:
-    """Skip a module's datum, whatever it holds; the name of its type."""
+    """Skip a module's value or auxiliary record, and return the name of its type."""
     module_id = source.unsigned()
     while True:
         opcode: i64 = source.length()
@@ -72,7 +72,7 @@ def module_type_id(name: bytes, version: int) -> int:
 
 
 def read_module(source: Input, is_aux: bool, is_enabled: bool = True) -> tuple[StoredType, object]:
-    """The type and content of a value or an auxiliary record. Raises CorruptError, or its kind UnsupportedError."""
+    """The type and content of a value or an auxiliary record. Raises CorruptError, or its subclass UnsupportedError."""
     offset = int(source.offset())
     type_id = source.unsigned()
     name = module_type_name(type_id)
@@ -109,7 +109,7 @@ def read_module_value(source: Input, is_enabled: bool = True) -> ModuleValue:
 
 
 def decoded_module(data: bytes) -> ModuleValue | None:
-    """For the tools, which treat as bytes whatever cannot be decoded here."""
+    """Decode a module value; None if that is impossible, and the tools then treat it as opaque bytes."""
     try:
         return read_module_value(Input(data))
     except CorruptError:
@@ -137,7 +137,7 @@ def aux_commands(aux: dict[AuxType, object]) -> list[list[bytes]]:
 
 
 def is_empty_aux(record: bytes) -> bool:
-    """Whether it only counts zero items, as Redis Stack writes into every file."""
+    """Whether an auxiliary record holds only zero counts. Redis Stack writes such records into every file."""
     source = Input(record)
     source.unsigned()
     if source.length() != MODULE_UINT:

@@ -134,7 +134,7 @@ class RawValueHandler:
 
 @final
 class Reader:
-    """One skip one file: `read_all` once, or `begin` and then `advance` until it is True."""
+    """One pass over one file: `read_all` once, or `begin` and then `advance` until it is True."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""From a type byte and the bytes after it to a value, and back, through the types of `registry.py`.
+"""Decodes and encodes RDB values (a type byte and its payload), using the types of `registry.py`.
 
 A string is plain bytes. Anything else is a Value.
 """
@@ -49,7 +49,7 @@ class Decoder:
 
 
 def packed_type(kind: i64, content: bytes, version: i64) -> i64:
-    """The type byte of a string or packed value that is at hand as its bytes, by its KIND_."""
+    """The RDB type byte for the stored bytes of a string, listpack or intset. `kind` is a KIND_ constant."""
     if kind <= KIND_LAST_STRING:
         return TYPE_STRING
     if kind == KIND_HASH_LISTPACK:
@@ -65,7 +65,7 @@ def packed_type(kind: i64, content: bytes, version: i64) -> i64:
 
 
 def write_packed(output: Output, kind: i64, content: bytes) -> None:
-    """The value whose type byte `packed_type` gives."""
+    """Write a string or packed value, without the type byte that `packed_type` returns for it."""
     if kind == KIND_LIST_LISTPACK:
         write_single_node(output, content)
     elif kind == KIND_SET_LISTPACK:

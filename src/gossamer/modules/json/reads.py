@@ -1,4 +1,4 @@
-"""The JSON commands that read. JSONPath gives one result per match, a legacy path that of its first match."""
+"""The JSON commands that read. A JSONPath gives one result per match; a legacy path gives only the first."""
 
 from typing import Final
 
@@ -86,7 +86,10 @@ def _matches(session: Session, key: bytes, path: Path) -> list[Node] | None:
 
 
 def _array_text(reply: ReplyWriter, nodes: list[Node]) -> bytes:
-    """Empty once the text is longer than `reply` accepts: a path can match a node many times, and its ancestors."""
+    """The nodes as a JSON array; b"" if that would exceed the client's output limit.
+
+    It can be far larger than the document: a path can match a node many times, and its ancestors too.
+    """
     if len(nodes) < 2 or _total_size(nodes) <= LIMIT_STEP_BYTES:
         return array_text(nodes)
     texts: list[Node] = []

@@ -53,7 +53,7 @@ class Operator:
         self.children: list[Operator] = []
 
     def run(self, among: Hits | None) -> Hits:
-        """All matches; or those among some hits, with their scores added. The argument stays unchanged."""
+        """All matches, or only those in `among`, whose scores are then added. `among` is not modified."""
         self.budget.spend(20 + (self.estimate if among is None else 0))
         hits = self.select() if among is None else self.narrow(among)
         self.produced += hits.count
@@ -302,7 +302,7 @@ class Ranges(Operator):
 
 @final
 class Union(Operator):
-    """The expansions of a pattern have a label, and only the best of them counts for a score."""
+    """OR. With a `label`, the children are a pattern's expansions, and only the best one's score counts."""
 
     def __init__(self, scorer: Scorer, budget: Budget, children: list[Operator], label: bytes) -> None:
         super().__init__(scorer, budget, b"UNION", 0)

@@ -151,7 +151,7 @@ def vsim(session: Session, argv: list[bytes]) -> None:
     with np.errstate(all="ignore"):
         vector, end = _query_vector(content, argv)
         query = Query(argv[end:])
-        # The effort counts elements whose neighbors are tested.
+        # FILTER-EF counts visited elements, and each visit tests all of that element's neighbors.
         limit = (query.filter_effort or 100 * query.count) * content.graph.capacity(0)
         width = min(query.width, limit) if query.filter else query.width
         if b"TRUTH" in query.flags:
@@ -259,7 +259,7 @@ def vrandmember(session: Session, argv: list[bytes]) -> None:
 
 
 def _rank(content: VectorSet, bound: bytes, after: bytes) -> int:
-    """The number of names before a bound; its own name counts if it begins with `after`."""
+    """The number of names before a range bound, including an equal name if the bound's bracket is `after`."""
     if len(bound) == 1:
         return 0 if bound == b"-" else len(content.names)
     return content.ordered.cut(AFTER_MEMBER if bound[:1] == after else BEFORE_MEMBER, 0.0, bound[1:])

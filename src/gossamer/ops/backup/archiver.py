@@ -1,11 +1,14 @@
 """Writes one archive: the snapshots, then the stream of every shard, with checkpoints.
 
-One thread per shard receives and notes arrival times. One more thread confirms moments and stores:
+A moment is a point in time to restore to. One thread per shard receives the stream and records arrival times. Another
+thread confirms that all writes up to a moment have arrived, and stores them:
 
     confirm   note the time T, ask every primary for its offset, wait until the streams have reached them
     store     write the segments and the late periods, then a checkpoint for T, then acknowledge
 
-Invariants: a moment is offered only if every primary that held keys then was followed. An offset is
+A late period is one whose writes arrived too late for their times to be known; no moment in it can be restored.
+
+Invariants: a moment can be restored only if the archiver was replicating every primary that held keys. An offset is
 acknowledged to the server only once a stored checkpoint covers it.
 """
 
@@ -95,7 +98,7 @@ class Receiver:
         self.offset = self.record.offset  # the end of `frames`
         self.confirmed_offset = self.offset
         self.counts: deque[KeyCount] = deque(maxlen=RECENT_COUNTS)
-        self.is_counted = False  # for min-replicas-to-write
+        self.is_counted = False  # whether the primary counts it for min-replicas-to-write
 
     def store_first_snapshot(self, store: Store, stop: threading.Event) -> None:
         backup, feed, record = self.archive.backup, self.feed, self.record
@@ -135,7 +138,7 @@ class Timeline:
     def __init__(self, shards: int, receivers: list[Receiver]) -> None:
         self.receivers = receivers
         self.confirmed_ms = 0  # 0 until the manifest is stored
-        self.is_confirmed = False  # at least one moment
+        self.is_confirmed = False  # whether any moment has been confirmed
         self.late: list[tuple[int, int]] = []  # not stored yet
         self.late_until_ms = 0
         self.arrived = threading.Condition()  # guards the following, and the receivers' frames
@@ -147,7 +150,7 @@ class Timeline:
         self.late_write_ms = 0
 
     def now_ms(self) -> int:
-        """The time. If the clock is set back, it continues from where it was."""
+        """Unix time in ms. It never decreases, even if the system clock is set back."""
         with self.arrived:
             epoch_s = time.time() - time.monotonic()
             self.is_clock_set_back = epoch_s < self.epoch_s - LATE_MS / 1000

@@ -30,7 +30,7 @@ class LiveComparer:
     stop: threading.Event
 
     def compare(self) -> Comparison:
-        """One skip both systems. The caller closes the result."""
+        """One pass over both systems. The caller closes the result."""
         deadline_s, scans = 0.0, True
         while True:
             try:

@@ -1,6 +1,6 @@
 """`call`, `set-timeout`, `backup` and `where`: one request to all nodes, snapshots, and the location of keys.
 
-Owns the output of these verbs. The snapshots of a backup are transferred as to a replica.
+Owns the output of these subcommands. The snapshots of a backup are transferred as to a replica.
 """
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ def run_backup(session: ClusterSession, directory: Path) -> int:
 
 
 def save_snapshot(session: ClusterSession, member: Member, path: Path) -> None:
-    """Save a complete snapshot or none: it has another name until it is safely on disk."""
+    """Save a snapshot atomically: it has a temporary name until it is synced to disk."""
     try:
         snapshot = ReplicaSnapshot(session.connect(member.address, session.options.access))
         size = f"{snapshot.size_bytes} bytes" if snapshot.size_bytes >= 0 else "its data set"

@@ -1,6 +1,6 @@
 """Compares two data sets by content.
 
-One skip each side finds the suspects: keys that may differ. A live side keeps changing, so suspects are read
+One pass over each side finds the suspects: keys that may differ. A live side keeps changing, so suspects are read
 again, on both sides within a moment, until they are equal or the rounds are used up. Nothing is held in
 memory for each key.
 """

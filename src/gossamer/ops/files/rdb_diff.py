@@ -1,7 +1,7 @@
 """Compares two snapshots: by prefix, and key by key.
 
-Owns the comparison and its texts. Both sides are read once, and compared part by part, so files may have any
-size.
+Owns the comparison and its texts. Both sides are read once, partitioned by key, and compared one
+partition at a time, so files may have any size.
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ class Table:
         self.budget = budget
         self.names: dict[bytes, None] = {}  # the properties of the reply, in order
         self.columns: dict[bytes, list[Value]] = {}
-        self.sources: dict[bytes, bytes] = {}  # property: the attribute, hash field or path it is loaded from
+        self.sources: dict[bytes, bytes] = {}  # property -> the attribute, hash field or path to load
         self.docs: list[int] | None = None  # None once rows are groups; valid during one command only
         self.loads_all = False
 
