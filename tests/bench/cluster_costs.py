@@ -243,8 +243,7 @@ def links(count: int = 2000) -> Iterator[Line]:
         server, port = cluster.nodes[0], cluster.bus_ports[0]
 
         def told_bytes() -> int:
-            text = client.call("INFO", "memory").plain()
-            return int(text.partition(b"mem_cluster_links:")[2].split()[0])
+            return int(client.info("memory")["mem_cluster_links"])
 
         def resident() -> int:
             return int(Path(f"/proc/{server.pid}/statm").read_text().split()[1]) * resource.getpagesize()
@@ -272,8 +271,9 @@ def links(count: int = 2000) -> Iterator[Line]:
 
 def sent_by(cluster: ClusterOfProcesses) -> int:
     """PINGs of all nodes so far."""
-    replies = [cluster.call(index, "CLUSTER", "INFO") for index in cluster.indices()]
-    return sum(int(reply.partition(b"messages_ping_sent:")[2].split()[0]) for reply in replies)
+    return sum(
+        int(cluster.cluster_info(index)["cluster_stats_messages_ping_sent"]) for index in cluster.indices()
+    )
 
 
 def idle(seconds: int = 10) -> Iterator[Line]:

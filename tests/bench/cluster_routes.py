@@ -17,7 +17,7 @@ from bench.cluster_measures import MAKES, OURS, REAL, Measure, Size, side_by_sid
 from support.cluster_load import tag_of
 from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
-from support.wire import Argument, Reply, WireClient, encode
+from support.wire import Argument, Reply, WireClient, encode, parse_info
 
 REPLY_WITHIN_S: Final = 5.0  # a client without a reply by then counts as hanging
 CACHED_SLOTS: Final = (21, 22)
@@ -38,7 +38,7 @@ class Mover:
 
     def epochs_agree(self) -> bool:
         texts = [client.call("CLUSTER", "INFO").plain() for client in self.clients]
-        return len({text.partition(b"cluster_current_epoch:")[2].split()[0] for text in texts}) == 1
+        return len({parse_info(text)["cluster_current_epoch"] for text in texts}) == 1
 
     def order(self, index: int, *words: Argument) -> None:
         reply = self.clients[index].call("CLUSTER", "SETSLOT", self.slot, *words)
@@ -394,10 +394,7 @@ def publish(cluster: ClusterOfProcesses, index: int, command: str, channel: str,
 
 def packets(cluster: ClusterOfProcesses, index: int) -> int:
     """How many packets with messages of sharded channels a node has received."""
-    for line in cluster.call(index, "CLUSTER", "INFO").split(b"\r\n"):
-        if line.startswith(b"cluster_stats_messages_publishshard_received:"):
-            return int(line.partition(b":")[2])
-    return 0
+    return int(cluster.cluster_info(index).get("cluster_stats_messages_publishshard_received", 0))
 
 
 def channels_of(make: str, shards: int, messages: int) -> tuple[int, int, int]:

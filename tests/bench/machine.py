@@ -43,11 +43,6 @@ class BenchmarkServer(ServerProcess):
         fixed = ["--port", str(self.port), "--dir", str(self.directory), "--save", "", "--appendonly", "no"]
         return [*self.command, *fixed, *self.arguments]
 
-    def info(self) -> dict[str, str]:
-        with self.client() as client:
-            text = client.call("INFO").plain().decode(errors="replace")
-        return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
-
     def description(self) -> str:
         """Its make, version and, for Gossamer, build mode, as it reports them itself."""
         info = self.info()

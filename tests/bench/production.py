@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import resource
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from statistics import geometric_mean, median
@@ -13,7 +12,7 @@ from bench.generator import Run, drive, fill
 from bench.loads import Load
 from bench.machine import SUBJECT, BenchmarkServer, two_cores
 from support.certificates import make_certificates
-from support.servers import free_port
+from support.servers import free_port, wait_until
 
 RUN_S = 0.2
 LEAST_MEAN = {1: 0.95, 16: 1.1}  # by pipeline depth
@@ -69,8 +68,10 @@ def prepared(name: str, command: list[str], load: Load) -> Iterator[tuple[Benchm
         if in_cluster:
             with server.client() as client:
                 assert not client.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383").is_error
-                while b"cluster_state:ok" not in client.call("CLUSTER", "INFO").raw:
-                    time.sleep(0.05)
+                wait_until(
+                    lambda: b"cluster_state:ok" in client.call("CLUSTER", "INFO").raw,
+                    what="the cluster to serve",
+                )
         if load.filling:
             fill(server, load.filling, load.filled_keys or load.keys)
         yield server, tls_port

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from bench.generator import SERIAL, UNIFORM, drive, fill, text
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer
 from support.clusters import ClusterOfProcesses
-from support.quorum import AOF, QUORUM, await_group, call, info
+from support.quorum import AOF, QUORUM, await_group
 from support.sentinels import SentinelGroup
 from support.servers import ServerProcess, wait_until
 
@@ -74,9 +74,9 @@ def shard(name: str, command: Sequence[str], directives: Sequence[str]) -> Itera
 
 def await_shard(primary: ServerProcess) -> None:
     wait_until(
-        lambda: call(primary, "INFO", "replication").count(b"state=online,offset") >= 2, 60, "replicas"
+        lambda: primary.value("INFO", "replication").count(b"state=online,offset") >= 2, 60, "replicas"
     )
-    if "quorum_state" in info(primary):
+    if "quorum_state" in primary.info():
         await_group(primary)
 
 
@@ -88,7 +88,7 @@ def measure_throughput(commands: dict[str, list[str]], turns: int) -> tuple[list
         shard(SUBJECT, commands[SUBJECT], AOF) as plain,
         shard(REFERENCE, commands[REFERENCE], [*AOF, "--appendfsync", "always"]) as redis,
     ):
-        if call(redis, "COMMAND", "INFO", "WAITAOF") == [None]:
+        if redis.value("COMMAND", "INFO", "WAITAOF") == [None]:
             raise SystemExit(f"{redis.description()} has no WAITAOF: see tools/install-peers.")
         for turn in range(turns):
 
@@ -134,7 +134,7 @@ def failover_s(primary: ServerProcess, replicas: Sequence[ServerProcess], key: s
     def is_replaced() -> bool:
         for replica in replicas:
             with contextlib.suppress(OSError):  # a Sentinel closes the clients of a server that it promotes
-                if isinstance(count := call(replica, "INCR", key), int):
+                if isinstance(count := replica.value("INCR", key), int):
                     assert count > acknowledged or "quorum" not in replica.arguments, "a write was lost"
                     return True
         return False
@@ -158,7 +158,7 @@ def under_cluster(directives: Sequence[str], turns: int) -> list[float]:
     with ClusterOfProcesses([SUBJECT], len(SHARD_KEYS), 2, options) as cluster:
         for number, key in enumerate(SHARD_KEYS[:turns]):
             primary, *replicas = (cluster.nodes[index] for index in cluster.members(number))
-            wait_until(lambda p=primary, k=key: call(p, "SET", k, 0) == b"OK", 60, "a cluster that serves")
+            wait_until(lambda p=primary, k=key: p.value("SET", k, 0) == b"OK", 60, "a cluster that serves")
             times.append(failover_s(primary, replicas, key))
     return times
 

@@ -26,19 +26,13 @@ WAIT_LIMIT_S = 300.0
 DIRECTIVES = ("--repl-diskless-sync-delay", "0", "--repl-backlog-size", "64mb")
 
 
-def info_fields(server: BenchmarkServer) -> dict[str, str]:
-    with server.client(timeout_s=60.0) as client:
-        text: bytes = client.call("INFO", "replication").plain()
-    return dict(line.split(":", 1) for line in text.decode().splitlines() if ":" in line)
-
-
 def wait_for_replica(primary: BenchmarkServer, replica: BenchmarkServer) -> None:
     """Until it has everything."""
     deadline = time.monotonic() + WAIT_LIMIT_S
     while time.monotonic() < deadline:
-        below = info_fields(replica)
+        below = replica.info("replication")
         is_up = below.get("master_link_status") == "up"
-        if is_up and below["slave_repl_offset"] == info_fields(primary)["master_repl_offset"]:
+        if is_up and below["slave_repl_offset"] == primary.info("replication")["master_repl_offset"]:
             return
         time.sleep(0.002)
     raise RuntimeError(f"the replica of {primary.name} does not catch up")

@@ -37,7 +37,7 @@ from gossamer.ops.common.targets import Access, Address
 from support import namespaces
 from support.machines import HostedServer
 from support.namespaces import FILES, Network
-from support.servers import PACKAGE_ROOT
+from support.servers import PACKAGE_ROOT, wait_until
 
 NAME: Final = "redis.default.svc.cluster.local"
 PORT: Final = 6379
@@ -101,8 +101,7 @@ class Service(NameServer):
 
     def wait_until_published(self) -> float:
         """When the last change was shown."""
-        while self.shown != self.history[-1][1]:
-            time.sleep(0.02)
+        wait_until(lambda: self.shown == self.history[-1][1], 600, "the last change", 0.02)
         return self.shown_at
 
     def close(self) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from conformance.differential import ProcessTarget, content_of
 from support.links import Link
 from support.servers import ServerProcess
+from support.wire import parse_info
 
 GOSSAMER, REDIS, VALKEY = "gossamer", "redis-server", "valkey-server"
 FOLLOW_WITHIN_S = 15.0
@@ -101,11 +102,9 @@ class Node:
         self.paused = False
 
     def info(self, *sections: str) -> dict[str, str]:
-        with self.server.client() as client:
-            text = client.call("INFO", *sections).plain()
-        if not isinstance(text, bytes):
-            return {}
-        return dict(line.split(":", 1) for line in text.decode(errors="replace").splitlines() if ":" in line)
+        """Empty if the server refuses INFO."""
+        reply = self.server.call("INFO", *sections)
+        return {} if reply.is_error else parse_info(reply.plain())
 
     def where(self) -> tuple[str, str]:
         """Replication id and offset; of a replica whose link is down neither."""

@@ -67,12 +67,12 @@ def end_archiving(stage, process):
 
 def switch_over(stage, process):
     def wait_for(key):
-        wait_until(lambda: process.poll() is not None or stage.empty.call("EXISTS", key), 60, key)
+        wait_until(lambda: process.poll() is not None or stage.empty.value("EXISTS", key), 60, key)
 
     wait_for("k1")
-    stage.primary.call("PFADD", "visitors", 1)
-    stage.primary.call("PFCOUNT", "visitors")  # a read command that is replicated
-    stage.primary.call("EVAL", "redis.call('RPUSH', 'later', 1) redis.call('DEL', 'k2')", 0)
+    stage.primary.value("PFADD", "visitors", 1)
+    stage.primary.value("PFCOUNT", "visitors")  # a read command that is replicated
+    stage.primary.value("EVAL", "redis.call('RPUSH', 'later', 1) redis.call('DEL', 'k2')", 0)
     wait_for("later")
     process.send_signal(signal.SIGUSR1)
 
@@ -91,10 +91,12 @@ def run_as_its_user(stage, line):
         if subcommand.name == "cluster import":
             login += ["--from-user", rule[2], "--from-pass", rule[4][1:]]
         for server in stage.servers:
-            assert not server.answers() or server.call(*rule) == b"OK"
+            assert not server.answers() or server.value(*rule) == b"OK"
     meanwhile = switch_over if "--follow" in line else end_archiving if " follow " in line else None
     status, output = run(stage, line, *login, meanwhile=meanwhile)
-    denied = [entry[7] for server in stage.servers if server.answers() for entry in server.call("ACL", "LOG")]
+    denied = [
+        entry[7] for server in stage.servers if server.answers() for entry in server.value("ACL", "LOG")
+    ]
     assert (denied, status) == ([], FINDS_PROBLEMS.get(subcommand.name, 0)), output + logs_of(stage)
 
 

@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from support.clusters import ClusterOfProcesses
-from support.quorum import AOF, QUORUM, await_fields, await_group, call, info
+from support.quorum import AOF, QUORUM, await_group
 from support.servers import ServerProcess, wait_until
 
 SLOT = 3300  # of {b}, in the first shard
@@ -19,16 +19,16 @@ def two_shards(compat="redis:7.0"):
         source, target = ([cluster.nodes[i] for i in cluster.members(shard)] for shard in (0, 1))
         await_group(source[0])
         await_group(target[0])
-        assert call(source[0], "MSET", "{b}1", "one", "{b}2", "two") == b"OK"
+        assert source[0].value("MSET", "{b}1", "one", "{b}2", "two") == b"OK"
         yield source, target
 
 
 def node_id(server):
-    return call(server, "CLUSTER", "MYID")
+    return server.value("CLUSTER", "MYID")
 
 
 def await_reply(server, words, wanted):
-    wait_until(lambda: call(server, *words) == wanted, 30, f"{words} -> {wanted}", 0.05)
+    wait_until(lambda: server.value(*words) == wanted, 30, f"{words} -> {wanted}", 0.05)
 
 
 def first_answer(server, *words):
@@ -36,7 +36,7 @@ def first_answer(server, *words):
     replies = []
 
     def has_answered():
-        replies.append(call(server, *words))
+        replies.append(server.value(*words))
         return not str(replies[-1]).startswith(("b'-CLUSTERDOWN", "b'-TRYAGAIN"))
 
     wait_until(has_answered, 30, f"an answer to {words}")
@@ -49,8 +49,8 @@ def asking(server, *words):
 
 
 def open_slot(source, target):
-    assert call(target, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", node_id(source)) == b"OK"
-    assert call(source, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", node_id(target)) == b"OK"
+    assert target.value("CLUSTER", "SETSLOT", SLOT, "IMPORTING", node_id(source)) == b"OK"
+    assert source.value("CLUSTER", "SETSLOT", SLOT, "MIGRATING", node_id(target)) == b"OK"
 
 
 def migrate(source, target, key, *options):
@@ -61,8 +61,8 @@ def promote_absent_member(shard):
     """The last member was down. It replaces the primary, and fetches what it has missed."""
     shard[0].crash()
     shard[2].start()
-    assert call(shard[2], "CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
-    await_fields(shard[2], quorum_state="serving")
+    assert shard[2].value("CLUSTER", "FAILOVER", "TAKEOVER") == b"OK"
+    shard[2].wait_for_info(quorum_state="serving")
 
 
 @pytest.mark.parametrize("compat", ["redis:7.0", "valkey:9.1"])
@@ -86,24 +86,24 @@ def test_a_member_that_missed_a_move_does_not_serve_the_slot_or_cost_its_keys(ho
     with two_shards() as (source, target):
         source[2].crash()
         if how == "atomically":
-            call(source[0], "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", node_id(target[0]))
+            source[0].value("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", node_id(target[0]))
         else:
             open_slot(source[0], target[0])
             migrate(source[0], target[0], "{b}1")
             migrate(source[0], target[0], "{b}2")
             for server in (target[0], source[0]):
-                assert call(server, "CLUSTER", "SETSLOT", SLOT, "NODE", node_id(target[0])) == b"OK"
+                assert server.value("CLUSTER", "SETSLOT", SLOT, "NODE", node_id(target[0])) == b"OK"
         await_reply(target[0], ("SET", "{b}1", "newer"), b"OK")
         await_reply(source[0], ("DBSIZE",), 0)
-        call(source[0], "CLUSTER", "BUMPEPOCH")
+        source[0].value("CLUSTER", "BUMPEPOCH")
         informed = [source[1], *target]
         for server in informed:
             server.suspend()
         source[0].crash()
         source[2].start()
         for _ in range(5):  # until its stale claim outranks every other
-            call(source[2], "CLUSTER", "FAILOVER", "TAKEOVER")
-            call(source[2], "CLUSTER", "BUMPEPOCH")
+            source[2].value("CLUSTER", "FAILOVER", "TAKEOVER")
+            source[2].value("CLUSTER", "BUMPEPOCH")
         for server in informed:
             server.resume()
         assert first_answer(source[2], "GET", "{b}1").startswith(b"-MOVED ")
@@ -114,8 +114,8 @@ def test_the_source_keeps_its_keys_until_the_target_has_committed_them():
     with two_shards() as (source, target):
         for server in target[1:]:
             server.crash()
-        call(source[0], "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", node_id(target[0]))
-        await_fields(target[0], quorum_state="stalled")
+        source[0].value("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", node_id(target[0]))
+        target[0].wait_for_info(quorum_state="stalled")
         assert first_answer(source[0], "MGET", "{b}1", "{b}2") == [b"one", b"two"]
 
 
@@ -131,33 +131,33 @@ def test_a_newer_connection_of_a_source_shard_closes_the_older_one():
 def test_nodes_join_and_leave_a_shard():
     options = ["--cluster-enabled", "yes", *AOF, *OPTIONS, "--durability"]
     with two_shards() as (first, second), ServerProcess("gossamer", [*options, "quorum"]) as new:
-        assert call(new, "DBSIZE") == 0
-        call(first[0], "CLUSTER", "MEET", "127.0.0.1", new.port)
+        assert new.value("DBSIZE") == 0
+        first[0].value("CLUSTER", "MEET", "127.0.0.1", new.port)
         await_reply(new, ("CLUSTER", "REPLICATE", node_id(first[0])), b"OK")
         await_group(first[0], 4)
 
-        assert call(first[1], "CLUSTER", "REPLICATE", node_id(second[0])) == b"OK"
+        assert first[1].value("CLUSTER", "REPLICATE", node_id(second[0])) == b"OK"
         await_group(first[0], 3)
         await_group(second[0], 4)
-        assert call(first[1], "DBSIZE") == 0
+        assert first[1].value("DBSIZE") == 0
 
         former_id = node_id(second[1])
-        assert call(second[1], "CLUSTER", "RESET", "HARD") == b"OK"
-        assert "quorum_group" not in info(second[1])
-        assert call(second[0], "CLUSTER", "FORGET", former_id) == b"OK"
+        assert second[1].value("CLUSTER", "RESET", "HARD") == b"OK"
+        assert "quorum_group" not in second[1].info()
+        assert second[0].value("CLUSTER", "FORGET", former_id) == b"OK"
         await_group(second[0], 3)
 
-        assert call(new, "CLUSTER", "RESET") == b"OK"
+        assert new.value("CLUSTER", "RESET") == b"OK"
         new.crash()
         new.start()
-        assert call(new, "DBSIZE") == 0
-        assert call(first[0], "MGET", "{b}1", "{b}2") == [b"one", b"two"]
+        assert new.value("DBSIZE") == 0
+        assert first[0].value("MGET", "{b}1", "{b}2") == [b"one", b"two"]
 
 
 def test_a_replica_without_the_directive_is_not_elected():
     options = ["--cluster-enabled", "yes", *OPTIONS]
     with two_shards() as (first, _), ServerProcess("gossamer", options) as plain:
-        call(first[0], "CLUSTER", "MEET", "127.0.0.1", plain.port)
+        first[0].value("CLUSTER", "MEET", "127.0.0.1", plain.port)
         await_reply(plain, ("CLUSTER", "REPLICATE", node_id(first[0])), b"OK")
-        await_fields(plain, master_link_status="up")
-        assert b"not a member" in call(plain, "CLUSTER", "FAILOVER", "FORCE")
+        plain.wait_for_info(master_link_status="up")
+        assert b"not a member" in plain.value("CLUSTER", "FAILOVER", "FORCE")

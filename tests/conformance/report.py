@@ -169,13 +169,10 @@ def sequences_of(name: str, sequences: int, starting: int) -> list[list[Snippet]
 
 def version_of(pool: ServerPool, compat: str) -> str:
     """The name and version of a real server, as it reports them."""
-    with pool.get("peer", compat).client() as client:
-        fields = dict(
-            line.split(b":", 1) for line in client.call("INFO", "server").plain().splitlines() if b":" in line
-        )
-    if b"valkey_version" in fields:
-        return f"valkey-server {fields[b'valkey_version'].decode()}"
-    return f"redis-server {fields[b'redis_version'].decode()}"
+    fields = pool.get("peer", compat).info("server")
+    if "valkey_version" in fields:
+        return f"valkey-server {fields['valkey_version']}"
+    return f"redis-server {fields['redis_version']}"
 
 
 def absent_commands(compat: str) -> list[str]:

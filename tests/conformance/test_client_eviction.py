@@ -50,8 +50,7 @@ class Bench:
         return {row["name"]: row for row in rows}
 
     def evicted(self) -> int:
-        text = self.control.call("INFO", "stats").plain().decode()
-        return int(text.split("evicted_clients:")[1].split()[0])
+        return int(self.control.info("stats")["evicted_clients"])
 
 
 def hold(client: WireClient, size: int) -> None:

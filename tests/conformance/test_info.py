@@ -110,11 +110,6 @@ def test_custom_script_errors_share_a_counter_above_a_limit(both: Both) -> None:
 # -- figures that move ---------------------------------------------------------------------------------------
 
 
-def figures(client: WireClient, *sections: str) -> dict[str, str]:
-    text = client.call("INFO", *sections).plain().decode()
-    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
-
-
 def test_the_event_loop_reports_its_load() -> None:
     with (
         start_gossamer("valkey:8.0", "--appendonly", "yes", "--hz", "100") as server,
@@ -123,19 +118,18 @@ def test_the_event_loop_reports_its_load() -> None:
         client.pipeline([("SET", str(number), "x" * 1000) for number in range(200)])
         client.call("EVAL", "for i=1,1000 do redis.call('SET',KEYS[1],i) end", "1", "k")
         wait_until(
-            lambda: int(figures(client, "stats")["instantaneous_eventloop_cycles_per_sec"]) > 0,
+            lambda: int(client.info("stats")["instantaneous_eventloop_cycles_per_sec"]) > 0,
             what="a sample",
         )
         # A flush that the cron gets to first counts as the cron's time.
         wait_until(
             lambda: (
-                client.call("INCR", "n").plain()
-                and figures(client, "debug")["eventloop_duration_aof_sum"] != "0"
+                client.call("INCR", "n").plain() and client.info("debug")["eventloop_duration_aof_sum"] != "0"
             )
         )
-        found = {name: int(value) for name, value in figures(client, "debug").items()}
+        found = {name: int(value) for name, value in client.info("debug").items()}
         assert found["eventloop_cmd_per_cycle_max"] > 1
-        stats = figures(client, "stats")
+        stats = client.info("stats")
         total, commands = int(stats["eventloop_duration_sum"]), int(stats["eventloop_duration_cmd_sum"])
         assert 0 < commands < total
         assert 0 < found["eventloop_duration_max"] <= total
@@ -146,17 +140,17 @@ def test_the_event_loop_reports_its_load() -> None:
 def test_a_running_snapshot_reports_its_progress() -> None:
     with start_gossamer("redis:7.0") as server, server.client() as client:
         client.call("DEBUG", "POPULATE", "3000")
-        assert figures(client, "persistence")["current_save_keys_total"] == "0"
+        assert client.info("persistence")["current_save_keys_total"] == "0"
         client.call("CONFIG", "SET", "rdb-key-save-delay", "500")
         client.call("BGSAVE")
         wait_until(lambda: saved_keys(server) >= 1025, what="the second report of the child")
-        found = figures(client, "persistence")
+        found = client.info("persistence")
         assert found["current_save_keys_total"] == "3000"
         assert found["current_fork_perc"] in ("34.17", "68.30")
         client.call("FLUSHALL")  # gives the snapshot up
-        assert figures(client, "persistence")["current_save_keys_total"] == "0"
+        assert client.info("persistence")["current_save_keys_total"] == "0"
 
 
 def saved_keys(server: ServerProcess) -> int:
     with server.client() as client:
-        return int(figures(client, "persistence")["current_save_keys_processed"])
+        return int(client.info("persistence")["current_save_keys_processed"])

@@ -341,8 +341,7 @@ def counted(client: WireClient) -> Iterator[list[int]]:
     """How many connections to targets INFO reports."""
 
     def look() -> int:
-        text = client.call("INFO", "stats").plain()
-        return int(text.partition(b"migrate_cached_sockets:")[2].split(b"\r\n")[0])
+        return int(client.info("stats")["migrate_cached_sockets"])
 
     found = [look()]
     yield found

@@ -2,7 +2,6 @@
 
 import shutil
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -11,6 +10,7 @@ from hypothesis import strategies as st
 
 from gossamer.base.errors import CorruptError
 from gossamer.datatypes import intset
+from support.servers import wait_until
 
 BOUNDARIES = [0, 1, -1, 2**15 - 1, 2**15, -(2**15), -(2**15) - 1, 2**31 - 1, 2**31, -(2**31), -(2**31) - 1]
 BOUNDARIES += [2**63 - 1, -(2**63)]
@@ -67,9 +67,7 @@ def test_the_bytes_are_those_of_a_real_server(tmp_path: Path) -> None:
     command = [binary, "--port", "0", "--unixsocket", str(socket), "--save", "", "--dir", str(tmp_path)]
     process = subprocess.Popen([*command, "--rdbcompression", "no"], stdout=subprocess.DEVNULL)
     try:
-        deadline = time.monotonic() + 10
-        while not socket.exists() and time.monotonic() < deadline:
-            time.sleep(0.02)
+        wait_until(socket.exists, what="the socket")
         client = redis.Redis(unix_socket_path=str(socket))
         ours = intset.EMPTY
         for value in [5, 3, *BOUNDARIES]:

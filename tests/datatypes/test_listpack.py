@@ -2,7 +2,6 @@
 
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from hypothesis import strategies as st
 from gossamer.base.errors import CorruptError
 from gossamer.base.numbers import parse_int64
 from gossamer.datatypes import listpack
+from support.servers import wait_until
 
 INTEGERS = [
     sign * (2**bits + delta)
@@ -177,9 +177,7 @@ def redis_socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     command += ["--hash-max-listpack-value", "1000000", "--set-max-intset-entries", "100000"]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
     try:
-        deadline = time.monotonic() + 10
-        while not socket.exists() and time.monotonic() < deadline:
-            time.sleep(0.02)
+        wait_until(socket.exists, what="the socket")
         yield socket
     finally:
         process.kill()

@@ -65,8 +65,8 @@ def test_info_names_the_certificate_and_when_it_expires(tmp_path):
     for directive, name in (("cert", "server.crt"), ("key", "server.key"), ("ca-cert", "ca.crt")):
         arguments += [f"--tls-{directive}-file", str(tmp_path / name)]
     with start_gossamer("valkey:9.1", *arguments) as server, server.client() as client:
-        fields = dict(line.split(b":") for line in client.call("INFO", "tls").plain().splitlines()[1:])
+        fields = client.info("tls")
     serial = subprocess.check_output(["openssl", "x509", "-noout", "-serial", "-in", tmp_path / "server.crt"])
-    assert serial == b"serial=" + fields[b"tls_server_cert_serial"] + b"\n"
-    assert 86400 < int(fields[b"tls_ca_cert_expires_in_seconds"]) <= 2 * 86400
-    assert fields[b"tls_client_cert_serial"] == b"none"
+    assert serial == f"serial={fields['tls_server_cert_serial']}\n".encode()
+    assert 86400 < int(fields["tls_ca_cert_expires_in_seconds"]) <= 2 * 86400
+    assert fields["tls_client_cert_serial"] == "none"

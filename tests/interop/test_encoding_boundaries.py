@@ -50,11 +50,6 @@ def start(kind, *arguments, directory=None):
     return ServerProcess(kind, options, directory=directory)
 
 
-def call(server, *words):
-    with server.client() as client:
-        return client.call(*words).plain()
-
-
 def fill(server, elements=ELEMENTS):
     commands = []
     for index, element in enumerate(elements):
@@ -109,13 +104,13 @@ def address(server):
 
 
 def saved(server):
-    assert call(server, "SAVE") == b"OK"
+    assert server.value("SAVE") == b"OK"
     return server.directory / "dump.rdb"
 
 
 def empty(server):
-    call(server, "REPLICAOF", "NO", "ONE")
-    call(server, "FLUSHALL")
+    server.value("REPLICAOF", "NO", "ONE")
+    server.value("FLUSHALL")
     return server
 
 
@@ -157,10 +152,10 @@ def test_restore_tool(route):
 def test_migrate(route):
     source, target, expected = route
     if target.kind == "redis-server-6.2":
-        call(source, "CONFIG", "SET", "rdb-version", 9)
-    keys = call(source, "KEYS", "*")
-    reply = call(source, "MIGRATE", "127.0.0.1", target.port, "", 0, 60000, "COPY", "KEYS", *keys)
-    call(source, "CONFIG", "SET", "rdb-version", 10)
+        source.value("CONFIG", "SET", "rdb-version", 9)
+    keys = source.value("KEYS", "*")
+    reply = source.value("MIGRATE", "127.0.0.1", target.port, "", 0, 60000, "COPY", "KEYS", *keys)
+    source.value("CONFIG", "SET", "rdb-version", 10)
     assert reply == b"OK"
     assert not differing(target, expected)
 
@@ -228,11 +223,11 @@ def test_restore_command_reaches_a_replica_in_a_form_that_it_reads(theirs, ours)
     with start("redis-server-8.8") as short, primary.client() as client:
         fill(short, [b"v" * AMBIGUOUS])
         expected = content(short)
-        for key in call(short, "KEYS", "*"):
-            assert client.call("RESTORE", key, 10**6, call(short, "DUMP", key)).plain() == b"OK"
+        for key in short.value("KEYS", "*"):
+            assert client.call("RESTORE", key, 10**6, short.value("DUMP", key)).plain() == b"OK"
         catch_up(client)
     assert not differing(replica, expected)
-    assert call(replica, "TTL", "stream:0") > 0
+    assert replica.value("TTL", "stream:0") > 0
     empty(replica)
 
 
@@ -242,30 +237,30 @@ def test_restore_command_reaches_a_replica_in_a_form_that_it_reads(theirs, ours)
 def test_a_restore_command_from_further_up_a_chain_does_not_crash_the_last_replica(kind, full_syncs):
     with start("redis-server-7.2") as primary, start("gossamer") as middle, start(kind) as last:
         attach(middle, primary)
-        call(last, "REPLICAOF", "127.0.0.1", middle.port)
-        wait_until(lambda: b"master_link_status:up" in call(last, "INFO", "replication"))
-        call(primary, "XADD", "stream:0", "1-1", "f", b"v" * AMBIGUOUS, "g", "after")
-        call(primary, "RESTORE", "stream:copy", 0, call(primary, "DUMP", "stream:0"))
-        wait_until(lambda: call(last, "EXISTS", "stream:0", "stream:copy") == 2)
+        last.value("REPLICAOF", "127.0.0.1", middle.port)
+        wait_until(lambda: b"master_link_status:up" in last.value("INFO", "replication"))
+        primary.value("XADD", "stream:0", "1-1", "f", b"v" * AMBIGUOUS, "g", "after")
+        primary.value("RESTORE", "stream:copy", 0, primary.value("DUMP", "stream:0"))
+        wait_until(lambda: last.value("EXISTS", "stream:0", "stream:copy") == 2)
         assert not differing(last, content(primary))
-        assert b"sync_full:%d" % full_syncs in call(middle, "INFO", "stats")
+        assert b"sync_full:%d" % full_syncs in middle.value("INFO", "stats")
 
 
 def test_migrate_keeps_a_stream_if_the_release_of_the_target_is_hidden(ours):
     source = empty(ours[1])
-    call(source, "XADD", "s", "1-1", "f", b"v" * AMBIGUOUS)
+    source.value("XADD", "s", "1-1", "f", b"v" * AMBIGUOUS)
     with start("redis-server-8.8", "--rename-command", "INFO", "") as target, source.client() as client:
         assert b"INFO does not show it" in client.call("MIGRATE", "127.0.0.1", target.port, "s", 0, 5000).raw
-        assert (call(source, "XLEN", "s"), call(target, "DBSIZE")) == (1, 0)
+        assert (source.value("XLEN", "s"), target.value("DBSIZE")) == (1, 0)
 
 
 def test_a_replica_that_cannot_be_probed_does_not_get_the_stream():
     with start("gossamer") as primary:
-        call(primary, "XADD", "s", "1-1", "f", b"v" * AMBIGUOUS)
+        primary.value("XADD", "s", "1-1", "f", b"v" * AMBIGUOUS)
         options = ["--replica-announce-port", str(free_port()), "--replicaof", "127.0.0.1", str(primary.port)]
         with start("redis-server-8.8", *options) as replica:
             wait_until(lambda: "encoding of streams with a field or value" in primary.log_tail())
-            assert call(replica, "DBSIZE") == 0
+            assert replica.value("DBSIZE") == 0
 
 
 def test_live_copy_converts_a_restore_command():
@@ -274,10 +269,10 @@ def test_live_copy_converts_a_restore_command():
         words = [sys.executable, "-m", "gossamer", "restore", address(source), address(target), "--follow"]
         with subprocess.Popen(words, env={**os.environ, "PYTHONPATH": str(PACKAGE_ROOT)}) as copy:
             try:
-                wait_until(lambda: call(target, "EXISTS", "stream:0"))
-                for key in call(source, "KEYS", "*"):
-                    call(source, "RESTORE", key + b":again", 0, call(source, "DUMP", key))
-                wait_until(lambda: len(call(target, "KEYS", "*:again")) == 7)
+                wait_until(lambda: target.value("EXISTS", "stream:0"))
+                for key in source.value("KEYS", "*"):
+                    source.value("RESTORE", key + b":again", 0, source.value("DUMP", key))
+                wait_until(lambda: len(target.value("KEYS", "*:again")) == 7)
                 copy.send_signal(signal.SIGUSR1)
                 assert copy.wait(60) == 0
             finally:
@@ -296,20 +291,20 @@ def test_live_copy_converts_a_restore_command():
 def test_reshard(kinds, options, tmp_path):
     cluster = ("--cluster-enabled", "yes")
     with start(kinds[0], *cluster) as source, start(kinds[1], *cluster) as target:
-        call(source, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-        call(source, "CLUSTER", "MEET", "127.0.0.1", target.port)
+        source.value("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        source.value("CLUSTER", "MEET", "127.0.0.1", target.port)
         for node in (source, target):
-            wait_until(lambda node=node: b"cluster_state:ok" in call(node, "CLUSTER", "INFO"))
-        wait_until(lambda: b"handshake" not in call(source, "CLUSTER", "NODES"))
+            wait_until(lambda node=node: b"cluster_state:ok" in node.value("CLUSTER", "INFO"))
+        wait_until(lambda: b"handshake" not in source.value("CLUSTER", "NODES"))
         element, slot = b"v" * AMBIGUOUS, "{06S}"  # slot 0
-        call(source, "RPUSH", f"list:{slot}", "a", element, "z")
-        call(source, "XADD", f"stream:{slot}", "1-1", "f", element, "g", "after")
-        call(source, "XGROUP", "CREATE", f"stream:{slot}", "group", 0)
-        call(source, "XREADGROUP", "GROUP", "group", "consumer", "STREAMS", f"stream:{slot}", ">")
-        call(source, "SET", "string:{Qi}", "in slot 1")
+        source.value("RPUSH", f"list:{slot}", "a", element, "z")
+        source.value("XADD", f"stream:{slot}", "1-1", "f", element, "g", "after")
+        source.value("XGROUP", "CREATE", f"stream:{slot}", "group", 0)
+        source.value("XREADGROUP", "GROUP", "group", "consumer", "STREAMS", f"stream:{slot}", ">")
+        source.value("SET", "string:{Qi}", "in slot 1")
         expected = content(source)
-        ids = [call(node, "CLUSTER", "MYID").decode() for node in (source, target)]
+        ids = [node.value("CLUSTER", "MYID").decode() for node in (source, target)]
         move = ["--from", ids[0], "--to", ids[1], "--slots", 2, "--yes", "--journal", tmp_path, *options]
         assert tool("cluster", "reshard", address(source), *move) == 0
         assert not differing(target, expected)
-        assert call(target, "XPENDING", f"stream:{slot}", "group")[0] == 1
+        assert target.value("XPENDING", f"stream:{slot}", "group")[0] == 1

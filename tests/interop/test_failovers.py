@@ -26,11 +26,6 @@ def no_modules(monkeypatch):
     )
 
 
-def call(server, *words):
-    with server.client() as client:
-        return client.call(*words)
-
-
 @pytest.mark.parametrize("compat", CURRENT_PEERS)
 def test_mixed_sentinels_fail_over_to_gossamer_and_back(compat):
     kind = CURRENT_PEERS[compat]
@@ -59,15 +54,15 @@ def test_no_sentinel_promotes_a_diverged_replica(no_modules):
             catch_up(client)
             client.call(*VECTOR)
             assert client.call("WAIT", 1, 500).value == 0
-        wait_until(lambda: b"vectorset" in call(replica, "INFO").raw, 30, "the refused snapshot")
+        wait_until(lambda: b"vectorset" in replica.call("INFO").raw, 30, "the refused snapshot")
         for each in group.sentinels:
             wait_until(
                 lambda each=each: each.states("SENTINEL", "REPLICAS", NAME)[0]["slave-priority"] == "0", 30
             )
             assert each.call("SENTINEL", "FAILOVER", NAME).raw.startswith(b"-NOGOOD")
-        assert call(replica, "GET", "k").value == b"v"
-        call(primary, "RENAME", "k", "vectors")
-        wait_until(lambda: call(replica, "GET", "vectors").value == b"v", 90, "the recovery")
+        assert replica.call("GET", "k").value == b"v"
+        primary.call("RENAME", "k", "vectors")
+        wait_until(lambda: replica.call("GET", "vectors").value == b"v", 90, "the recovery")
 
 
 @contextlib.contextmanager
@@ -75,12 +70,12 @@ def shard(*kinds):
     arguments = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]
     with contextlib.ExitStack() as stack:
         primary, replica = [stack.enter_context(ServerProcess(kind, arguments)) for kind in kinds]
-        call(primary, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-        call(replica, "CLUSTER", "MEET", "127.0.0.1", primary.port)
-        primary_id = call(primary, "CLUSTER", "MYID").value
-        wait_until(lambda: not call(replica, "CLUSTER", "REPLICATE", primary_id).is_error, 30)
-        wait_until(lambda: b"master_link_status:up" in call(replica, "INFO").raw, 30)
-        wait_until(lambda: not call(primary, "SET", "kept", 1).is_error, 30)
+        primary.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        replica.call("CLUSTER", "MEET", "127.0.0.1", primary.port)
+        primary_id = primary.call("CLUSTER", "MYID").value
+        wait_until(lambda: not replica.call("CLUSTER", "REPLICATE", primary_id).is_error, 30)
+        wait_until(lambda: b"master_link_status:up" in replica.call("INFO").raw, 30)
+        wait_until(lambda: not primary.call("SET", "kept", 1).is_error, 30)
         yield primary, replica
 
 
@@ -99,15 +94,15 @@ def test_the_writes_of_cluster_mode_replicate(kind, from_gossamer):
             else:
                 client.call("CLUSTER", "DELSLOTS", slot)
                 assert client.call("TRIMSLOTS", "RANGES", 1, slot, slot).value == b"OK"
-        wait_until(lambda: call(replica, "DBSIZE").value == call(primary, "DBSIZE").value == 1, 30)
+        wait_until(lambda: replica.call("DBSIZE").value == primary.call("DBSIZE").value == 1, 30)
         assert "CRITICAL" not in replica.log_tail()
 
 
 def test_a_diverged_cluster_replica_starts_no_election(no_modules):
     with shard("redis-server-8.8", "gossamer") as (primary, replica):
-        call(primary, *VECTOR)
-        wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
-        assert b"diverged" in call(replica, "CLUSTER", "FAILOVER", "FORCE").raw
+        primary.call(*VECTOR)
+        wait_until(lambda: b"replica_diverged:1" in replica.call("INFO").raw, 30)
+        assert b"diverged" in replica.call("CLUSTER", "FAILOVER", "FORCE").raw
 
 
 def test_an_election_skips_a_diverged_replica_that_has_restarted(no_modules):
@@ -115,19 +110,19 @@ def test_an_election_skips_a_diverged_replica_that_has_restarted(no_modules):
     arguments = ["--cluster-replica-validity-factor", "0", "--repl-diskless-sync-delay", "0"]
     with ClusterOfProcesses(kinds, 3, 1, [*arguments, "--cluster-node-timeout", "5000"]) as cluster:
         primary, replica = cluster.nodes[0], cluster.nodes[3]
-        wait_until(lambda: b"master_link_status:up" in call(replica, "INFO").raw, 60)
-        assert not call(primary, "VADD", "b", *VECTOR[2:]).is_error
-        wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
+        wait_until(lambda: b"master_link_status:up" in replica.call("INFO").raw, 60)
+        assert not primary.call("VADD", "b", *VECTOR[2:]).is_error
+        wait_until(lambda: b"replica_diverged:1" in replica.call("INFO").raw, 30)
         replica.crash()
         primary.crash()
         replica.start()
-        wait_until(lambda: b"master,fail " in call(replica, "CLUSTER", "NODES").raw, 60, pause_s=0.2)
+        wait_until(lambda: b"master,fail " in replica.call("CLUSTER", "NODES").raw, 60, pause_s=0.2)
         time.sleep(3)  # an eligible replica asks for votes within a second
-        assert b"auth-req_sent" not in call(replica, "CLUSTER", "INFO").raw
-        assert call(replica, "ROLE").plain()[0] == b"slave"
+        assert b"auth-req_sent" not in replica.call("CLUSTER", "INFO").raw
+        assert replica.call("ROLE").plain()[0] == b"slave"
 
         # The recorded fault is all that holds it back.
         replica.crash()
         (replica.directory / "dump.rdb.diverged").unlink()
         replica.start()
-        wait_until(lambda: call(replica, "ROLE").plain()[0] == b"master", 60, pause_s=0.2)
+        wait_until(lambda: replica.call("ROLE").plain()[0] == b"master", 60, pause_s=0.2)

@@ -21,8 +21,7 @@ def start(directory: Path, *more: str) -> ServerProcess:
 
 
 def persistence(client: WireClient) -> dict[str, str]:
-    text: bytes = client.call("INFO", "persistence").plain()
-    return dict(line.split(":", 1) for line in text.decode().splitlines() if ":" in line)
+    return client.info("persistence")
 
 
 def rewritten(client: WireClient) -> bool:

@@ -117,7 +117,7 @@ def test_each_key_size_is_within_five_percent_of_the_servers(kind: str, tmp_path
 @pytest.mark.parametrize("kind", ["redis-server", "valkey-server"])
 def test_all_keys_together_take_what_the_memory_grew_by_within_ten_percent(kind: str, tmp_path: Path) -> None:
     def used(client: WireClient) -> int:
-        return int(client.call("INFO", "memory").plain().decode().partition("used_memory:")[2].split()[0])
+        return int(client.info("memory")["used_memory"])
 
     with ServerProcess(kind, directory=tmp_path) as server, server.client() as client:
         empty = used(client)

@@ -80,8 +80,8 @@ def info(client: WireClient) -> bytes:
     return text
 
 
-def offset(client: WireClient) -> bytes:
-    return info(client).split(b"master_repl_offset:")[1].split(b"\r")[0]
+def offset(client: WireClient) -> str:
+    return client.info("replication")["master_repl_offset"]
 
 
 def agree(primary: ServerProcess, replica: ServerProcess) -> None:

@@ -33,22 +33,16 @@ def primary(request: pytest.FixtureRequest) -> Iterator[ServerProcess]:
         yield server
 
 
-def info(client: WireClient) -> dict[bytes, bytes]:
-    text = client.call(b"INFO", b"replication").value
-    assert isinstance(text, bytes)
-    return dict(line.split(b":", 1) for line in text.split(b"\r\n") if b":" in line)
-
-
 def follow(replica: WireClient, primary: ServerProcess) -> None:
     replica.call(b"REPLICAOF", b"127.0.0.1", b"%d" % primary.port)
-    wait_until(lambda: info(replica)[b"master_link_status"] == b"up", 20, "the link to the primary")
+    wait_until(lambda: replica.info()["master_link_status"] == "up", 20, "the link to the primary")
 
 
 def agree(primary: WireClient, replica: WireClient) -> None:
     """At the same offset both hold the same."""
 
     def at_one_offset() -> bool:
-        return info(replica)[b"slave_repl_offset"] == info(primary)[b"master_repl_offset"]
+        return replica.info()["slave_repl_offset"] == primary.info()["master_repl_offset"]
 
     wait_until(at_one_offset, 20, "equal offsets")
     assert replica.call(b"DEBUG", b"DIGEST") == primary.call(b"DEBUG", b"DIGEST")
@@ -76,13 +70,13 @@ def test_a_replica_gets_everything_and_resyncs_partially_after_a_disconnect(
         wait_until(lambda: writer.call("EXISTS", "short").value == 0)  # else it may go between the digests
         agree(writer, reader)
         assert writer.call("WAIT", "1", "5000").value == 1
-        full = int(stat(writer, b"sync_full"))
+        full = int(writer.info("stats")["sync_full"])
         reader.call("CLIENT", "KILL", "TYPE", "master")
         for number in range(100):
             writer.call("SET", f"after:{number}", "y")
-        wait_until(lambda: stat(writer, b"sync_partial_ok") == b"1", 20, "a partial synchronisation")
+        wait_until(lambda: writer.info("stats")["sync_partial_ok"] == "1", 20, "a partial synchronisation")
         agree(writer, reader)
-        assert int(stat(writer, b"sync_full")) == full
+        assert int(writer.info("stats")["sync_full"]) == full
         role = writer.call("ROLE").plain()
         assert role[0] == b"master" and role[2][0][1] == b"%d" % replica.port
 
@@ -117,21 +111,15 @@ def test_writes_need_as_many_replicas_as_configured(primary: ServerProcess, repl
         agree(writer, reader)
 
 
-def stat(client: WireClient, name: bytes) -> bytes:
-    text = client.call("INFO", "stats").value
-    assert isinstance(text, bytes)
-    return dict(line.split(b":", 1) for line in text.split(b"\r\n") if b":" in line)[name]
-
-
 def test_a_replica_that_reads_nothing_is_closed_and_the_others_are_not(primary: ServerProcess) -> None:
     with WireClient(primary.port) as writer, WireClient(primary.port) as deaf:
         writer.call("CONFIG", "SET", "client-output-buffer-limit", "replica 1mb 0 0")
         writer.call("CONFIG", "SET", "repl-backlog-size", "16384")
         writer.call("SET", "k", "v")
         deaf.send("SYNC")
-        wait_until(lambda: b"state=online" in info(writer).get(b"slave0", b""), 20, "the transfer")
+        wait_until(lambda: "state=online" in writer.info().get("slave0", ""), 20, "the transfer")
         for _ in range(24):
             writer.call("SET", "k", "x" * 1_000_000)
-        wait_until(lambda: info(writer)[b"connected_slaves"] == b"0", 10, "the end of the replica")
-        assert int(info(writer)[b"repl_backlog_histlen"]) <= 2_000_000
+        wait_until(lambda: writer.info()["connected_slaves"] == "0", 10, "the end of the replica")
+        assert int(writer.info()["repl_backlog_histlen"]) <= 2_000_000
         assert writer.call("GET", "k").value == b"x" * 1_000_000

@@ -31,35 +31,25 @@ def start():
         yield start
 
 
-def call(server, *words):
-    with server.client() as client:
-        reply = client.call(*words)
-    return reply.raw if reply.raw.startswith(b"-") else reply.value
-
-
-def info(server):
-    return dict(line.split(":", 1) for line in call(server, "INFO").decode().splitlines() if ":" in line)
-
-
 def fill(server, prefix, count):
-    assert call(server, "MSET", *[word for n in range(count) for word in (f"{prefix}{n}", "v")]) == b"OK"
+    assert server.value("MSET", *[word for n in range(count) for word in (f"{prefix}{n}", "v")]) == b"OK"
 
 
 def await_copy(replica, keys):
     def is_complete():
-        fields = info(replica)
+        fields = replica.info()
         busy = fields["aof_rewrite_in_progress"], fields["aof_rewrite_scheduled"]
-        return fields["master_link_status"] == "up" and busy == ("0", "0") and call(replica, "DBSIZE") == keys
+        return fields["master_link_status"] == "up" and busy == ("0", "0") and replica.value("DBSIZE") == keys
 
     wait_until(is_complete, 60, "the replica's copy")
 
 
 def await_state(primary, state):
-    wait_until(lambda: info(primary)["safe_start_state"] == state, 60, f"the state {state}")
+    wait_until(lambda: primary.info()["safe_start_state"] == state, 60, f"the state {state}")
 
 
 def await_refusal(replica):
-    wait_until(lambda: "master_sync_refused" in info(replica), 60, "the refusal")
+    wait_until(lambda: "master_sync_refused" in replica.info(), 60, "the refusal")
 
 
 def lose_disk(server):
@@ -87,12 +77,12 @@ def test_an_empty_primary_yields_to_a_restarted_replica(start, storage):
     await_state(primary, "outdated")
     await_refusal(replica)
     for words in (["PING"], ["SET", "k", "v"], ["EVAL", "return redis.call('SET', 'k', 'v')", "0"]):
-        assert call(primary, *words).startswith(b"-GUARDED")
+        assert primary.value(*words).startswith(b"-GUARDED")
     wait_until(lambda: replica.log_tail().count("refuses the primary's") >= 2, 60, "a second refusal")
-    fields = info(replica)
+    fields = replica.info()
     assert fields["slave_priority"] == "100" and int(fields["slave_repl_offset"]) > 0
-    call(replica, "REPLICAOF", "NO", "ONE")
-    call(primary, "REPLICAOF", "127.0.0.1", str(replica.port))
+    replica.value("REPLICAOF", "NO", "ONE")
+    primary.value("REPLICAOF", "127.0.0.1", str(replica.port))
     await_copy(primary, 500)
 
 
@@ -107,8 +97,8 @@ def test_an_empty_primary_yields_to_an_unguarded_replica_that_restarted_from_its
     primary.start()
     replica.start()
     await_state(primary, "outdated")
-    assert call(replica, "DBSIZE") == 500
-    call(primary, "REPLICAOF", "NO", "ONE")
+    assert replica.value("DBSIZE") == 500
+    primary.value("REPLICAOF", "NO", "ONE")
     await_copy(replica, 0)
 
 
@@ -125,30 +115,30 @@ def test_a_primary_with_a_truncated_aof_yields(start):
     replica.start()
     await_state(primary, "outdated")
     await_refusal(replica)
-    assert "restarted without the last" in info(replica)["master_sync_refused"]
-    assert (call(primary, "DBSIZE"), call(replica, "DBSIZE")) == (500, 501)
+    assert "restarted without the last" in replica.info()["master_sync_refused"]
+    assert (primary.value("DBSIZE"), replica.value("DBSIZE")) == (500, 501)
 
 
 def test_intact_restarts_and_commanded_deletions_need_no_operator(start):
     primary, replica = pair(start, *AOF)
     replica.crash()
     for _ in range(2):
-        assert call(primary, "FLUSHALL") == b"OK"
+        assert primary.value("FLUSHALL") == b"OK"
         primary.crash()
         primary.start()
     fill(primary, "new", 3)
     replica.start()
     await_copy(replica, 3)
-    assert info(primary)["safe_start_state"] == "serving"
+    assert primary.info()["safe_start_state"] == "serving"
 
 
 def test_an_empty_primary_acknowledges_nothing_until_its_replicas_have_reported(start):
     primary = start("--safe-start-guard", "yes", "--safe-start-delay", "0", "--safe-start-replicas", "2")
     first = start(*GUARD, primary=primary)
     wait_until(lambda: "waits for its replicas" in first.log_tail(), 60, "the first report")
-    assert call(primary, "SET", "k", "v").startswith(b"-GUARDED")
-    assert call(primary, "PING") == b"PONG"
-    assert info(first)["slave_priority"] == "0"
+    assert primary.value("SET", "k", "v").startswith(b"-GUARDED")
+    assert primary.value("PING") == b"PONG"
+    assert first.info()["slave_priority"] == "0"
     start(primary=primary)
     await_state(primary, "serving")
     fill(primary, "k", 1)
@@ -162,17 +152,17 @@ def test_a_write_during_the_delay_waits_for_the_decision(start):
     primary.arguments += ["--safe-start-delay", "600"]
     primary.start()
     replies = []
-    writer = threading.Thread(target=lambda: replies.append(call(primary, "SET", "k", "v")))
+    writer = threading.Thread(target=lambda: replies.append(primary.value("SET", "k", "v")))
     writer.start()
-    wait_until(lambda: info(primary)["blocked_clients"] == "1", 60, "the delayed write")
-    assert call(primary, "PUBLISH", "__sentinel__:hello", "x") == 0
+    wait_until(lambda: primary.info()["blocked_clients"] == "1", 60, "the delayed write")
+    assert primary.value("PUBLISH", "__sentinel__:hello", "x") == 0
     replica.start()
     writer.join()
     assert replies[0].startswith(b"-GUARDED")
 
 
 def test_a_lone_first_start_accepts_writes_after_the_delay(start):
-    assert call(start("--safe-start-guard", "yes", "--safe-start-delay", "1"), "SET", "k", "v") == b"OK"
+    assert start("--safe-start-guard", "yes", "--safe-start-delay", "1").value("SET", "k", "v") == b"OK"
 
 
 def test_a_late_replica_and_acknowledged_writes_both_stay_until_an_operator_decides(start):
@@ -187,8 +177,8 @@ def test_a_late_replica_and_acknowledged_writes_both_stay_until_an_operator_deci
     await_refusal(replica)
     await_state(primary, "conflict")
     fill(primary, "more", 1)
-    assert [call(each, "DBSIZE") for each in (primary, replica, below)] == [901, 500, 500]
-    assert call(primary, "REPLICAOF", "NO", "ONE") == b"OK"
+    assert [each.value("DBSIZE") for each in (primary, replica, below)] == [901, 500, 500]
+    assert primary.value("REPLICAOF", "NO", "ONE") == b"OK"
     await_copy(replica, 901)
     await_copy(below, 901)
 
@@ -204,12 +194,12 @@ def test_a_late_replica_keeps_what_the_promoted_one_lacks(start):
     primary.start()
     stale.start()
     await_refusal(stale)
-    call(stale, "REPLICAOF", "NO", "ONE")
+    stale.value("REPLICAOF", "NO", "ONE")
     best.start()
-    call(best, "REPLICAOF", "127.0.0.1", str(stale.port))
+    best.value("REPLICAOF", "127.0.0.1", str(stale.port))
     await_state(stale, "conflict")
     await_refusal(best)
-    assert call(best, "DBSIZE") == 505
+    assert best.value("DBSIZE") == 505
 
 
 def test_a_failover_does_not_discard_the_writes_of_a_primary_in_conflict(start):
@@ -220,12 +210,12 @@ def test_a_failover_does_not_discard_the_writes_of_a_primary_in_conflict(start):
     fill(primary, "new", 20)
     replica.start()
     await_state(primary, "conflict")
-    call(replica, "REPLICAOF", "NO", "ONE")
+    replica.value("REPLICAOF", "NO", "ONE")
     primary.terminate()
     primary.arguments += ["--replicaof", "127.0.0.1", str(replica.port)]
     primary.start()
     await_refusal(primary)
-    assert call(primary, "DBSIZE") == 20
+    assert primary.value("DBSIZE") == 20
 
 
 @pytest.mark.parametrize("kind", ["gossamer", *PEERS])
@@ -234,9 +224,9 @@ def test_an_ordinary_failover_discards_the_last_writes_of_the_old_primary(start,
     replica = start(*(GUARD if kind == "gossamer" else ()), kind=kind, primary=primary)
     fill(primary, "old", 500)
     await_copy(replica, 500)
-    call(replica, "REPLICAOF", "NO", "ONE")
+    replica.value("REPLICAOF", "NO", "ONE")
     fill(primary, "lost", 5)
-    call(primary, "REPLICAOF", "127.0.0.1", str(replica.port))
+    primary.value("REPLICAOF", "127.0.0.1", str(replica.port))
     await_copy(primary, 500)
 
 
@@ -253,22 +243,22 @@ def test_a_replica_refuses_an_empty_redis_until_the_guard_is_switched_off(start,
     primary.start()
     replica.start()
     await_refusal(replica)
-    assert call(replica, "DBSIZE") == 500
-    assert info_rule == "-info" or info(primary)["sync_full"] == "0"
-    call(replica, "CONFIG", "SET", "safe-start-guard", "no")
+    assert replica.value("DBSIZE") == 500
+    assert info_rule == "-info" or primary.info()["sync_full"] == "0"
+    replica.value("CONFIG", "SET", "safe-start-guard", "no")
     await_copy(replica, 0)
 
 
 @pytest.mark.parametrize("kind", PEERS)
 def test_a_replica_refuses_a_redis_that_restarts_from_a_stale_snapshot(start, kind):
     primary, replica = pair(start, kind=kind)
-    call(primary, "SAVE")
+    primary.value("SAVE")
     fill(primary, "last", 1)
     await_copy(replica, 501)
     primary.crash()
     primary.start()
     await_refusal(replica)
-    assert call(replica, "DBSIZE") == 501
+    assert replica.value("DBSIZE") == 501
 
 
 @pytest.mark.parametrize("kind", PEERS)
@@ -278,18 +268,18 @@ def test_redis_loads_the_files_of_a_guarded_server(start, kind):
     server.terminate()
     server.kind, server.arguments = kind, list(AOF)
     server.start()
-    assert call(server, "DBSIZE") == 10
+    assert server.value("DBSIZE") == 10
 
 
 def test_without_the_guard_the_files_hold_no_history(start):
     primary = start(*AOF)
     fill(primary, "k", 1)
     await_copy(start(primary=primary), 1)
-    call(primary, "SAVE")
+    primary.value("SAVE")
     (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
     assert b"#" not in increment.read_bytes()
     assert b"repl-history" not in (primary.directory / "dump.rdb").read_bytes()
-    assert call(primary, "REPLCONF", "copy", "x").startswith(b"-ERR Unrecognized REPLCONF option")
+    assert primary.value("REPLCONF", "copy", "x").startswith(b"-ERR Unrecognized REPLCONF option")
 
 
 # -- a server's own files -------------------------------------------------------------------------------------
@@ -304,7 +294,7 @@ def restart(server, *arguments):
 def saved_without_aof(start):
     server = start()
     fill(server, "k", 500)
-    call(server, "SAVE")
+    server.value("SAVE")
     return server
 
 
@@ -314,7 +304,7 @@ def test_appendonly_beside_a_dump_keeps_the_data(start):
     fill(server, "new", 1)
     (server.directory / "dump.rdb").unlink()
     restart(server, *GUARD, *AOF)
-    assert call(server, "DBSIZE") == 501
+    assert server.value("DBSIZE") == 501
 
 
 def test_a_primary_does_not_start_from_an_unused_aof_beside_a_dump(start):
@@ -324,51 +314,51 @@ def test_a_primary_does_not_start_from_an_unused_aof_beside_a_dump(start):
         restart(server, *GUARD, *AOF)
     shutil.rmtree(server.directory / "appendonlydir")
     server.start()
-    assert call(server, "DBSIZE") == 500
+    assert server.value("DBSIZE") == 500
 
 
 def test_a_stale_aof_stops_a_primary_and_is_replaced_on_a_replica(start):
     server = start(*GUARD, *AOF)
     fill(server, "k", 500)
-    call(server, "CONFIG", "SET", "appendonly", "no")
+    server.value("CONFIG", "SET", "appendonly", "no")
     fill(server, "later", 1)
-    call(server, "SAVE")
+    server.value("SAVE")
     with pytest.raises(RuntimeError, match="earlier state"):
         restart(server, *GUARD, *AOF)
     empty = start()
     as_replica = (*GUARD, *AOF, "--replicaof", "127.0.0.1", str(empty.port))
     restart(server, *as_replica)
     await_refusal(server)
-    wait_until(lambda: info(server)["aof_rewrite_in_progress"] == "0", 60, "the new AOF")
+    wait_until(lambda: server.info()["aof_rewrite_in_progress"] == "0", 60, "the new AOF")
     server.terminate()
     (server.directory / "dump.rdb").unlink()
     server.start()
-    assert call(server, "DBSIZE") == 501
+    assert server.value("DBSIZE") == 501
 
 
 def test_a_stale_dump_is_not_loaded_beside_a_later_aof(start):
     server = start(*GUARD, *AOF)
     fill(server, "k", 500)
-    call(server, "SAVE")
+    server.value("SAVE")
     fill(server, "later", 1)
     with pytest.raises(RuntimeError, match="Start with appendonly yes"):
         restart(server, *GUARD)
     restart(server, *GUARD, *AOF)
-    assert call(server, "DBSIZE") == 501
+    assert server.value("DBSIZE") == 501
 
 
 def test_a_save_keeps_the_snapshot_of_another_server_but_not_its_own(start):
     first = start(*GUARD)
     with ServerProcess("gossamer", GUARD, directory=first.directory) as second:
         fill(first, "k", 5)
-        call(first, "SAVE")
-        call(first, "FLUSHALL")
-        call(first, "SAVE")
+        first.value("SAVE")
+        first.value("FLUSHALL")
+        first.value("SAVE")
         assert not list(first.directory.glob("*.kept-*"))
         fill(first, "k", 500)
-        call(first, "SAVE")
+        first.value("SAVE")
         good = (first.directory / "dump.rdb").read_bytes()
-        assert call(second, "SAVE") == b"OK"
+        assert second.value("SAVE") == b"OK"
     assert [path.read_bytes() for path in first.directory.glob("dump.rdb.kept-*")] == [good]
 
 
@@ -433,7 +423,7 @@ def test_a_cluster_replica_that_restarted_from_its_aof_takes_over_from_an_empty_
         shutil.rmtree(primary.directory / "appendonlydir")
         primary.start()
         replica.start()
-        wait_until(lambda: info(primary)["role"] == "slave", 60, "the takeover")
+        wait_until(lambda: primary.info()["role"] == "slave", 60, "the takeover")
         await_copy(primary, 500)
 
 
@@ -456,9 +446,9 @@ def test_a_cluster_replica_refuses_another_shards_primary_at_the_address_of_its_
         other.port = own.port  # its bus port stays, so only replication reaches the wrong node
         other.start()
         replica.start()
-        wait_until(lambda: "master_sync_refused" in info(replica) or call(replica, "DBSIZE") != 500)
-        assert (call(replica, "DBSIZE"), call(other, "DBSIZE")) == (500, 900)
-        wait_until(lambda: not call(other, "PING").startswith(b"-GUARDED"))
+        wait_until(lambda: "master_sync_refused" in replica.info() or replica.value("DBSIZE") != 500)
+        assert (replica.value("DBSIZE"), other.value("DBSIZE")) == (500, 900)
+        wait_until(lambda: not other.value("PING").startswith(b"-GUARDED"))
 
 
 @pytest.mark.parametrize("kind", ["gossamer", *PEERS])
@@ -474,7 +464,7 @@ def test_a_replica_refuses_an_empty_primary_that_has_a_password(start, kind):
     primary.start()
     replica.start()
     await_refusal(replica)
-    assert call(replica, "DBSIZE") == 2
+    assert replica.value("DBSIZE") == 2
     with primary.client() as client:
         _, reply = client.pipeline([["AUTH", "secret"], ["SET", "k", "v"]])
     assert reply.raw.startswith(b"-GUARDED") == (kind == "gossamer")

@@ -46,15 +46,11 @@ def primary(replica: ServerProcess) -> Iterator[ServerProcess]:
             os.kill(replica.pid, signal.SIGCONT)
 
 
-def wait_for_log(server: ServerProcess, text: str) -> None:
-    wait_until(lambda: text in server.log_tail(), 10, f"the log line {text}")
-
-
 def ask(server: ServerProcess, *words: str) -> WireClient:
     """A client that asked for a shutdown, which waits."""
     client = server.client()
     client.send("SHUTDOWN", *words)
-    wait_for_log(server, "Waiting for replicas before shutting down")
+    server.wait_for_log("Waiting for replicas before shutting down")
     return client
 
 
@@ -112,7 +108,7 @@ def test_now_waits_for_nobody(primary: ServerProcess) -> None:
 
 def test_a_second_signal_ends_the_wait(primary: ServerProcess) -> None:
     os.kill(primary.pid, signal.SIGTERM)
-    wait_for_log(primary, "Waiting for replicas before shutting down")
+    primary.wait_for_log("Waiting for replicas before shutting down")
     os.kill(primary.pid, signal.SIGTERM)
     wait_until(lambda: has_ended(primary), 10, "the primary to end")
     assert primary.process is not None and primary.process.returncode == 0
@@ -120,7 +116,7 @@ def test_a_second_signal_ends_the_wait(primary: ServerProcess) -> None:
 
 def test_after_an_abort_a_signal_is_graceful_again(primary: ServerProcess) -> None:
     os.kill(primary.pid, signal.SIGINT)
-    wait_for_log(primary, "Waiting for replicas before shutting down")
+    primary.wait_for_log("Waiting for replicas before shutting down")
     with primary.client() as client:
         assert client.call("SHUTDOWN", "ABORT").raw == b"+OK\r\n"
         client.call("CONFIG", "SET", "shutdown-timeout", "0")
@@ -136,7 +132,7 @@ def test_a_postponed_blocking_command_still_blocks_after_an_aborted_shutdown(
     with primary.client() as asking, primary.client() as waiting, primary.client() as other:
         asking.send(*request_words)
         if request_words == ("SHUTDOWN",):
-            wait_for_log(primary, "Waiting for replicas before shutting down")
+            primary.wait_for_log("Waiting for replicas before shutting down")
         else:
             assert asking.read().raw == b"+OK\r\n"
         waiting.send("BLPOP", "q", "0")

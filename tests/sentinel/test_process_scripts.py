@@ -1,6 +1,5 @@
 """Scripts run beside the loop: bounded, repeated when they ask for it, killed when they take too long."""
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -10,6 +9,7 @@ from gossamer.base.event_log import LOG_DEBUG, LOG_WARNING
 from gossamer.sentinel.instances import Timings
 from gossamer.sentinel.interfaces import ScriptJob
 from gossamer.server.sentinel.scripts import QUEUE_MAX, RUNNING_MAX, SentinelScripts
+from support.servers import wait_until
 
 
 class Stage:
@@ -30,11 +30,7 @@ class Stage:
         return bytes(path)
 
     def step_until(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + 10.0
-        while not condition():
-            assert time.monotonic() < deadline
-            self.scripts.step()
-            time.sleep(0.005)
+        wait_until(lambda: condition() or self.scripts.step(), pause_s=0.005)
 
     def kinds(self) -> list[bytes]:
         return [kind for _, kind, _ in self.events]

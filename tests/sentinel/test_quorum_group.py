@@ -1,6 +1,6 @@
 """Gossamer's Sentinel over a shard with `durability quorum`."""
 
-from support.quorum import Servers, await_fields, await_group, call, restart
+from support.quorum import Servers, await_group, restart
 from support.sentinels import NAME, SentinelProcess
 from support.servers import wait_until
 
@@ -9,8 +9,8 @@ def test_a_replica_outside_the_group_is_not_promoted_whatever_its_priority():
     with Servers() as servers:
         primary, *members = servers.group()
         outsider = servers.start(["--replica-priority", "1"], primary)
-        await_fields(outsider, master_link_status="up")
-        assert call(primary, "SET", "key", "value") == b"OK"
+        outsider.wait_for_info(master_link_status="up")
+        assert primary.value("SET", "key", "value") == b"OK"
         lines = [
             f"sentinel monitor {NAME} 127.0.0.1 {primary.port} 1",
             f"sentinel down-after-milliseconds {NAME} 3000",
@@ -27,4 +27,4 @@ def test_a_replica_outside_the_group_is_not_promoted_whatever_its_priority():
         promoted = {member.port: member for member in members}[sentinel.primary_port()]
         restart(primary, promoted)
         await_group(promoted)
-        assert call(promoted, "GET", "key") == b"value"
+        assert promoted.value("GET", "key") == b"value"

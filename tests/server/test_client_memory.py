@@ -44,8 +44,7 @@ def admin(server):
 
 
 def figure(client, name):
-    text = client.call("INFO", "everything").plain().decode()
-    return int(dict(line.split(":", 1) for line in text.splitlines() if ":" in line)[name])
+    return int(client.info("everything")[name])
 
 
 class PeakGrowth:

@@ -127,7 +127,7 @@ def test_a_sentinel_whose_wall_clock_is_set_finds_a_dead_primary(
         wait_until(lambda: sentinel.has_logged("+odown"), 20.0, "the primary to be found dead")
         assert not sentinel.has_logged("+tilt")
         assert 2000 <= int(sentinel.state("SENTINEL", "MASTER", NAME)["last-ok-ping-reply"]) < 60_000
-        told_us = sentinel.call("INFO", "server").plain().split(b"server_time_usec:")[1].split()[0]
+        told_us = sentinel.info("server")["server_time_usec"]
         assert abs(int(told_us) / 1_000_000 - time.time() - moved_s) < 60
 
 

@@ -12,15 +12,11 @@ from support.wire import encode
 
 
 def pid_of(server: ServerProcess) -> int:
-    with server.client() as client:
-        text = client.call("INFO", "server").plain()
-    return int(text.partition(b"process_id:")[2].split(b"\r\n")[0])
+    return int(server.info("server")["process_id"])
 
 
-def run_id(server: ServerProcess) -> bytes:
-    with server.client() as client:
-        text: bytes = client.call("INFO", "server").plain()
-    return text.partition(b"run_id:")[2].split(b"\r\n")[0]
+def run_id(server: ServerProcess) -> str:
+    return server.info("server")["run_id"]
 
 
 def restart(server: ServerProcess, *words: str) -> None:
@@ -81,9 +77,8 @@ def test_a_script_may_call_what_is_not_for_scripts() -> None:
 
 
 def test_the_replication_id_can_be_changed() -> None:
-    def replication_id() -> bytes:
-        text: bytes = client.call("INFO", "replication").plain()
-        return text.partition(b"master_replid:")[2].split(b"\r\n")[0]
+    def replication_id() -> str:
+        return client.info("replication")["master_replid"]
 
     with start_gossamer() as server, server.client() as client:
         before = replication_id()

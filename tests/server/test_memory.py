@@ -1,7 +1,6 @@
 """A real server: what a fork copies, what `used_memory` reports, what is returned; long replies without a copy."""
 
 import random
-import re
 import sys
 
 import pytest
@@ -34,7 +33,7 @@ SHAPES = list(WRITES) if compiled() else list(WRITES)[:2]
 
 
 def figure(client, name: str) -> int:
-    return int(re.search(rf"\n{name}:(\d+)", client.call("INFO").plain().decode())[1])
+    return int(client.info()[name])
 
 
 @pytest.mark.skipif(sys.platform != "linux" or SANITIZED, reason="measures Linux and its allocator")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from support.servers import ServerProcess, start_gossamer
+from support.wire import parse_info
 
 LIMIT = 100_000
 
@@ -70,6 +71,6 @@ def test_recent_maxima_of_buffers_are_reported(server: ServerProcess) -> None:
         client.call("SET", "some", "x" * 20_000)
         client.call("GET", "some")
         text: bytes = client.call("INFO", "clients").plain()
-    told = dict(line.split(b":") for line in text.split(b"\r\n") if b":" in line)
-    assert int(told[b"client_recent_max_input_buffer"]) > 0
-    assert int(told[b"client_recent_max_output_buffer"]) >= 20_000
+    told = parse_info(text)
+    assert int(told["client_recent_max_input_buffer"]) > 0
+    assert int(told["client_recent_max_output_buffer"]) >= 20_000

@@ -42,13 +42,11 @@ SLEEPS = Job(b"a child that sleeps", sleep)
 
 
 def awaited(processes: SystemProcesses, child: int) -> int:
-    deadline = time.monotonic() + 10
-    while time.monotonic() < deadline:
+    def ended() -> list[int]:
         status = processes.exit_status(child)
-        if status is not None:
-            return int(status)
-        time.sleep(0.01)
-    raise AssertionError("the child does not end")
+        return [] if status is None else [int(status)]
+
+    return wait_until(ended, what="the child to end")[0]
 
 
 def test_a_file_is_written_renamed_read_and_removed() -> None:
@@ -135,14 +133,15 @@ def test_a_child_keeps_no_port_busy() -> None:
         processes = SystemProcesses()
         child = int(processes.fork(SLEEPS))
     try:
-        deadline = time.monotonic() + 10
-        while True:
+
+        def is_refused() -> bool:
             try:
                 socket.create_connection(address, 1).close()
             except ConnectionRefusedError:
-                break
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+                return True
+            return False
+
+        wait_until(is_refused, 10, "the child to close the socket")
     finally:
         processes.kill(child)
 

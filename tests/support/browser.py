@@ -15,6 +15,8 @@ import time
 from pathlib import Path
 from typing import Any
 
+from support.servers import wait_until
+
 TIMEOUT_S = 60.0
 
 
@@ -107,10 +109,12 @@ class Browser:
         """Go to a page, and wait until it is there."""
         url = address.resolve().as_uri() if isinstance(address, Path) else address
         self.call("Page.navigate", url=url)
-        deadline = time.monotonic() + TIMEOUT_S
-        while self.read("location.href + document.readyState") != url + "complete":
-            assert time.monotonic() < deadline, f"{url} does not load"
-            time.sleep(0.02)
+        wait_until(
+            lambda: self.read("location.href + document.readyState") == url + "complete",
+            TIMEOUT_S,
+            f"{url} to load",
+            0.02,
+        )
 
     def read(self, expression: str) -> Any:
         """The value of an expression in the page."""
@@ -121,9 +125,7 @@ class Browser:
     def wait_for(self, expression: str, timeout_s: float = 20.0) -> float:
         """Wait until an expression is true in the page; the seconds that it took."""
         began = time.monotonic()
-        while not self.read(f"!!({expression})"):
-            assert time.monotonic() - began < timeout_s, f"not within {timeout_s} s: {expression}"
-            time.sleep(0.02)
+        wait_until(lambda: self.read(f"!!({expression})"), timeout_s, expression, 0.02)
         return time.monotonic() - began
 
     def press(self, key: str) -> None:

@@ -71,8 +71,8 @@ def load(path: Path) -> Trace:
 def knowledge(cluster: ClusterOfProcesses, index: int) -> str:
     """A node's view, in the format of nodes.conf."""
     nodes = cluster.call(index, "CLUSTER", "NODES").split(b"\r\n", 1)[1].strip().decode()
-    epoch = cluster.call(index, "CLUSTER", "INFO").split(b"cluster_current_epoch:")[1].split(b"\r\n")[0]
-    return f"{nodes}\nvars currentEpoch {epoch.decode()} lastVoteEpoch 0\n"
+    epoch = cluster.cluster_info(index)["cluster_current_epoch"]
+    return f"{nodes}\nvars currentEpoch {epoch} lastVoteEpoch 0\n"
 
 
 def record(kinds: list[str]) -> Trace:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from support.servers import ServerProcess, free_port, wait_until
-from support.wire import Argument
+from support.wire import Argument, parse_info
 
 SLOTS = 16384
 NODE_TIMEOUT_MS = 2000
@@ -84,8 +84,10 @@ class ClusterOfProcesses:
 
     def call(self, index: int, *words: Argument) -> bytes:
         """The raw reply of one node."""
-        with self.nodes[index].client() as client:
-            return client.call(*words).raw
+        return self.nodes[index].call(*words).raw
+
+    def cluster_info(self, index: int) -> dict[str, str]:
+        return parse_info(self.nodes[index].value("CLUSTER", "INFO"))
 
     def node_id(self, index: int) -> str:
         return self.call(index, "CLUSTER", "MYID").split(b"\r\n")[1].decode()

@@ -11,34 +11,8 @@ AOF = ("--appendonly", "yes")
 QUORUM = (*AOF, "--durability", "quorum")
 
 
-def call(server, *words):
-    """The value of the reply; an error as its raw bytes."""
-    with server.client() as client:
-        reply = client.call(*words)
-    return reply.raw if reply.is_error else reply.plain()
-
-
-def info(server):
-    text = call(server, "INFO", "replication", "stats", "persistence").decode()
-    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
-
-
-def await_fields(server, **wanted):
-    def has_them():
-        fields = info(server)
-        return all(fields.get(name) == str(value) for name, value in wanted.items())
-
-    try:
-        wait_until(has_them, 60, str(wanted))
-    except Exception as error:
-        found = {
-            name: value for name, value in info(server).items() if name.startswith(("quorum", "master_link"))
-        }
-        raise AssertionError(f"{wanted} did not come: {found}\n{server.log_tail()}") from error
-
-
 def await_group(primary, members=3):
-    await_fields(primary, quorum_state="serving", quorum_members=members, quorum_members_online=members)
+    primary.wait_for_info(quorum_state="serving", quorum_members=members, quorum_members_online=members)
 
 
 def lose_disk(server):
@@ -56,9 +30,9 @@ def restart(server, primary=None):
 
 
 def promote(server, *replicas):
-    assert call(server, "REPLICAOF", "NO", "ONE") == b"OK"
+    assert server.value("REPLICAOF", "NO", "ONE") == b"OK"
     for replica in replicas:
-        assert call(replica, "REPLICAOF", "127.0.0.1", server.port).startswith(b"OK")
+        assert replica.value("REPLICAOF", "127.0.0.1", server.port).startswith(b"OK")
 
 
 class Servers(ExitStack):
@@ -107,4 +81,4 @@ class Writer(threading.Thread):
         self.join()
 
     def lost_on(self, server):
-        return self.acknowledged - set(map(int, call(server, "SMEMBERS", self.key)))
+        return self.acknowledged - set(map(int, server.value("SMEMBERS", self.key)))

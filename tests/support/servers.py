@@ -22,9 +22,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import Any, TypeVar
 
 import gossamer
-from support.wire import WireClient
+from support.wire import Argument, Reply, WireClient, parse_info
+
+T = TypeVar("T")
 
 START_TIMEOUT_S = 60.0
 # Processes run the very package that the tests import: sources or the compiled installation.
@@ -78,17 +81,18 @@ def can_bind(port: int) -> bool:
 
 
 def wait_until(
-    condition: Callable[[], bool],
+    condition: Callable[[], T],
     timeout_s: float = 60.0,
     what: str = "the condition",
     pause_s: float = 0.01,
-) -> None:
-    """Poll until true; AssertionError with `what` after the deadline."""
+) -> T:
+    """Poll until the result is true, and return it; AssertionError with `what` after the deadline."""
     deadline = time.monotonic() + timeout_s
-    while not condition():
+    while not (result := condition()):
         if time.monotonic() > deadline:
             raise AssertionError(f"timed out after {timeout_s} s waiting for {what}")
         time.sleep(pause_s)
+    return result
 
 
 # The releases that tools/install-peers installs, each in a prefix of this name.
@@ -187,6 +191,32 @@ class ServerProcess:
 
     def client(self, protocol: int = 2, timeout_s: float = 60.0) -> WireClient:
         return WireClient(self.port, protocol=protocol, timeout_s=timeout_s)
+
+    def call(self, *argv: Argument) -> Reply:
+        """One command on a new connection."""
+        with self.client() as client:
+            return client.call(*argv)
+
+    def value(self, *argv: Argument) -> Any:
+        """The plain value of the command's reply; an error as its raw bytes."""
+        reply = self.call(*argv)
+        return reply.raw if reply.is_error else reply.plain()
+
+    def info(self, *sections: str) -> dict[str, str]:
+        return parse_info(self.value("INFO", *sections))
+
+    def wait_for_info(self, **wanted: object) -> None:
+        """Wait until INFO has these fields. A failure shows their sections and the log."""
+        fields = {name: str(value) for name, value in wanted.items()}
+        try:
+            wait_until(lambda: fields.items() <= self.info().items(), what=str(fields))
+        except AssertionError as error:
+            sections = self.value("INFO").decode(errors="replace").split("\r\n\r\n")
+            shown = [section for section in sections if any(f"\n{name}:" in section for name in wanted)]
+            raise AssertionError("\n".join([str(error), *shown, self.log_tail()])) from None
+
+    def wait_for_log(self, text: str) -> None:
+        wait_until(lambda: text in self.log_tail(), what=f"the log line {text}")
 
     def log_tail(self, length: int = 4000) -> str:
         return self.log.read_text(errors="replace")[-length:] if self.log.exists() else ""

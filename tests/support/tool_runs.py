@@ -12,7 +12,7 @@ from functools import cached_property
 
 from support.clusters import ClusterOfProcesses
 from support.manager import run_tool
-from support.quorum import QUORUM, await_fields, await_group
+from support.quorum import QUORUM, await_group
 from support.servers import ServerAbsent, ServerProcess, can_bind, free_port, program_of, wait_until
 
 # Lines that change something. <...> marks the target that they write to.
@@ -106,10 +106,6 @@ class Server(ServerProcess):
     def __str__(self):
         return f"127.0.0.1:{self.port}"
 
-    def call(self, *words):
-        with self.client() as client:
-            return client.call(*words).plain()
-
     def state(self):
         if not self.answers():
             return None
@@ -122,12 +118,12 @@ class Server(ServerProcess):
             b"quorum_group",
             b"quorum_members:",
         )
-        info = [line for line in self.call("INFO").splitlines() if line.startswith(wanted)]
-        nodes = self.call("CLUSTER", "NODES").splitlines() if b"cluster_enabled:1" in info else []
-        settings = self.call("CONFIG", "GET", "*")
+        info = [line for line in self.value("INFO").splitlines() if line.startswith(wanted)]
+        nodes = self.value("CLUSTER", "NODES").splitlines() if b"cluster_enabled:1" in info else []
+        settings = self.value("CONFIG", "GET", "*")
         return {
             "info": info,
-            "data": [self.call("DEBUG", "DIGEST"), self.call("FUNCTION", "LIST")],
+            "data": [self.value("DEBUG", "DIGEST"), self.value("FUNCTION", "LIST")],
             "nodes": sorted([line.split()[0], *line.split()[8:]] for line in nodes),
             "settings": dict(zip(settings[::2], settings[1::2], strict=True)),
             "file": (self.directory / "server.conf").read_bytes(),
@@ -203,7 +199,7 @@ class Stage(ExitStack):
 
     @cached_property
     def primary(self):
-        self.source.call("COPY", "k1", "k1", "DB", 3)
+        self.source.value("COPY", "k1", "k1", "DB", 3)
         return self.source
 
     @property
@@ -213,8 +209,8 @@ class Stage(ExitStack):
     @cached_property
     def pair(self):
         replica = self.start("--replicaof", "127.0.0.1", str(self.primary.port))
-        wait_until(lambda: b"master_link_status:up" in replica.call("INFO"), 30, "the replica")
-        wait_until(lambda: b"state=online" in self.primary.call("INFO"), 30, "the primary")
+        wait_until(lambda: b"master_link_status:up" in replica.value("INFO"), 30, "the replica")
+        wait_until(lambda: b"state=online" in self.primary.value("INFO"), 30, "the primary")
         return self.primary
 
     @property
@@ -242,7 +238,7 @@ class Stage(ExitStack):
     @property
     def stopped_member(self):
         self.servers[-1].crash()
-        await_fields(self.quorum_of_four, quorum_members_online=3)
+        self.quorum_of_four.wait_for_info(quorum_members_online=3)
         return self.servers[-1]
 
     @property
@@ -264,7 +260,7 @@ class Stage(ExitStack):
 
     @property
     def open_slot(self):
-        self.cluster.call("CLUSTER", "SETSLOT", 0, "MIGRATING", self.last_id)
+        self.cluster.value("CLUSTER", "SETSLOT", 0, "MIGRATING", self.last_id)
         self.members.call(-1, "CLUSTER", "SETSLOT", 0, "IMPORTING", self.members.node_id(0))
         return self.cluster
 
@@ -276,8 +272,8 @@ class Stage(ExitStack):
     def restart_if_asked(self):
         for server in self.servers:
             if (request := self.directory / f"restart-{server.port}").exists():
-                assert server.call("ACL", "LOG") == []
-                server.call("CONFIG", "REWRITE")  # keeps the ACL user
+                assert server.value("ACL", "LOG") == []
+                server.value("CONFIG", "REWRITE")  # keeps the ACL user
                 server.crash()
                 server.start()
                 request.unlink()
@@ -305,7 +301,7 @@ class Stage(ExitStack):
 
     @cached_property
     def dump(self):
-        self.primary.call("SAVE")
+        self.primary.value("SAVE")
         return self.file("dump.rdb", (self.primary.directory / "dump.rdb").read_bytes())
 
     @property

@@ -154,6 +154,12 @@ def take_replies(buffer: bytearray) -> list[Reply]:
     return replies
 
 
+def parse_info(text: bytes) -> dict[str, str]:
+    """The fields of INFO or CLUSTER INFO."""
+    assert not text.startswith(b"-"), text
+    return dict(line.split(":", 1) for line in text.decode(errors="replace").split("\r\n") if ":" in line)
+
+
 class WireClient:
     """A blocking connection to a server, with a deadline on every wait."""
 
@@ -245,6 +251,10 @@ class WireClient:
         while reply.is_push:
             reply = self.read()
         return reply
+
+    def info(self, *sections: str) -> dict[str, str]:
+        reply = self.call("INFO", *sections)
+        return parse_info(reply.raw if reply.is_error else reply.plain())
 
     def pipeline(self, commands: Iterable[Sequence[Argument]]) -> list[Reply]:
         """Send all, then read one reply for each (pushes skipped)."""

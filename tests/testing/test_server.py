@@ -23,6 +23,7 @@ from redis.retry import Retry
 import gossamer
 from gossamer.base.errors import CommandError
 from support.sanitizer import SANITIZED
+from support.servers import wait_until
 
 
 @pytest.fixture
@@ -76,8 +77,7 @@ def test_a_blocked_client_is_served_by_another_thread(server: gossamer.Server) -
     waiting, pushing = server.client(), server.client()
 
     def push() -> None:
-        while not server.execute("CLIENT", "LIST").count(b"flags=b"):
-            time.sleep(0.001)
+        wait_until(lambda: server.execute("CLIENT", "LIST").count(b"flags=b"), pause_s=0.001)
         pushing.rpush("queue", "job")
 
     thread = threading.Thread(target=push)
@@ -229,8 +229,7 @@ def test_a_blocked_client_loses_its_connection_when_the_server_stops() -> None:
 
     thread = threading.Thread(target=wait)
     thread.start()
-    while not server.busy_clients():
-        time.sleep(0.001)
+    wait_until(server.busy_clients, pause_s=0.001)
     server.stop()
     thread.join(30)
     assert heard and not thread.is_alive()

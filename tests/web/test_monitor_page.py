@@ -5,7 +5,6 @@ import http.client
 import json
 import re
 import socket
-import time
 from contextlib import contextmanager
 from typing import Any
 
@@ -51,11 +50,12 @@ def stranger():
 
 def metrics_when_up(page, nodes=1):
     """A reading may be published before a slow node has answered."""
-    deadline = time.monotonic() + 60
-    while len(re.findall(r"^redis_up\{.* 1$", text := page.get("/metrics"), re.MULTILINE)) < nodes:
-        assert time.monotonic() < deadline, text
-        time.sleep(0.05)
-    return text
+
+    def all_up():
+        text = page.get("/metrics")
+        return len(re.findall(r"^redis_up\{.* 1$", text, re.MULTILINE)) >= nodes and text
+
+    return wait_until(all_up, what=f"{nodes} nodes to be up", pause_s=0.05)
 
 
 def test_a_failover_needs_permission_and_our_own_page() -> None:

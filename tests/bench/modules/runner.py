@@ -56,8 +56,7 @@ def resident_bytes(server):
 
 
 def used_memory(server):
-    with server.client() as client:
-        return int(client.call("INFO", "memory").value.split(b"used_memory:")[1].split()[0])
+    return int(server.info("memory")["used_memory"])
 
 
 class Pair:

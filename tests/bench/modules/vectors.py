@@ -1,10 +1,9 @@
 """Vector search: cosine distance, top 10. Like embeddings, the vectors lie near a subspace (16 dimensions)."""
 
-import time
-
 import numpy as np
 
 from bench.machine import cpu_ns
+from support.servers import wait_until
 
 WIDTHS = (10, 14, 20, 30, 45, 70, 100, 150)
 
@@ -65,8 +64,7 @@ def approximate(pair, size):
     before = cpu_us(pair)
     pair.load(writes(vectors))
     with pair.ours.client() as client:
-        while b"search_vectors_backlog:0" not in client.call("INFO", "everything").value:
-            time.sleep(0.2)
+        wait_until(lambda: client.info("everything")["search_vectors_backlog"] == "0", 24 * 3600, pause_s=0.2)
     pair.bench.report(f"{size:,}: HNSW, 128 dimensions, add", *(cpu_us(pair) - before) / size, "us", 0.7)
     pair.memory(f"{size:,}: HNSW memory")
     truths = [set(row.argpartition(-10)[-10:].tolist()) for row in queries @ vectors.T]

@@ -10,6 +10,7 @@ from typing import Final
 
 from campaigns.quorum.topologies import Member, Topology
 from support.namespaces import Machine
+from support.servers import wait_until
 
 Fault = Callable[[Topology, Sequence[Member], random.Random], None]
 
@@ -99,10 +100,7 @@ def forced_failover(topology: Topology, shard: Sequence[Member], rng: random.Ran
             return True
         return False
 
-    deadline = time.monotonic() + 30
-    while not is_accepted():
-        assert time.monotonic() < deadline, "every forced failover is refused"
-        time.sleep(0.5)
+    wait_until(is_accepted, 30, "a forced failover to be accepted", 0.5)
     time.sleep(rng.uniform(0.5, 2))
 
 

@@ -15,7 +15,7 @@ from support.machines import OPEN_TO_ALL, SERVER_PORT, Hosted, HostedServer
 from support.namespaces import Machine, Network
 from support.sentinels import NAME
 from support.servers import ServerProcess, program_of, wait_until
-from support.wire import Argument, WireClient
+from support.wire import Argument, WireClient, parse_info
 
 DOWN_AFTER_MS: Final = 1000
 WITHIN_S: Final = 90.0
@@ -34,10 +34,9 @@ def call(process: Hosted, *words: Argument, timeout_s: float = 2.0) -> Any:
 def info(server: Hosted) -> dict[str, str]:
     """INFO replication; empty if the server does not reply."""
     try:
-        lines = call(server, "INFO", "replication").decode().splitlines()
+        return parse_info(call(server, "INFO", "replication"))
     except OSError:
         return {}
-    return dict(line.split(":", 1) for line in lines if ":" in line)
 
 
 def start_all(processes: Sequence[Hosted]) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 from support.clusters import SLOTS, ClusterOfProcesses, tls_options
 from support.sentinels import SentinelProcess
 from support.servers import ServerProcess, free_port, wait_until
-from support.wire import Argument, Reply
+from support.wire import Argument, Reply, parse_info
 
 WAIT_S = 60.0
 USER, PASSWORD = "tool", "secret"
@@ -37,9 +37,7 @@ def call(node: ServerProcess, *words: Argument, database: int = 0) -> Any:
 
 
 def info(node: ServerProcess, section: str) -> dict[str, str]:
-    return dict(
-        line.split(":", 1) for line in call(node, "INFO", section).decode().splitlines() if ":" in line
-    )
+    return parse_info(call(node, "INFO", section))
 
 
 def eventually(condition: Any, what: str) -> None:

@@ -9,6 +9,7 @@ from support.data_path import do
 from support.engines import new_client
 from support.servers import start_gossamer, wait_until
 from support.stack import StackProcess
+from support.wire import parse_info
 
 
 def blob(numbers, element="FLOAT32"):
@@ -97,17 +98,17 @@ def test_the_graph_is_built_between_commands_and_counts_as_used_memory():
     client = new_client()
 
     def info(name):
-        return int(client.answer("INFO", "everything").split(b"\n%b:" % name)[1].split()[0])
+        return int(parse_info(client.answer("INFO", "everything"))[name])
 
     client.call("FT.CREATE", "i", "SCHEMA", "v", *field(algorithm="HNSW"))
     for key in range(2100):
         client.call("HSET", key, "v", blob(divmod(key, 50)))
     assert distances(client, "*=>[KNN 1 @v $q AS d]", blob([1, 7])) == {"57": 0}
-    assert info(b"search_vectors_backlog") == 2100
-    before = info(b"search_used_memory_indexes")
+    assert info("search_vectors_backlog") == 2100
+    before = info("search_used_memory_indexes")
     for _ in range(200):
         client.engine.end_iteration()
-    assert info(b"search_vectors_backlog") == 0 and info(b"search_used_memory_indexes") > before + 2100 * 128
+    assert info("search_vectors_backlog") == 0 and info("search_used_memory_indexes") > before + 2100 * 128
     client.call("DEL", 57)
     assert distances(client, "*=>[KNN 4 @v $q AS d]", blob([1, 7])) == {"7": 1, "56": 1, "58": 1, "107": 1}
 
@@ -143,15 +144,15 @@ def test_tombstones_do_not_evict_the_whole_cache():
         do(server, ["FT.CREATE", "i", "SCHEMA", "v", *field(algorithm="HNSW", dimensions=256)])
 
         def info(name):
-            return int(do(server, "INFO everything").split(b"\n%b:" % name)[1].split()[0])
+            return int(parse_info(do(server, "INFO everything"))[name])
 
-        empty = info(b"used_memory")
+        empty = info("used_memory")
         do(server, *(["HSET", key, "v", blob([key] * 256)] for key in range(2100)))
-        wait_until(lambda: info(b"search_vectors_backlog") == 0, 120)
-        limit = empty + (info(b"used_memory") - empty) * 4 // 10
+        wait_until(lambda: info("search_vectors_backlog") == 0, 120)
+        limit = empty + (info("used_memory") - empty) * 4 // 10
         do(
             server,
             f"CONFIG SET maxmemory-policy allkeys-lru maxmemory-eviction-tenacity 100 maxmemory {limit}",
         )
-        wait_until(lambda: info(b"evicted_keys") and info(b"search_memory_pending_release") == 0, 60)
+        wait_until(lambda: info("evicted_keys") and info("search_memory_pending_release") == 0, 60)
         assert 400 < do(server, "DBSIZE") < 1200

@@ -43,8 +43,7 @@ class ServerWithFile(ServerProcess):
         return f"127.0.0.1:{self.port}"
 
     def ask(self, *words: str) -> str:
-        with self.client() as client:
-            return client.call(*words).raw.decode()
+        return self.call(*words).raw.decode()
 
     def role(self) -> str:
         return "master" if "role:master" in self.ask("INFO", "replication") else "slave"

@@ -11,7 +11,7 @@ from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings
 from support.data_path import at, fails, succeeds, tool
 from support.manager import run_tool
-from support.quorum import AOF, QUORUM, Servers, Writer, await_fields, await_group, call, info, restart
+from support.quorum import AOF, QUORUM, Servers, Writer, await_group, restart
 from support.sentinels import NAME, SentinelGroup
 from support.tool_runs import Server
 
@@ -30,7 +30,7 @@ def with_files(servers, *options, count=3):
         arguments = ["--repl-diskless-sync-delay", "0", *options, *link]
         started.append(servers.enter_context(Server("gossamer", arguments)))
     for replica in started[1:]:
-        await_fields(replica, master_link_status="up")
+        replica.wait_for_info(master_link_status="up")
     return started
 
 
@@ -66,13 +66,13 @@ def test_the_tools_follow_a_group_that_loses_its_members(servers):
     assert wanted.items() <= metrics(reading, primary).items()
 
     second.crash()
-    await_fields(primary, quorum_members_online=2)
+    primary.wait_for_info(quorum_members_online=2)
     found = findings(primary)
     assert quorum_kinds(found) == {"at-risk"} and f"{at(second)} is absent" in found["quorum-at-risk"]["why"]
     assert "one more failure stops writes" in fails("quorum", "status", primary, status=3)
 
     first.crash()
-    await_fields(primary, quorum_state="stalled")
+    primary.wait_for_info(quorum_state="stalled")
     found = findings(primary)
     assert quorum_kinds(found) == {"lost"} and "down" not in found and "no-password" in found
     reading = reading_of(primary)
@@ -82,16 +82,16 @@ def test_the_tools_follow_a_group_that_loses_its_members(servers):
     assert "No quorum: 1 of 3" in fails("keys", "count", primary, "*")
     assert "gossamer quorum force" in fails("failover", primary, "--yes", "--force")
     assert "gossamer quorum force" in fails("config", "set", primary, "durability", "async", "--yes")
-    assert info(primary)["quorum_state"] == "stalled"
+    assert primary.info()["quorum_state"] == "stalled"
 
 
 def test_the_doctor_finds_settings_that_undermine_the_quorum(servers):
     primary, first, _ = servers.group()
     plain, switched = servers.start(AOF, primary), servers.start(AOF, primary)
-    call(switched, "CONFIG", "SET", "durability", "quorum")
-    call(first, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+    switched.value("CONFIG", "SET", "durability", "quorum")
+    first.value("CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
     await_group(primary, 4)
-    await_fields(plain, master_link_status="up")
+    plain.wait_for_info(master_link_status="up")
     places = {kind: each["where"] for kind, each in findings(primary).items() if kind.startswith("quorum-")}
     assert places == {
         "quorum-off": at(plain),
@@ -104,48 +104,48 @@ def test_the_doctor_finds_settings_that_undermine_the_quorum(servers):
 
 def test_a_pending_and_a_conflicting_primary_are_reported(servers):
     primary, *replicas = with_files(servers, *AOF)
-    call(primary, "CONFIG", "SET", "durability", "quorum")
+    primary.value("CONFIG", "SET", "durability", "quorum")
     assert [alert.kind for alert in reading_of(primary).alerts] == ["quorum-pending"]
     succeeds("config", "set", primary, "durability", "quorum", "--yes")
-    call(primary, "SET", "ours", 1)
+    primary.value("SET", "ours", 1)
     other = servers.start(AOF)
-    call(other, "SET", "theirs", 1)
-    call(other, "CONFIG", "SET", "durability", "quorum")
+    other.value("SET", "theirs", 1)
+    other.value("CONFIG", "SET", "durability", "quorum")
     primary.crash()
     for replica in replicas:
-        call(replica, "REPLICAOF", "127.0.0.1", other.port)
-    await_fields(other, quorum_state="conflict")
+        replica.value("REPLICAOF", "127.0.0.1", other.port)
+    other.wait_for_info(quorum_state="conflict")
     assert "quorum-conflict" in [alert.kind for alert in reading_of(other).alerts]
     succeeds("failover", replicas[0], "--yes", "--to", replicas[1])
-    assert call(replicas[1], "KEYS", "*") == [b"ours"] and call(other, "DBSIZE") != 0
+    assert replicas[1].value("KEYS", "*") == [b"ours"] and other.value("DBSIZE") != 0
 
 
 def test_failover_ends_with_a_serving_member_whether_the_primary_is_up_or_down(servers):
     old, first, second = group = servers.group()
     outsider = servers.start(AOF, old)
-    await_fields(outsider, master_link_status="up")
+    outsider.wait_for_info(master_link_status="up")
     assert "not a member" in fails("failover", old, "--to", outsider, "--yes", "--force")
     with Writer(group) as writer:
         succeeds("failover", old, "--to", first, "--yes")
-        assert info(first)["quorum_state"] == "serving"
+        assert first.info()["quorum_state"] == "serving"
         writer.await_more()
         first.crash()
         assert "not a reachable member" in fails("failover", old, "--to", outsider, "--yes", "--force")
         succeeds("failover", second, "--dry-run")
-        assert info(second)["role"] == info(old)["role"] == "slave"
+        assert second.info()["role"] == old.info()["role"] == "slave"
         succeeds("failover", old, "--to", second, "--yes")  # it learns of `second` from the membership
-        assert info(second)["quorum_state"] == "serving"
+        assert second.info()["quorum_state"] == "serving"
         writer.await_more()
     assert not writer.lost_on(second)
 
 
 def test_failover_completes_a_promotion_that_the_others_do_not_know_of(servers):
     old, first, _ = servers.group()
-    call(old, "SET", "kept", 1)
+    old.value("SET", "kept", 1)
     old.crash()
-    call(first, "REPLICAOF", "NO", "ONE")
+    first.value("REPLICAOF", "NO", "ONE")
     succeeds("failover", first, "--to", first, "--yes")
-    assert call(first, "GET", "kept") == b"1"
+    assert first.value("GET", "kept") == b"1"
     restart(old)  # as a primary without replicas: the tools find the elected one
     assert "1 keys match" in succeeds("keys", "count", old, "*")
     assert "two-primaries" not in [alert.kind for alert in reading_of(old).alerts]
@@ -155,14 +155,14 @@ def test_failover_under_sentinel_passes_over_a_replica_that_is_no_member():
     with SentinelGroup(["gossamer"], ["gossamer"] * 4, 1, 30_000, server_arguments=AOF) as group:
         *members, outsider = group.servers
         group.wait_ready(60)
-        call(outsider, "CONFIG", "SET", "replica-priority", 1)
+        outsider.value("CONFIG", "SET", "replica-priority", 1)
         for member in members:
-            call(member, "CONFIG", "SET", "durability", "quorum")
+            member.value("CONFIG", "SET", "durability", "quorum")
         await_group(members[0])
         with Writer(members) as writer:
             succeeds("failover", f"sentinel://{at(group.sentinels[0])}/{NAME}", "--yes")
             primary = group.server_at(group.sentinels[0].primary_port())
-            assert primary in members[1:] and info(primary)["quorum_state"] == "serving"
+            assert primary in members[1:] and primary.info()["quorum_state"] == "serving"
             writer.await_more()
         assert not writer.lost_on(primary)
 
@@ -176,17 +176,17 @@ def test_config_set_switches_on_and_off_under_writes(servers):
     group.append(servers.enter_context(Server("gossamer", ["--replicaof", "127.0.0.1", str(primary.port)])))
     redis = servers.enter_context(Server("redis-server", ["--replicaof", "127.0.0.1", str(primary.port)]))
     for replica in (group[-1], redis):
-        await_fields(replica, master_link_status="up")
+        replica.wait_for_info(master_link_status="up")
     assert "needs an AOF" in fails("config", "set", primary, "durability", "quorum", "--yes")
-    assert not any("quorum_state" in info(server) for server in group)
+    assert not any("quorum_state" in server.info() for server in group)
     with Writer([primary]) as writer:
         output = succeeds("config", "set", primary, "durability", "quorum", "appendonly", "yes", "--yes")
-        assert f"{at(redis)} has no directive" in output and info(primary)["quorum_members_online"] == "3"
+        assert f"{at(redis)} has no directive" in output and primary.info()["quorum_members_online"] == "3"
         assert all("durability quorum" in (each.directory / "server.conf").read_text() for each in group)
-        assert all(info(server)["quorum_is_saved"] == "1" for server in group)
+        assert all(server.info()["quorum_is_saved"] == "1" for server in group)
         writer.await_more()
         succeeds("config", "set", primary, "appendonly", "no", "durability", "async", "--yes")
-        assert not any("quorum_state" in info(server) for server in group)
+        assert not any("quorum_state" in server.info() for server in group)
         writer.await_more()
     assert writer.acknowledged == set(range(len(writer.acknowledged))), "a write was refused"
     succeeds("failover", primary, "--to", redis, "--yes")
@@ -198,29 +198,29 @@ def test_remove_takes_only_a_stopped_member_of_more_than_three(servers):
     assert "stop it first" in fails("quorum", "remove", primary, third, "--yes")
     assert "0 members are named" in fails("quorum", "remove", primary, "nobody", "--yes")
     third.crash()
-    await_fields(primary, quorum_members_online=3)
+    primary.wait_for_info(quorum_members_online=3)
     succeeds("quorum", "remove", first, third, "--yes")
     second.crash()
-    await_fields(primary, quorum_members_online=2)
+    primary.wait_for_info(quorum_members_online=2)
     assert "Three members must remain" in fails("quorum", "remove", primary, second, "--yes")
-    assert call(primary, "SET", "a", 1) == b"OK"  # two of four would be no majority
+    assert primary.value("SET", "a", 1) == b"OK"  # two of four would be no majority
 
 
 def test_force_asks_first_and_keeps_the_longest_log(servers):
     primary, behind, ahead, *others = servers.group(members=5)
     assert "nothing needs to be forced" in fails("quorum", "force", primary, "--yes")
-    call(primary, "SET", "early", 1)
+    primary.value("SET", "early", 1)
     behind.crash()
-    call(primary, "SET", "late", 1)
-    await_fields(ahead, quorum_log_offset=info(primary)["quorum_log_offset"])
+    primary.value("SET", "late", 1)
+    ahead.wait_for_info(quorum_log_offset=primary.info()["quorum_log_offset"])
     for server in (primary, *others):
         server.crash()
     restart(behind, primary)
     status, output, _ = run_tool(["quorum", "force", at(behind)], "no\n")
     assert status == 1 and "LOST" in output and all(at(each) in output for each in (primary, *others))
-    assert info(ahead)["role"] == info(behind)["role"] == "slave"
+    assert ahead.info()["role"] == behind.info()["role"] == "slave"
     assert "once it has two replicas" in succeeds("quorum", "force", behind, "--yes")
     servers.start(QUORUM, ahead)
     await_group(ahead)
-    assert sorted(call(ahead, "KEYS", "*")) == [b"early", b"late"]
+    assert sorted(ahead.value("KEYS", "*")) == [b"early", b"late"]
     assert tool("quorum", "status", behind)[0] == 0

@@ -30,20 +30,20 @@ def findings(server):
 def test_keys_reports_other_databases_and_changes_only_the_chosen_one(stage):
     server = stage.primary
     assert "1 more in database 3" in succeed(f"keys delete {server} k1 --yes")
-    assert server.call("EXISTS", "k1") == 0 and b"db3:" in server.call("INFO")
+    assert server.value("EXISTS", "k1") == 0 and b"db3:" in server.value("INFO")
     succeed(f"keys delete redis://{server}/3 k* --yes")
     assert run_tool(["keys", "delete", str(server), "", "--yes"])[0] == 2
-    assert server.call("EXISTS", "k2") == 1 and b"db3:" not in server.call("INFO")
+    assert server.value("EXISTS", "k2") == 1 and b"db3:" not in server.value("INFO")
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server-6.2", marks=pytest.mark.peers)])
 def test_expire_keeps_shorter_ttls_and_config_set_takes_several_directives(kind):
     with Server(kind) as server:
         for key, ttl in {"a": ["EX", 1000], "b": ["EX", 9000], "c": []}.items():
-            server.call("SET", key, 1, *ttl)
+            server.value("SET", key, 1, *ttl)
         for option, ttls in (("", [1000, 5000, 5000]), ("--extend", [5000] * 3)):
             succeed(f"keys expire {server} * --in 5000s --yes {option}")
-            assert [round(server.call("TTL", key), -3) for key in "abc"] == ttls
+            assert [round(server.value("TTL", key), -3) for key in "abc"] == ttls
         succeed(f"config set {server} hz 11 timeout 99 --yes")
         assert succeed(f"config get {server} hz timeout") == "hz 11\ntimeout 99\n"
 
@@ -54,7 +54,7 @@ def test_a_certificate_and_its_key_are_replaced_together(tmp_path):
         succeed(
             f"config set {server} tls-cert-file {tmp_path}/client.crt tls-key-file {tmp_path}/client.key --yes"
         )
-        assert server.call("CONFIG", "GET", "tls-key-file")[1].endswith(b"client.key")
+        assert server.value("CONFIG", "GET", "tls-key-file")[1].endswith(b"client.key")
 
 
 def test_an_archiver_is_no_replica(stage):
@@ -63,7 +63,7 @@ def test_an_archiver_is_no_replica(stage):
         assert "[OK] 1 servers" in succeed(f"config set {stage.primary} hz 11 --yes")
         found = findings(stage.primary)
         assert "down" not in found and found["persistence-off"]["severity"] == "warning"
-        assert b",port=0," in stage.primary.call("INFO")
+        assert b",port=0," in stage.primary.value("INFO")
 
 
 def test_without_config_the_doctor_reports_what_it_cannot_check(stage):
@@ -79,10 +79,10 @@ def test_the_doctor_sees_a_slot_that_is_open_on_another_node(stage):
 
 def test_a_cluster_replica_is_found_by_its_announced_name(stage):
     primary, replica = stage.replicated, stage.servers[1]
-    replica.call("CONFIG", "SET", "cluster-announce-hostname", "b.nodes.test")
-    wait_until(lambda: b"b.nodes.test" in primary.call("CLUSTER", "NODES"), 30, "gossip")
+    replica.value("CONFIG", "SET", "cluster-announce-hostname", "b.nodes.test")
+    wait_until(lambda: b"b.nodes.test" in primary.value("CLUSTER", "NODES"), 30, "gossip")
     succeed(f"failover {primary} --to b.nodes.test:{replica.port} --yes")
-    assert replica.call("ROLE")[0] == b"master"
+    assert replica.value("ROLE")[0] == b"master"
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
@@ -92,15 +92,15 @@ def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(sta
     broken = stage.start("--replicaof", "127.0.0.1", str(primary.port), "--rename-command", "LPUSH", "")
     stage.fill(primary, replicas=1)
     stage.fill(stage.pair, replicas=2)
-    primary.call("CONFIG", "SET", "repl-diskless-sync-delay", 600)  # or a resynchronization would heal it
-    primary.call("LPUSH", "list", 1)
-    wait_until(lambda: b"unexpected_error_replies:1" in broken.call("INFO"), 30, "the error")
-    wait_until(lambda: b"connected_slaves:2" in primary.call("INFO"), 30, "its next attempt")
+    primary.value("CONFIG", "SET", "repl-diskless-sync-delay", 600)  # or a resynchronization would heal it
+    primary.value("LPUSH", "list", 1)
+    wait_until(lambda: b"unexpected_error_replies:1" in broken.value("INFO"), 30, "the error")
+    wait_until(lambda: b"connected_slaves:2" in primary.value("INFO"), 30, "its next attempt")
     assert findings(primary)["diverged"]["where"] == str(broken)
     status, output, _ = run_tool(["failover", str(primary), "--to", str(broken), "--yes"])
     assert status == 1 and ("has diverged" if kind == "gossamer" else "has rejected") in output
     succeed(f"failover {primary} --yes")
-    assert (stage.servers[2].call("ROLE")[0], stage.servers[2].call("LLEN", "list")) == (b"master", 1)
+    assert (stage.servers[2].value("ROLE")[0], stage.servers[2].value("LLEN", "list")) == (b"master", 1)
 
 
 @pytest.mark.peers

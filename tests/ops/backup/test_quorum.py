@@ -9,7 +9,7 @@ from gossamer.ops.data.router import Interrupted, Request, SystemRouter
 from ops.backup.test_follow import archived_until, bring, following, now_ms
 from ops.backup.test_live_copy import copying
 from support.data_path import at, data, do, fails, succeeds
-from support.quorum import QUORUM, Servers, Writer, await_fields, await_group, call, info, promote, restart
+from support.quorum import QUORUM, Servers, Writer, await_group, promote, restart
 from support.servers import wait_until
 
 
@@ -24,8 +24,8 @@ def write_unconfirmed(primary, others):
     for server in others:
         server.crash()
     with pytest.raises(ConnectionError):
-        call(primary, "SET", "undone", 1)
-    await_fields(primary, quorum_state="stalled")
+        primary.value("SET", "undone", 1)
+    primary.wait_for_info(quorum_state="stalled")
 
 
 def test_an_archive_continues_through_a_failover_without_the_undone_write(servers, tmp_path):
@@ -36,10 +36,10 @@ def test_an_archive_continues_through_a_failover_without_the_undone_write(server
         do(primary, "SET archived 1")
         early_ms = archived_until(store, now_ms() + 1000)
         archived_until(store, early_ms + 1)
-        source = next(each for each in group if ",port=0," in "".join(info(each).values()))
+        source = next(each for each in group if ",port=0," in "".join(each.info().values()))
         majority = [each for each in (first, second, third, fourth) if each is not source]
         write_unconfirmed(primary, majority)
-        assert call(source, "GET", "undone") == b"1"
+        assert source.value("GET", "undone") == b"1"
         for method in ([], ["--scan"]):
             assert "no quorum" in fails("backup", primary, tmp_path / "refused", *method)
         for server in (primary, source):
@@ -52,7 +52,7 @@ def test_an_archive_continues_through_a_failover_without_the_undone_write(server
     assert not any("a new backup begins" in line for line in lines), lines
     target, *replicas = servers.group()
     bring(store, target, to_ms=early_ms)
-    assert sorted(call(target, "KEYS", "*")) == [b"archived", b"before"]
+    assert sorted(target.value("KEYS", "*")) == [b"archived", b"before"]
     do(target, "FLUSHALL")
     bring(store, target, to_ms=late_ms)
     assert data(target) == data(majority[0]) and len(data(target)) == 3
@@ -82,12 +82,12 @@ def test_a_live_copy_follows_failovers_of_its_source_and_its_target(servers):
         source[1].crash()  # the next primary is behind, and has to fetch
         writer.await_more()
         wait_until(
-            lambda: call(target[0], "SCARD", "numbers") >= len(writer.acknowledged) - 3, 60, "the copy"
+            lambda: target[0].value("SCARD", "numbers") >= len(writer.acknowledged) - 3, 60, "the copy"
         )
         source[0].crash()
         restart(source[1])
         wait_until(
-            lambda: copy.problem or int(info(source[1])["total_commands_processed"]) > 10, 60, "a survey"
+            lambda: copy.problem or int(source[1].info()["total_commands_processed"]) > 10, 60, "a survey"
         )
         promote(source[1], source[2])
         writer.await_more()
@@ -107,7 +107,7 @@ def test_a_refused_write_is_sent_again_and_one_of_unknown_outcome_is_not(servers
         second.crash()
         with pytest.raises(Interrupted):
             router.run([Request(0, b"n", [["INCR", "n"]])], is_repeatable=False)
-        await_fields(primary, quorum_state="stalled")
+        primary.wait_for_info(quorum_state="stalled")
         starting = threading.Thread(target=restart, args=(first, primary))
         starting.start()
         request = Request(0, b"n", [["INCR", "n"]])

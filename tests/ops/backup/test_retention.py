@@ -33,13 +33,8 @@ def store(tmp_path):
 @pytest.fixture
 def server():
     with ServerProcess("redis-server", AT_ONCE) as server:
-        call(server, "MSET", *range(20))
+        server.value("MSET", *range(20))
         yield server
-
-
-def call(server, *words):
-    with server.client() as client:
-        return client.call(*words).plain()
 
 
 def back_up(server, store, *options):
@@ -114,7 +109,7 @@ def test_an_emptied_shard_or_database_is_a_collapse():
 @pytest.mark.parametrize("accepted_by", ["backup", "prune"])
 def test_nothing_is_removed_after_a_collapse_until_it_is_accepted(server, store, capfd, accepted_by):
     assert back_up(server, store) == 0
-    call(server, "FLUSHALL")
+    server.value("FLUSHALL")
     assert [back_up(server, store, "--keep", "last=1") for _ in range(3)] == [3, 3, 3]
     assert counts(store) == [10, 0, 0, 0] and "fell from 10 to 0" in capfd.readouterr().err
     first = f"127.0.0.1:{server.port}" if accepted_by == "backup" else "prune"
@@ -157,13 +152,13 @@ def test_a_dry_run_names_what_would_be_removed(server, store, capfd):
 def test_backups_are_grouped_by_system(server, store, relation, systems):
     options = ["--keep", "last=1"] + ["--system", "orders"] * (relation == "named")
     with ServerProcess("redis-server", AT_ONCE) as other:
-        call(other, "MSET", *range(20))
+        other.value("MSET", *range(20))
         back_up(server, store, *options)
         if relation in ("clone", "replica", "successor"):
-            call(other, "REPLICAOF", "127.0.0.1", server.port)
-            wait_until(lambda: b"link_status:up" in call(other, "INFO"), 60)
+            other.value("REPLICAOF", "127.0.0.1", server.port)
+            wait_until(lambda: b"link_status:up" in other.value("INFO"), 60)
         if relation != "replica":
-            call(other, "REPLICAOF", "NO", "ONE")
+            other.value("REPLICAOF", "NO", "ONE")
         if relation == "successor":
             server.crash()
         assert back_up(other, store, *options) == 0
@@ -172,7 +167,7 @@ def test_backups_are_grouped_by_system(server, store, relation, systems):
 
 @pytest.mark.peers
 def test_a_restarted_server_and_a_cluster_by_any_node_stay_one_system_each(server, store):
-    call(server, "SAVE")
+    server.value("SAVE")
     back_up(server, store)
     server.crash()
     server.start()
@@ -237,7 +232,7 @@ def test_a_backup_set_aside_by_name_outlives_the_nightly_retention(server, store
 
 @pytest.mark.peers
 def test_the_startup_restore_does_not_mistake_a_store_error_for_an_empty_store(server, tmp_path):
-    call(server, "FLUSHALL")
+    server.value("FLUSHALL")
     for name in ("cut", "lost", "several"):
         shutil.copytree(STORES / "cluster", tmp_path / name)
     next(tmp_path.glob("cut/*/manifest.json")).write_text("{")
@@ -248,4 +243,4 @@ def test_the_startup_restore_does_not_mistake_a_store_error_for_an_empty_store(s
     wanted = {"cut": 1, "lost": 1, "several": 1, "link": 1, "link/below": 1, "empty": 0, "new": 0}
     words = [f"127.0.0.1:{server.port}", "--if-empty", "--if-backup-exists"]
     assert {name: main(["restore", str(tmp_path / name), *words]) for name in wanted} == wanted
-    assert call(server, "DBSIZE") == 0
+    assert server.value("DBSIZE") == 0

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from support.data_path import at, fails, succeeds, tool
-from support.quorum import AOF, QUORUM, Writer, await_fields, await_group, call, info
+from support.quorum import AOF, QUORUM, Writer, await_group
 from support.servers import PACKAGE_ROOT, can_bind, free_port, wait_until
 from support.tool_runs import Cluster, Server
 
@@ -36,22 +36,22 @@ def nodes(tmp_path, monkeypatch):
 
 
 def node_id(node):
-    return call(node, "CLUSTER", "MYID").decode()
+    return node.value("CLUSTER", "MYID").decode()
 
 
 def serving(servers):
-    return next(server for server in servers if info(server).get("quorum_state") == "serving")
+    return next(server for server in servers if server.info().get("quorum_state") == "serving")
 
 
 def test_create_sets_the_directive_and_failover_replaces_a_dead_primary_without_force(nodes):
     started = [nodes.start([]) for _ in range(9)]
     assert "--replicas 2" in fails("cluster", "create", *started, "--durability", "quorum", "--yes")
     succeeds("cluster", "create", *started, "--durability", "quorum", "--replicas", 2, "--yes")
-    assert [info(node).get("quorum_members_online") for node in started[:3]] == ["3"] * 3
+    assert [node.info().get("quorum_members_online") for node in started[:3]] == ["3"] * 3
     assert all("durability quorum" in (node.directory / "server.conf").read_text() for node in started)
     assert succeeds("cluster", "check", started[0]).count("serving, 3 of 3 members online") == 3
     old, first, second = shard = [
-        each for each in started if info(each)["quorum_group"] == info(started[0])["quorum_group"]
+        each for each in started if each.info()["quorum_group"] == started[0].info()["quorum_group"]
     ]
     with Writer(shard, "{b}") as writer:
         succeeds("failover", old, "--step-down", "--yes")
@@ -59,7 +59,7 @@ def test_create_sets_the_directive_and_failover_replaces_a_dead_primary_without_
         writer.await_more()
         heir.crash()
         succeeds("failover", old, "--to", old, "--yes")
-        assert info(old)["quorum_state"] == "serving"
+        assert old.info()["quorum_state"] == "serving"
         writer.await_more()
     assert not writer.lost_on(old)
     assert "One more failure stops writes" in succeeds("cluster", "check", old)
@@ -83,15 +83,15 @@ def test_up_keeps_the_durability_and_the_data_across_down(nodes):
 
 def test_a_member_is_deleted_only_after_another_was_added(nodes):
     primary, first, second = nodes.shard()
-    call(primary, "FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('a', function() return 1 end)")
+    primary.value("FUNCTION", "LOAD", "#!lua name=a\nredis.register_function('a', function() return 1 end)")
     for verb in ("del-node", "forget"):
         assert "Add another replica first" in fails("cluster", verb, primary, node_id(second))
     new, outsider = nodes.start(), nodes.start(AOF)
     with Writer([primary]) as writer:
         succeeds("cluster", "add-node", new, primary, "--replica")
-        assert info(primary)["quorum_members"] == "4"
+        assert primary.info()["quorum_members"] == "4"
         succeeds("cluster", "del-node", primary, node_id(second))
-        assert info(primary)["quorum_members"] == "3"
+        assert primary.info()["quorum_members"] == "3"
         assert "lacks durability quorum" in succeeds("cluster", "add-node", outsider, primary, "--replica")
         assert "not a member" in fails("failover", primary, "--to", outsider, "--yes")
         assert "two replicas before" in succeeds("cluster", "add-node", nodes.start(), primary)
@@ -104,10 +104,10 @@ def test_rolling_keeps_a_majority_up(nodes, tmp_path):
     members = nodes.shard()
     command = "touch restart-{port}; while test -e restart-{port}; do sleep 0.1; done"
     rolling = ["cluster", "rolling", members[0], "--restart-command", command, "--yes", "--journal", "none"]
-    call(members[2], "CONFIG", "SET", "durability", "async")
-    await_fields(members[0], quorum_failures_tolerated=0)
+    members[2].value("CONFIG", "SET", "durability", "async")
+    members[0].wait_for_info(quorum_failures_tolerated=0)
     assert "would have no quorum" in fails(*rolling, "--wait", 1)
-    call(members[2], "CONFIG", "SET", "durability", "quorum")
+    members[2].value("CONFIG", "SET", "durability", "quorum")
     await_group(members[0])
     tolerated = []
 
@@ -116,7 +116,7 @@ def test_rolling_keeps_a_majority_up(nodes, tmp_path):
             wait_until(lambda: list(tmp_path.glob("restart-*")), 120, "a restart command")
             request = next(tmp_path.glob("restart-*"))
             node = next(each for each in members if request.name == f"restart-{each.port}")
-            tolerated.append(info(serving(members))["quorum_failures_tolerated"])
+            tolerated.append(serving(members).info()["quorum_failures_tolerated"])
             node.crash()
             node.start()
             request.unlink()
@@ -148,8 +148,8 @@ def test_move_keeps_the_quorum_and_leads_out_to_valkey(nodes):
 
 def test_force_recovers_a_shard_from_one_replica(nodes):
     primary, first, survivor = nodes.shard()
-    call(primary, "SET", "kept", 1)
-    await_fields(survivor, quorum_log_offset=info(primary)["quorum_log_offset"])
+    primary.value("SET", "kept", 1)
+    survivor.wait_for_info(quorum_log_offset=primary.info()["quorum_log_offset"])
     primary.crash()
     first.crash()
     succeeds("quorum", "force", survivor, "--yes")
@@ -157,4 +157,4 @@ def test_force_recovers_a_shard_from_one_replica(nodes):
     for _ in range(2):
         succeeds("cluster", "add-node", nodes.start(), survivor, "--replica")
     await_group(survivor)
-    assert call(survivor, "GET", "kept") == b"1"
+    assert survivor.value("GET", "kept") == b"1"

@@ -1,7 +1,5 @@
 """A takeover pauses writes only for attempts that can succeed."""
 
-import re
-
 import pytest
 
 from gossamer.ops.cluster.takeover import Takeover, share_of_votes
@@ -12,6 +10,7 @@ from gossamer.resp.reply_reader import ErrorReply
 from support.clusters import ClusterOfProcesses
 from support.data_path import AT_ONCE, do, fails, succeeds
 from support.servers import wait_until
+from support.wire import parse_info
 
 
 def there_and_back(cluster):
@@ -27,7 +26,7 @@ def pauses_of(node):
 
 
 def epoch_of(node):
-    return int(re.search(rb"cluster_my_epoch:(\d+)", do(node, "CLUSTER INFO"))[1])
+    return int(parse_info(do(node, "CLUSTER INFO"))["cluster_my_epoch"])
 
 
 @pytest.mark.peers

@@ -9,7 +9,7 @@ import pytest
 
 from gossamer.cli.main import play_role
 from support.data_path import data, do, fails, succeeds
-from support.quorum import AOF, QUORUM, Servers, await_group, call, info, restart
+from support.quorum import AOF, QUORUM, Servers, await_group, restart
 from support.servers import ServerProcess, wait_until
 
 INCR = "appendonlydir/appendonly.aof.1.incr.aof"
@@ -37,7 +37,7 @@ def member(written, tmp_path):
 
 def keys_in(directory):
     with ServerProcess("gossamer", AOF, directory=directory) as server:
-        return sorted(call(server, "KEYS", "*"))
+        return sorted(server.value("KEYS", "*"))
 
 
 @pytest.mark.peers
@@ -89,11 +89,11 @@ def test_a_group_is_set_back_to_a_timestamp():
         until_s = int(time.time()) + 1
         wait_until(lambda: time.time() > until_s + 1.2)
         do(primary, "SET mistake 1", "WAIT 2 0")
-        old_id = info(replicas[0])["quorum_id"]
+        old_id = replicas[0].info()["quorum_id"]
         replicas[0].crash()
         succeeds("check-aof", replicas[0].directory, "--truncate-to-timestamp", until_s, "--yes")
         restart(replicas[0], primary)
-        wait_until(lambda: old_id not in str(info(primary)), 60, "the replacement of the old member")
+        wait_until(lambda: old_id not in str(primary.info()), 60, "the replacement of the old member")
         await_group(primary)
         assert data(replicas[0]) == data(primary)
 
@@ -103,4 +103,4 @@ def test_a_group_is_set_back_to_a_timestamp():
             succeeds("check-aof", server.directory, "--truncate-to-timestamp", until_s, "--yes")
             restart(server, None if server is primary else primary)
         succeeds("quorum", "force", primary, "--yes")
-        assert call(primary, "KEYS", "*") == [b"kept"]
+        assert primary.value("KEYS", "*") == [b"kept"]

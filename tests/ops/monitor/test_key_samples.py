@@ -10,9 +10,8 @@ from support.servers import ServerProcess, wait_until
 
 
 def calls(server: ServerProcess, command: str) -> int:
-    said = server.client().call("INFO", "commandstats").raw.decode()
-    line = next((line for line in said.splitlines() if line.startswith(f"cmdstat_{command}:")), "=0,")
-    return int(line.partition("=")[2].partition(",")[0])
+    statistics = server.info("commandstats").get(f"cmdstat_{command}", "calls=0,")
+    return int(statistics.partition("=")[2].partition(",")[0])
 
 
 def test_sizes_are_sampled_on_the_replica_and_the_biggest_comes_first() -> None:

@@ -55,7 +55,7 @@ def test_key_sampling_does_not_count_as_traffic(stage):
         readings.add_sample(first := monitor.poll())
         for _ in range(3):
             sampler.step(first.nodes)
-        stage.primary.call("MGET", "k1", "missing")
+        stage.primary.value("MGET", "k1", "missing")
         columns = readings.add_sample(second := monitor.poll()).columns
     assert sampler.findings.looked_at > 200 and columns["hit%/s"] == 50
     assert (
@@ -68,7 +68,7 @@ def test_the_costliest_command_comes_first_and_is_exported(stage):
         monitor.asks_commands = monitor.asks_slow_log = True
         readings = Readings()
         readings.add_sample(monitor.poll())
-        stage.primary.call("DEBUG", "SLEEP", "0.5")
+        stage.primary.value("DEBUG", "SLEEP", "0.5")
         reading = readings.add_sample(monitor.poll())
     top = reading.commands[0]
     assert top.name == "debug" and min(top.time_us / top.calls, top.p99_us) > 400_000

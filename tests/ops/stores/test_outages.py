@@ -66,23 +66,18 @@ def server(*options):
     return ServerProcess("redis-server", ["--repl-diskless-sync-delay", "0", *options])
 
 
-def call(process, *words):
-    with process.client() as client:
-        return client.call(*words).plain()
-
-
 @pytest.mark.parametrize("fault", [503, 429, "close"])
 def test_every_request_of_every_job_is_repeated(s3, quick, fault):
     requests = itertools.count(1)
     s3.fault = lambda *_: fault if next(requests) % 3 else None
     with server() as source, server() as target:
         for value in (b"old", b"older", NOISE):
-            call(source, "SET", "key", value)
+            source.value("SET", "key", value)
             succeed(f"backup 127.0.0.1:{source.port} {s3.place}")
         succeed(f"backup prune {s3.place} --keep last=1")
         succeed(f"backup verify {s3.place}")
         status, _, errors = run_tool(["restore", s3.place, f"127.0.0.1:{target.port}"])
-        assert status == 0 and call(target, "GET", "key") == NOISE
+        assert status == 0 and target.value("GET", "key") == NOISE
     assert "retrying for up to 5 min" in errors and "works again" in errors
     store = open_place(s3.place)
     assert len({name.partition("/")[0] for name in store.files()}) == 1
@@ -172,19 +167,19 @@ def test_deleting_needs_no_bulk_request(s3):
 def test_a_snapshot_is_read_again_if_the_server_drops_the_waiting_backup(sftp):
     with server("--rdbcompression", "no") as source, server() as target:
         for number in range(10):
-            call(source, "SET", number, NOISE)
+            source.value("SET", number, NOISE)
 
         def outage():
             wait_until(lambda: sftp.carried_bytes > 1 << 20)
             sftp.stall(600)
             time.sleep(1.5)
-            call(source, "CLIENT", "KILL", "TYPE", "replica")  # as repl-timeout does
+            source.value("CLIENT", "KILL", "TYPE", "replica")  # as repl-timeout does
             sftp.heal()
 
         threading.Thread(target=outage).start()
         assert "reading it again" in succeed(f"backup 127.0.0.1:{source.port} {sftp.place}")
         succeed(f"restore {sftp.place} 127.0.0.1:{target.port}")
-        assert call(target, "MGET", *range(10)) == [NOISE] * 10
+        assert target.value("MGET", *range(10)) == [NOISE] * 10
 
 
 def test_follow_reports_an_outage_and_loses_no_write(s3, tmp_path):
@@ -195,7 +190,7 @@ def test_follow_reports_an_outage_and_loses_no_write(s3, tmp_path):
             try:
                 wait_until(lambda: "every write is archived" in log.read_text())
                 s3.fault = lambda *_: 503
-                call(source, "SET", "during", "outage")
+                source.value("SET", "during", "outage")
                 wait_until(lambda: "Unavailable); retrying\n" in log.read_text())
                 s3.fault = lambda *_: None
                 wait_until(lambda: "the store works again" in log.read_text())
@@ -203,7 +198,7 @@ def test_follow_reports_an_outage_and_loses_no_write(s3, tmp_path):
                 process.send_signal(signal.SIGTERM)
         assert process.returncode == 0, log.read_text()
         succeed(f"restore {s3.place} 127.0.0.1:{target.port} --to latest")
-        assert call(target, "GET", "during") == b"outage"
+        assert target.value("GET", "during") == b"outage"
 
 
 def test_sftp_waits_for_its_host(sftp, quick, monkeypatch):

@@ -4,18 +4,7 @@ import socket
 
 import pytest
 
-from support.quorum import (
-    AOF,
-    QUORUM,
-    Servers,
-    await_fields,
-    await_group,
-    call,
-    info,
-    lose_disk,
-    promote,
-    restart,
-)
+from support.quorum import AOF, QUORUM, Servers, await_group, lose_disk, promote, restart
 from support.servers import ServerProcess, wait_until
 from support.wire import encode
 
@@ -30,11 +19,11 @@ def servers():
 
 def push(server, *values):
     for value in values:
-        assert isinstance(call(server, "RPUSH", "list", value), int)
+        assert isinstance(server.value("RPUSH", "list", value), int)
 
 
 def values(server):
-    return [int(value) for value in call(server, "LRANGE", "list", 0, -1)]
+    return [int(value) for value in server.value("LRANGE", "list", 0, -1)]
 
 
 def is_closed_without_reply(client):
@@ -43,11 +32,11 @@ def is_closed_without_reply(client):
 
 def test_a_group_forms_from_the_replicas_that_attach(servers):
     a = servers.start()
-    assert call(a, "SET", "k", 1).startswith(NO_QUORUM + b"two replicas with durability quorum must")
-    assert call(a, "PING") == b"PONG"
+    assert a.value("SET", "k", 1).startswith(NO_QUORUM + b"two replicas with durability quorum must")
+    assert a.value("PING") == b"PONG"
     b, c = servers.start(primary=a), servers.start(primary=a)
     await_group(a)
-    assert info(a)["quorum_failures_tolerated"] == "1"
+    assert a.info()["quorum_failures_tolerated"] == "1"
     with a.client() as client:
         replies = client.pipeline([("INCR", "n")] * 500 + [("SET", "big", "x" * 300_000), ("GET", "big")])
     assert [reply.value for reply in replies] == [*range(1, 501), b"OK", b"x" * 300_000]
@@ -55,10 +44,10 @@ def test_a_group_forms_from_the_replicas_that_attach(servers):
         half_closed.sendall(encode(["INCR", "n"]))
         half_closed.shutdown(socket.SHUT_WR)
         assert half_closed.makefile("rb").read() == b":501\r\n"
-    call(b, "CONFIG", "SET", "replica-read-only", "no")
-    assert call(b, "SET", "k", 1).startswith(b"-READONLY")
-    assert b"requires appendonly yes" in call(c, "CONFIG", "SET", "appendonly", "no")
-    assert info(c)["aof_enabled"] == "1"
+    b.value("CONFIG", "SET", "replica-read-only", "no")
+    assert b.value("SET", "k", 1).startswith(b"-READONLY")
+    assert b"requires appendonly yes" in c.value("CONFIG", "SET", "appendonly", "no")
+    assert c.info()["aof_enabled"] == "1"
 
 
 def test_the_directive_needs_the_aof():
@@ -71,17 +60,17 @@ def test_nothing_reveals_a_write_before_a_majority_has_it(servers):
     with a.client() as writer, a.client() as reader, a.client() as blocked, a.client() as subscriber:
         subscriber.call("SUBSCRIBE", "__keyspace@0__:list")
         blocked.send("BLPOP", "list", 0)
-        wait_until(lambda: b"blocked_clients:1" in call(a, "INFO", "clients"), 60, "the blocked client")
+        wait_until(lambda: b"blocked_clients:1" in a.value("INFO", "clients"), 60, "the blocked client")
         b.suspend()
         c.suspend()
         writer.send("RPUSH", "list", 1, 2)
-        wait_until(lambda: b"db0:" in call(a, "INFO", "keyspace"), 60, "the write")
+        wait_until(lambda: b"db0:" in a.value("INFO", "keyspace"), 60, "the write")
         reader.send("LLEN", "list")
         assert all(is_closed_without_reply(client) for client in (writer, blocked, subscriber))
         assert all(reply.raw.startswith(NO_QUORUM) for reply in reader.available())
-    assert info(a)["quorum_state"] == "stalled"
-    assert call(a, "GET", "k").startswith(NO_QUORUM)
-    assert call(a, "PING").startswith(NO_QUORUM)
+    assert a.info()["quorum_state"] == "stalled"
+    assert a.value("GET", "k").startswith(NO_QUORUM)
+    assert a.value("PING").startswith(NO_QUORUM)
     b.resume()
     c.resume()
     await_group(a)
@@ -98,14 +87,14 @@ def test_a_promoted_replica_fetches_the_writes_that_it_lacks(servers):
     restart(b, a)
     restart(c, a)
     promote(b)
-    assert call(b, "LLEN", "list").startswith(NO_QUORUM + b"1 of 3 members are attached and 2 are needed")
+    assert b.value("LLEN", "list").startswith(NO_QUORUM + b"1 of 3 members are attached and 2 are needed")
     promote(b, c)
-    await_fields(b, quorum_state="serving", role="master")
+    b.wait_for_info(quorum_state="serving", role="master")
     assert values(b) == [1, 2, 3]
     push(b, 4)
     restart(a)
-    assert call(a, "LLEN", "list").startswith(NO_QUORUM)
-    call(a, "REPLICAOF", "127.0.0.1", b.port)
+    assert a.value("LLEN", "list").startswith(NO_QUORUM)
+    a.value("REPLICAOF", "127.0.0.1", b.port)
     await_group(b)
     assert values(a) == [1, 2, 3, 4]
 
@@ -116,8 +105,8 @@ def test_a_deposed_primary_serves_no_stale_read(servers):
         assert client.call("SET", "k", "old").value == b"OK"
         a.suspend()
         promote(b, c)
-        await_fields(b, quorum_state="serving")
-        assert call(b, "SET", "k", "new") == b"OK"
+        b.wait_for_info(quorum_state="serving")
+        assert b.value("SET", "k", "new") == b"OK"
         client.send("GET", "k")
         a.resume()
         assert is_closed_without_reply(client)
@@ -125,16 +114,16 @@ def test_a_deposed_primary_serves_no_stale_read(servers):
 
 def test_a_power_failure_with_torn_files_and_a_rewrite_loses_nothing(servers):
     a, b, c = nodes = servers.group((*QUORUM, "--aof-checksum-enabled", "yes"))
-    call(a, "SELECT", 0)
+    a.value("SELECT", 0)
     push(a, 1, 2)
     for node in nodes:
-        await_fields(node, aof_rewrite_in_progress=0)
-        call(node, "BGREWRITEAOF")
-        await_fields(node, aof_rewrite_in_progress=0, aof_rewrite_scheduled=0)
-    ids = [info(node)["quorum_id"] for node in nodes]
-    offset = info(a)["quorum_log_offset"]
+        node.wait_for_info(aof_rewrite_in_progress=0)
+        node.value("BGREWRITEAOF")
+        node.wait_for_info(aof_rewrite_in_progress=0, aof_rewrite_scheduled=0)
+    ids = [node.info()["quorum_id"] for node in nodes]
+    offset = a.info()["quorum_log_offset"]
     for node in nodes:
-        wait_until(lambda n=node: int(info(n)["quorum_log_offset"]) >= int(offset), 60, "the log")
+        wait_until(lambda n=node: int(n.info()["quorum_log_offset"]) >= int(offset), 60, "the log")
     for node in nodes:
         node.crash()
     with max((a.directory / "appendonlydir").glob("*.incr.aof")).open("ab") as file:
@@ -144,14 +133,14 @@ def test_a_power_failure_with_torn_files_and_a_rewrite_loses_nothing(servers):
     restart(c, a)
     await_group(a)
     assert values(a) == values(b) == values(c) == [1, 2]
-    assert [info(node)["quorum_id"] for node in nodes] == ids
+    assert [node.info()["quorum_id"] for node in nodes] == ids
 
 
 @pytest.mark.parametrize("loses", ["everything", "the AOF"])
 def test_a_primary_that_lost_its_disk_gets_the_data_back(servers, loses):
     a, b, c = servers.group()
     push(a, 1, 2)
-    old_id = info(a)["quorum_id"]
+    old_id = a.info()["quorum_id"]
     state_file = next(a.directory.glob("*.quorum"))
     state = state_file.read_bytes()
     lose_disk(a)
@@ -159,25 +148,25 @@ def test_a_primary_that_lost_its_disk_gets_the_data_back(servers, loses):
         state_file.write_bytes(state)
     b.suspend()
     restart(a)
-    assert call(a, "LLEN", "list").startswith(NO_QUORUM)
+    assert a.value("LLEN", "list").startswith(NO_QUORUM)
     b.resume()
     await_group(a)
     assert values(a) == [1, 2]
-    assert old_id not in str(info(a))
+    assert old_id not in str(a.info())
 
 
 def test_members_are_added_and_removed(servers):
     a, b, c = servers.group()
     push(a, 1)
-    assert b"attached" in call(a, "REPLCONF", "QUORUM", "REMOVE", f"127.0.0.1:{c.port}")
+    assert b"attached" in a.value("REPLCONF", "QUORUM", "REMOVE", f"127.0.0.1:{c.port}")
     c.crash()
-    await_fields(a, quorum_members_online=2, quorum_failures_tolerated=0)
-    assert b"needs three members" in call(a, "REPLCONF", "QUORUM", "REMOVE", f"127.0.0.1:{c.port}")
+    a.wait_for_info(quorum_members_online=2, quorum_failures_tolerated=0)
+    assert b"needs three members" in a.value("REPLCONF", "QUORUM", "REMOVE", f"127.0.0.1:{c.port}")
     d = servers.start(AOF, a)
-    await_fields(d, master_link_status="up")
-    assert call(d, "CONFIG", "SET", "durability", "quorum") == b"OK"
-    await_fields(a, quorum_members=4, quorum_members_online=3, quorum_commit_lag_bytes=0)
-    assert call(a, "REPLCONF", "QUORUM", "REMOVE", f"127.0.0.1:{c.port}") == b"OK"
+    d.wait_for_info(master_link_status="up")
+    assert d.value("CONFIG", "SET", "durability", "quorum") == b"OK"
+    a.wait_for_info(quorum_members=4, quorum_members_online=3, quorum_commit_lag_bytes=0)
+    assert a.value("REPLCONF", "QUORUM", "REMOVE", f"127.0.0.1:{c.port}") == b"OK"
     await_group(a)
     b.crash()
     push(a, 2)
@@ -187,11 +176,11 @@ def test_members_are_added_and_removed(servers):
 def test_failover_moves_every_member_to_the_new_primary(servers):
     a, b, c = servers.group()
     push(a, 1)
-    assert call(a, "FAILOVER", "TO", "127.0.0.1", b.port) == b"OK"
+    assert a.value("FAILOVER", "TO", "127.0.0.1", b.port) == b"OK"
     await_group(b)
-    assert info(c)["master_port"] == str(b.port)
+    assert c.info()["master_port"] == str(b.port)
     assert values(b) == [1]
-    assert info(b)["sync_full"] == "0"
+    assert b.info()["sync_full"] == "0"
 
 
 @pytest.mark.parametrize("primary_first", [True, False])
@@ -199,13 +188,13 @@ def test_a_running_shard_is_switched_on_and_off_without_an_error(servers, primar
     a = servers.start(AOF)
     b, c = servers.start(AOF, a), servers.start(AOF, a)
     for replica in (b, c):
-        await_fields(replica, master_link_status="up")
+        replica.wait_for_info(master_link_status="up")
     with a.client() as client, a.client() as blocked:
         blocked.send("BLPOP", "queue", 0)
         count = 0
         for value, order in (("quorum", [a, b, c] if primary_first else [b, c, a]), ("async", [a, b, c])):
             for node in order:
-                assert call(node, "CONFIG", "SET", "durability", value) == b"OK"
+                assert node.value("CONFIG", "SET", "durability", value) == b"OK"
                 for _ in range(20):
                     count += 1
                     assert client.call("INCR", "n").value == count
@@ -213,9 +202,9 @@ def test_a_running_shard_is_switched_on_and_off_without_an_error(servers, primar
                 await_group(a)
         client.call("RPUSH", "queue", "job")
         assert blocked.read().plain() == [b"queue", b"job"]
-    wait_until(lambda: call(c, "GET", "n") == b"120", 60, "the replica")
-    assert "quorum_state" not in info(a)
-    assert info(a)["sync_full"] == "2"
+    wait_until(lambda: c.value("GET", "n") == b"120", 60, "the replica")
+    assert "quorum_state" not in a.info()
+    assert a.info()["sync_full"] == "2"
 
 
 def test_a_survivor_is_forced_into_a_new_group(servers):
@@ -227,10 +216,10 @@ def test_a_survivor_is_forced_into_a_new_group(servers):
     a.crash()
     c.crash()
     restart(b)
-    text = call(b, "REPLCONF", "QUORUM", "FORCE")
+    text = b.value("REPLCONF", "QUORUM", "FORCE")
     assert b"are lost" in text and b":%d" % a.port in text and b":%d" % c.port in text
     restart(c, b)
-    await_fields(c, quorum_problem="the replica has writes that this forced group lacks")
+    c.wait_for_info(quorum_problem="the replica has writes that this forced group lacks")
     servers.start(primary=b), servers.start(primary=b)
     await_group(b)
     assert values(b) == [1]
@@ -242,10 +231,10 @@ def test_other_replicas_get_only_committed_writes_and_never_replace_a_member(ser
     a, b, c = servers.group()
     other = servers.start((), a, kind)
     push(a, 1)
-    wait_until(lambda: call(other, "LLEN", "list") == 1, 60, "the other replica")
-    wait_until(lambda: f"port={other.port},state=online" in str(info(a)), 60, "the end of its transfer")
-    assert info(a)["quorum_members"] == "3"
-    assert b"does not have durability quorum" in call(a, "FAILOVER", "TO", "127.0.0.1", other.port)
+    wait_until(lambda: other.value("LLEN", "list") == 1, 60, "the other replica")
+    wait_until(lambda: f"port={other.port},state=online" in str(a.info()), 60, "the end of its transfer")
+    assert a.info()["quorum_members"] == "3"
+    assert b"does not have durability quorum" in a.value("FAILOVER", "TO", "127.0.0.1", other.port)
     b.crash()
     c.crash()
     with a.client() as client:
@@ -253,8 +242,8 @@ def test_other_replicas_get_only_committed_writes_and_never_replace_a_member(ser
         assert is_closed_without_reply(client)
     assert values(other) == [1]
     promote(other)
-    call(other, "FLUSHALL")
-    call(a, "REPLICAOF", "127.0.0.1", other.port)
+    other.value("FLUSHALL")
+    a.value("REPLICAOF", "127.0.0.1", other.port)
     wait_until(lambda: "belongs to a quorum group" in a.log_tail(), 60, "the refusal")
     assert values(a) == [1, 2]
 
@@ -263,12 +252,12 @@ def test_a_primary_with_other_data_is_not_overwritten_by_a_group(servers):
     a, b, c = servers.group()
     push(a, 1)
     other = servers.start(AOF)
-    call(other, "SET", "own", 1)
-    call(other, "CONFIG", "SET", "durability", "quorum")
+    other.value("SET", "own", 1)
+    other.value("CONFIG", "SET", "durability", "quorum")
     promote(other, b, c)
-    await_fields(other, quorum_state="conflict")
-    call(other, "CONFIG", "SET", "durability", "async")
-    assert call(other, "KEYS", "*") == [b"own"]
+    other.wait_for_info(quorum_state="conflict")
+    other.value("CONFIG", "SET", "durability", "async")
+    assert other.value("KEYS", "*") == [b"own"]
     promote(a, b, c)
     await_group(a)
     assert values(a) == [1]
@@ -279,7 +268,7 @@ def test_a_transaction_cannot_write_and_change_the_role(servers):
     with a.client() as client:
         replies = client.pipeline([["MULTI"], ["SET", "k", 1], ["REPLICAOF", "127.0.0.1", b.port], ["EXEC"]])
     assert replies[-1].raw.startswith(b"-EXECABORT")
-    assert call(a, "GET", "k") is None
+    assert a.value("GET", "k") is None
 
 
 def test_a_replication_user_cannot_force_a_group_or_remove_a_member(servers):

@@ -16,6 +16,7 @@ from gossamer.persistence.aof import ALWAYS
 from sim.replication.run import Run
 from sim.replication.world import Node, is_settled
 from support.fakes import FakeDisk
+from support.wire import parse_info
 
 DELAY_S = 3
 IN_TIME_MS = 700  # a replica that starts by then reports within the delay
@@ -32,9 +33,8 @@ def keys_of(node: Node) -> set[bytes]:
     return {line for line in node.call("KEYS", "*").split(b"\r\n") if line.startswith(b"key")}
 
 
-def info_of(node: Node) -> dict[bytes, bytes]:
-    lines = node.call("INFO", "replication").split(b"\r\n")
-    return dict(line.split(b":", 1) for line in lines if b":" in line)
+def info_of(node: Node) -> dict[str, str]:
+    return parse_info(node.call("INFO", "replication"))
 
 
 def copy_of(disk: FakeDisk) -> FakeDisk:
@@ -161,9 +161,9 @@ class GuardedRun(Run):
             return
         replicas = [(node, info_of(node)) for node in self.world.nodes if node.follows() is self.primary]
         offsets = {
-            node: int(info[b"slave_repl_offset"])
+            node: int(info["slave_repl_offset"])
             for node, info in replicas
-            if info[b"slave_priority"] != b"0" and int(info.get(b"master_link_down_since_seconds", 0)) < 5
+            if info["slave_priority"] != "0" and int(info.get("master_link_down_since_seconds", 0)) < 5
         }
         if offsets:
             self.world.count("guarded failovers")
