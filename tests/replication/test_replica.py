@@ -9,6 +9,8 @@ from contextlib import ExitStack
 
 import pytest
 
+from gossamer.replication.primary_link import ANNOUNCED_VERSION
+from gossamer.replication.replica import STOPS_AT_ERRORS
 from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import Argument, Reply, WireClient
 
@@ -385,9 +387,11 @@ def test_a_replica_that_stops_reading_a_snapshot_does_not_hold_up_the_others(nod
     )
     primary.value("CONFIG", "SET", "repl-diskless-sync-max-replicas", "2", "repl-diskless-sync-delay", "60")
     primary.value("DEBUG", "POPULATE", "20000", "key", "1000")
-    replica = nodes.start("gossamer")  # first, or a slow start lets the stuck replica time out
+    replica = nodes.start("gossamer")
     with WireClient(primary.port) as stuck:
-        stuck.call("REPLCONF", "capa", "eof", "capa", "psync2")
+        # The same handshake as Gossamer's, or the two would not share a snapshot.
+        stuck.call("REPLCONF", "capa", "eof", "capa", "psync2", "capa", STOPS_AT_ERRORS)
+        stuck.call("REPLCONF", "version", ANNOUNCED_VERSION)
         stuck.send("PSYNC", "?", "-1")  # and never reads: the socket alone takes something
         wait_until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 20, "the stuck replica")
         replica.follow(primary)
