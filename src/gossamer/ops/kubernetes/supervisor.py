@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.kubernetes.credentials import Credentials, Users, apply_users
@@ -133,6 +134,7 @@ class Supervisor:
                 return False
 
     def spawn(self) -> None:
+        check_change(f"start the server of {self.pod.name}")
         self.users, self.password = self.wanted_users(), self.credentials.outgoing
         self.certificate = self.release.certificate()
         self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
