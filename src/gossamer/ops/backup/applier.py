@@ -8,7 +8,7 @@ current values.
 Invariant: a copied key stays stale until the streams have passed the moment of the copy without touching it.
 So no write is applied to a value that already includes it.
 
-A shard that has given a slot away deletes its keys with ordinary commands, possibly long after the other shard
+After a slot migration, the old owner deletes the keys with ordinary commands, possibly long after the new owner
 received them. So once another shard has had keys of a slot, a deletion there only marks its keys stale.
 """
 
@@ -33,11 +33,14 @@ from gossamer.rdb.ambiguous import form_of_payload
 from gossamer.resp.reply_reader import ErrorReply
 
 DELETING: Final = frozenset((b"DEL", b"UNLINK"))
-SPLIT: Final = {b"DEL": 1, b"UNLINK": 1, b"MSET": 2}  # command -> arguments for each key
+# Multi-key commands that can be split by key -> arguments per key.
+SPLIT: Final = {b"DEL": 1, b"UNLINK": 1, b"MSET": 2}
+# Commands that change an expiry time.
 RENEWING: Final = frozenset((b"PEXPIREAT", b"EXPIREAT", b"PEXPIRE", b"EXPIRE", b"PERSIST"))
 RENEWING_FIELDS: Final = frozenset((b"HPEXPIREAT", b"HPERSIST"))
-# They involve another database or server.
+# These commands involve another database or server, so their keys are copied instead.
 NOT_REPLAYED: Final = frozenset((b"MOVE", b"COPY", b"SORT", b"RESTORE-ASKING"))
+# Commands that affect whole databases or slots.
 SWEEPING: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"SFLUSH"))
 
 
@@ -98,7 +101,7 @@ class Write:
 
 def suggests_divergence(command: Sequence[Word], reply: Reply) -> bool:
     """Whether a reply suggests that the target did not do what the source did."""
-    if command[0] == b"PTTL":  # asked before a renewal: the key may have expired here, and been made again
+    if command[0] == b"PTTL":  # sent before an expiry change: the key may have expired and been recreated
         return not isinstance(reply, int) or reply < 0
     if command[0] in RENEWING_FIELDS and isinstance(reply, list):
         return any(code != 1 for code in reply)
@@ -111,7 +114,10 @@ def is_for_some_releases(argv: list[bytes]) -> bool:
 
 
 class Applier:
-    """Shared by the threads of all source shards. `lock` guards its state and its two routers."""
+    """Applies source writes to the target, and tracks the stale keys.
+
+    The threads of all source shards share one instance. `lock` guards its state and its two routers.
+    """
 
     def __init__(self, source: Router, target: Router, scope: Scope) -> None:
         try:
@@ -123,9 +129,9 @@ class Applier:
         self.is_mirror = scope.is_whole() and not source.is_cluster()
         self.lock = threading.RLock()
         self.stale: set[Name] = set()  # to be copied
-        self.settling: set[Name] = set()  # copied, but the streams are not yet past that moment
+        self.settling: set[Name] = set()  # copied, but the streams have not yet passed the time of the copy
         self.touched: set[Name] | None = None  # while a comparison runs: every key that changed
-        self.needs_repair = False  # unknown keys differ
+        self.needs_repair = False  # keys may differ, and only a full comparison can find them
         self.has_new_libraries = False
         self.indexes: set[bytes] = set()  # the search indexes that the source has had
         self.databases = {0}  # those that the streams have written to
@@ -157,7 +163,7 @@ class Applier:
             return names | self.stale
 
     def record_import(self, origin: Origin, key: bytes) -> None:
-        """A shard has a key of a slot that it does not own."""
+        """Record that a shard has a key of a slot that it does not own."""
         with self.lock:
             self.importers.setdefault(key_slot(key), set()).add(origin.name)
 
@@ -191,6 +197,7 @@ class Applier:
         return [] if is_definition(argv[0]) else self.finder.names(db_index, argv)
 
     def divided(self, db_index: int, argv: list[bytes], names: list[Name]) -> list[Write]:
+        """Turn a command into writes for the target. For a cluster, DEL, UNLINK and MSET are split by key."""
         db_index = self.scope.target_db(db_index)
         step = SPLIT.get(argv[0], 0)
         if not step or not self.target.is_cluster():
@@ -225,7 +232,7 @@ class Applier:
         return True
 
     def enqueue(self, writes: list[Write]) -> None:
-        """A transaction stays one, unless it spans slots of the target."""
+        """Queue the writes as one transaction, or separately if they span slots of the target."""
         names = [name for write in writes for name in write.names]
         if len(writes) > 1 and self.target.is_cluster() and len({key_slot(key) for _, key in names}) > 1:
             for write in writes:
@@ -282,7 +289,7 @@ class Applier:
                 raise DataError(f"cannot copy the write {key_text(b' '.join(argv[:4]))}: {error}") from None
 
     def keep_only_indexes(self, names: set[bytes]) -> None:
-        """A new snapshot has these indexes: drop the copied ones that the source has dropped since the last."""
+        """Drop the copied search indexes that are not in `names`, the indexes of the source's new snapshot."""
         with self.lock:
             dropped, self.indexes = self.indexes - names, names
             if dropped and self.scope.covers_db(0) and self.scope.target_db(0) == 0:

@@ -12,7 +12,7 @@ moments can be restored:
 
     checkpoint-<ms>-<offset>     every write up to that time is stored, and ends at that offset
     late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
-    keys-<offset>-<count>        the source had so many keys at that offset; a replay must have them too
+    keys-<offset>-<count>        the source's key count at that offset; a replay is checked against it
 
 `stream/closed` records that the archiver has stopped, `stream/unknown-commands` that a replay needs
 --replay-server, and `stream/0/restarted-after-<backup>` that a shard restarted between that archive and this one.
@@ -35,8 +35,8 @@ from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 FRAME: Final = struct.Struct("<QI")
 SEGMENT_BYTES: Final = 32 << 20  # from this size on, a segment is not extended further
-JOINED_S: Final = 60.0
-UNENDING_MS: Final = 9999999999999
+JOINED_S: Final = 60.0  # how often short segments are merged
+UNENDING_MS: Final = 9999999999999  # a timestamp that stands for "no end"
 SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.zst(\.sealed)?$")
 
 
@@ -74,7 +74,7 @@ class SegmentWriter:
         self.ending = ".zst.sealed" if key is not None else ".zst"
         self.offset = offset  # the end of what was added
         self.now_ms = 0
-        self.checkpoints: list[str] = []
+        self.checkpoints: list[str] = []  # the names of the stored checkpoint files
         self.last_count: KeyCount | None = None
         self.recent_counts: list[str] = []
         self.lasting_count_s = time.monotonic() + JOINED_S
@@ -96,7 +96,7 @@ class SegmentWriter:
         self.store.put(f"{self.folder}/late-{from_ms}-{to_ms}", b"")
 
     def checkpoint(self, at_ms: int, offset: int) -> None:
-        """Store a checkpoint. The previous one stays, so that a listing at the same time sees at least one."""
+        """Store a checkpoint. The previous one is kept, so that a concurrent listing sees at least one."""
         name = f"{self.folder}/checkpoint-{at_ms}-{offset}"
         if name not in self.checkpoints:
             self.store.put(name, b"")
@@ -187,15 +187,16 @@ def chain(files: list[str], offset: int) -> list[Segment]:
 
 @dataclass
 class Window:
-    """The times to which a backup can be restored, except those within `late`."""
+    """The recovery window: the times to which a backup can be restored, except the periods in `late`."""
 
     first_ms: int
     last_ms: int
     segments: list[list[Segment]]  # the segments of each shard
     late: list[tuple[int, int]]
-    damage: list[str] = field(default_factory=list)  # why it ends earlier than it once did
-    counts: list[list[KeyCount]] = field(default_factory=list)  # of each shard, by offset
-    checkpoints: list[tuple[int, int]] = field(default_factory=list)  # the last of each shard: time, offset
+    damage: list[str] = field(default_factory=list)  # missing segments that shorten the window
+    counts: list[list[KeyCount]] = field(default_factory=list)  # each shard's key counts, by offset
+    # Each shard's last checkpoint: time, offset.
+    checkpoints: list[tuple[int, int]] = field(default_factory=list)
     is_closed: bool = False
     has_unknown_commands: bool = False
     restarted_after: str = ""  # the backup whose archive may have writes that the source then lost
@@ -222,7 +223,7 @@ def moment_text(at_ms: int, precision: str = "seconds") -> str:
 
 
 def window_text(window: Window) -> str:
-    """The periods that can be restored, rounded inwards to whole seconds. Shorter ones have milliseconds."""
+    """The restorable periods as text, rounded inwards to whole seconds; shorter periods show milliseconds."""
 
     def period_text(begin_ms: int, end_ms: int) -> str:
         if (begin_ms + 999) // 1000 <= end_ms // 1000:
@@ -280,7 +281,7 @@ def archive_of(store: Store, manifest: Manifest) -> Window:
 
 
 def window_of(store: Store, manifest: Manifest) -> Window | None:
-    """The window of a backup; None if it has no archive, or none that leads to any moment."""
+    """The recovery window of a backup; None if it has no archive, or the archive has no restorable period."""
     if not manifest.follows:
         return None
     window = archive_of(store, manifest)
@@ -288,7 +289,7 @@ def window_of(store: Store, manifest: Manifest) -> Window | None:
 
 
 def backup_damage(store: Store, manifest: Manifest) -> list[str]:
-    """Why not even the beginning of a backup can be restored, judged by a listing alone."""
+    """The damage that prevents any restore of a backup. Only the file listing is checked."""
     damage = snapshot_damage(store, manifest)
     if not damage and manifest.needs_replay() and window_of(store, manifest) is None:
         return ["slots moved between its snapshots, and its archive has no recovery window"]
@@ -320,7 +321,7 @@ def frames_of(
 
 
 def with_counts(frames: Iterable[bytes], offset: int, counts: list[KeyCount]) -> Iterator[bytes | KeyCount]:
-    """The stream after an offset, with each key count at its place."""
+    """The stream after an offset, with each key count inserted at its own offset."""
     ahead = [count for count in reversed(counts) if count.offset >= offset]
     for data in itertools.chain([b""], frames):
         while ahead and (size := ahead[-1].offset - offset) <= len(data):

@@ -58,7 +58,8 @@ LATE_MS: Final = 1000  # the precision of a restore; writes that take longer to 
 WAIT_LIMIT_S: Final = 10.0  # for a stream to catch up, or to continue after a failover
 MIGRATION_TIMEOUT_MS: Final = 3_600_000  # for an atomic migration whose end never shows in the stream
 STALLED_S: Final = 3.0  # after this long without storing, the archiver stops counting as a healthy replica
-HELD_BYTES: Final = 4 * SEGMENT_BYTES  # kept here while the store fails; the server keeps the rest
+# The most that is buffered while the store fails; the server buffers the rest.
+HELD_BYTES: Final = 4 * SEGMENT_BYTES
 INSPECT_S: Final = 60.0  # between two listings of the backup's own snapshots
 RECENT_COUNTS: Final = 16
 PING: Final = b"*1\r\n$4\r\nping\r\n"
@@ -66,6 +67,8 @@ PING: Final = b"*1\r\n$4\r\nping\r\n"
 
 @dataclass
 class Stoppable:
+    """A snapshot whose `read` raises BackupError once `stop` is set."""
+
     snapshot: Snapshot
     stop: threading.Event
 
@@ -76,7 +79,7 @@ class Stoppable:
 
 
 class Receiver:
-    """Receives one shard, in its own thread."""
+    """Stores one shard's snapshot, then receives its replication stream in a thread of its own."""
 
     def __init__(self, archive: Archiver, index: int, store: Store, stop: threading.Event) -> None:
         backup = archive.backup
@@ -98,7 +101,7 @@ class Receiver:
         self.offset = self.record.offset  # the end of `frames`
         self.confirmed_offset = self.offset
         self.counts: deque[KeyCount] = deque(maxlen=RECENT_COUNTS)
-        self.is_counted = False  # whether the primary counts it for min-replicas-to-write
+        self.is_counted = False  # whether the primary counts this archiver for min-replicas-to-write
 
     def store_first_snapshot(self, store: Store, stop: threading.Event) -> None:
         backup, feed, record = self.archive.backup, self.feed, self.record
@@ -186,6 +189,7 @@ class Timeline:
         self.is_confirmed = self.is_confirmed or self.confirmed_ms >= min(self.late, default=(0, 0))[1]
 
     def hand_over(self, until_ms: int) -> None:
+        """Pass the frames that arrived up to `until_ms` to the segment writers."""
         with self.arrived:
             for receiver in self.receivers:
                 while receiver.frames and receiver.frames[0][0] <= until_ms:
@@ -209,7 +213,7 @@ class Archiver:
         self.threads: list[threading.Thread] = []
         self.uploads = ThreadPoolExecutor(len(backup.shards))
         self.stopping, self.stopped = threading.Event(), threading.Event()
-        self.is_live = threading.Event()  # the first moment can be restored
+        self.is_live = threading.Event()  # set once the first moment can be restored
         self.problem: Exception | None = None  # why a new backup is needed
         self.delay = ""  # why moments are not being confirmed
         self.warned_ms = 0
@@ -271,7 +275,7 @@ class Archiver:
                 )
 
     def stop(self) -> str:
-        """Store the rest of the stream and end the threads. Returns what is not archived, if anything."""
+        """Store the rest of the stream and end the threads. Returns a message if some writes are not archived."""
         asked_ms = self.timeline.now_ms()
         self.stopping.set()
         for thread in self.threads:
@@ -316,7 +320,7 @@ class Archiver:
         return min(self.every_s, ITERATION_S if is_starting else CONFIRM_S)
 
     def confirm_the_end(self) -> None:
-        """The first confirmation lets the last writes arrive; a later one covers their arrival."""
+        """Confirm the final writes: one confirmation waits for them, and a later one covers their arrival time."""
         deadline_s = time.monotonic() + STALLED_S
         goal_ms = 0
         while time.monotonic() < deadline_s:
@@ -398,7 +402,7 @@ class Archiver:
                 receiver.counts.append(KeyCount(offset, keys))
 
     def match(self, positions: Positions) -> list[tuple[Receiver, int]]:
-        """Each receiver with the offset of its primary. Raises BackupError if keys are not being followed."""
+        """Pair each receiver with its primary's offset. Raises BackupError if a primary with keys is not followed."""
         followed = {receiver.feed.replication_id: receiver for receiver in self.receivers}
         different = followed.keys() ^ positions.offsets.keys()
         is_resized = len(followed) != len(positions.offsets)
@@ -419,7 +423,7 @@ class Archiver:
         return [(receiver, positions.offsets[stream]) for stream, receiver in followed.items()]
 
     def store(self) -> None:
-        """Store what the writers hold, and then the checkpoint. What fails is kept for the next time."""
+        """Store the buffered segments, then the checkpoint. After a failure, the next call retries."""
         timeline = self.timeline
         try:
             if timeline.confirmed_ms and self.find_damage():

@@ -23,13 +23,13 @@ MISSED_HEARTBEATS: Final = 6
 
 
 class CopyMarker:
-    """`router` is for the marker alone: the heartbeat has its own thread."""
+    """Reads and writes the marker key. It needs its own `router`, because the heartbeat runs in another thread."""
 
     def __init__(self, router: SystemRouter, db_index: int, source: Target) -> None:
         self.router = router
         self.db_index = db_index
         self.text = f"copy of {source}".encode()
-        self.found_record = b""  # of an interrupted copy
+        self.found_record = b""  # the replication histories in an interrupted copy's marker
 
     def call(self, command: str, *words: bytes) -> object:
         return self.router.call(self.db_index, MARKER, command, MARKER, *words)
@@ -55,7 +55,10 @@ class CopyMarker:
 
     @contextmanager
     def held(self, takes_over: bool, record: Callable[[], bytes]) -> Iterator[None]:
-        """The marker is removed if the block succeeds, or fails without having written a key."""
+        """Keep the marker set during the block.
+
+        It is removed if the block succeeds, or fails without having written a key.
+        """
         self.record = record
         count = InfoSnapshot(self.router).key_count()
         if self.call("SET", self.value(), *[b"NX"] * (not takes_over)) is None:

@@ -70,7 +70,7 @@ def slots_of(shard: Shard) -> set[int] | None:
 
 
 def confirmed_info(primary: RouterLink) -> dict[str, str]:
-    """Raises Unreachable for a primary without quorum: it may have yet to fetch the last writes."""
+    """A primary's INFO. Raises Unreachable if it has no quorum, because it may still lack the last writes."""
     fields = info_of(primary)
     if (status := quorum_in(fields)).is_unavailable:
         raise Unreachable(primary.address, f"no quorum: {status.problem}")
@@ -78,7 +78,7 @@ def confirmed_info(primary: RouterLink) -> dict[str, str]:
 
 
 class Kept:
-    """A snapshot whose connection stays open: the stream follows on it."""
+    """Wraps a snapshot so that `close` leaves its connection open for the replication stream."""
 
     def __init__(self, snapshot: ReplicaSnapshot) -> None:
         self.read = snapshot.read
@@ -163,6 +163,7 @@ class ShardCopy:
         return Followed(self.name, self.slots, Copy(0, self.feed.replication_id, offset), self.process)
 
     def written(self) -> Followed:
+        """Like `followed`, but with the offset of the last write, so that trailing PINGs do not count."""
         followed = self.followed()
         if self.written_offset >= 0:
             followed.history.offset = min(followed.history.offset, self.written_offset)
@@ -259,12 +260,15 @@ class SourceShards:
         return primaries, continued
 
     def confirm_source(self) -> None:
-        """Raise SourceChanged if what was just read from the source may come from one that has lost its data."""
+        """Raise SourceChanged if a source shard may have lost data, so that what was just read is not trusted."""
         if len(self.match(refreshes=False)[1]) < len(self.shards):
             raise SourceChanged
 
     def start(self, shard: Shard) -> None:
-        """Waits for the snapshot, so that servers do not all fork at once. The thread borrows `writing`."""
+        """Start a shard's thread and wait for its snapshot, so that the servers do not all fork at once.
+
+        The new thread uses the `writing` router while this one waits.
+        """
         self.restarts += 1
         if self.restarts > len(self.reading.addresses) + RESTARTS_MAX:
             raise DataError(f"cannot follow {shard.primary.address}: its replication keeps starting over")

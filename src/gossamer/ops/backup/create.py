@@ -1,6 +1,6 @@
 """`gossamer backup`: saves a server, a primary with replicas, or a cluster into a store.
 
-Owns the proof that the backup is complete, and the order of the steps:
+Owns the checks that the backup is complete, and the order of the steps:
 the manifest is written last. No snapshot is trusted: each is read up to its checksum on its way to the
 store, and its keys are counted.
 """
@@ -236,7 +236,7 @@ class Backup:
             record.keys = {str(db_index): count for db_index, count in counts_by_database(after).items()}
 
     def finish(self, prepare: Callable[[list[State]], None] | None = None) -> Manifest:
-        """Write the manifest: it declares that all shards are stored. First `prepare` gets the earlier states."""
+        """Write the manifest, which marks the backup as complete. `prepare` is first called with the earlier states."""
         manifest = self.manifest
         if not manifest.is_whole():
             raise BackupError(f"no backup: it would hold {manifest.slot_count():,} slots only")
@@ -255,7 +255,7 @@ class Backup:
         return manifest
 
     def place_after(self, states: list[State], is_certain: bool) -> None:
-        """Order the backup after all that the store held when it began, and compare its key count with that."""
+        """Order this backup after the states that existed when it began, and check for a key count collapse."""
         manifest = self.manifest
         elapsed_ms = int((time.monotonic() - self.begun_s) * 1000)  # an archive may have grown by so much
         earlier = [state for state in states if state.backup.name in self.predecessors]
@@ -324,7 +324,7 @@ def summary_line(manifest: Manifest) -> str:
 def check_path(
     target: Target, store: Store, options: BackupOptions, connect: Connect = Connection
 ) -> Iterator[tuple[bool, str]]:
-    """Try each step of a backup without making one. Gives, for each step, whether it works and a line."""
+    """Try each step of a backup without making one. Yields (succeeded, message) for each step."""
     try:
         source = LiveSource(target, connect, lambda line: None, options.scans)
     except DataError as error:
@@ -355,7 +355,7 @@ def try_snapshot(options: BackupOptions, node: DiscoveredNode, snapshot: Readabl
 
 
 def try_store(store: Store, key: bytes | None) -> tuple[bool, str]:
-    """Whether the store can write a file, read the same bytes back, and remove it; and a line about it."""
+    """Check that the store can write, read back and remove a file. Returns (succeeded, message)."""
     from gossamer.ops.stores.encryption import SealedReader
 
     name = "check-of-the-path"

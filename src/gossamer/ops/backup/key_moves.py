@@ -14,7 +14,7 @@ from gossamer.base.limits import Limits
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
 from gossamer.resp.parser import RequestParser
 
-ANY_SIZE_BYTES: Final = 1 << 60  # the server has accepted it already
+ANY_SIZE_BYTES: Final = 1 << 60  # no limit: the server has already accepted every argument
 
 
 class KeyMoves:
@@ -24,12 +24,13 @@ class KeyMoves:
         self.parsers = [RequestParser(limits) for _ in range(shards)]
         self.names: set[bytes] = set()  # names of the commands seen
         self.databases = [b"0"] * shards
-        self.halves: dict[tuple[bytes, bytes], tuple[bool, int, int]] = {}  # is the DEL, shard, arrival
-        self.spans: list[tuple[int, int]] = []  # sorted and disjoint
-        self.migrations: set[tuple[int, bytes]] = set()  # the atomic ones that are running
-        self.migration_ms = 0  # the last sign of one
+        # Unpaired DELs and RESTORE-ASKINGs: (database, key) -> (is a DEL, shard, arrival time).
+        self.halves: dict[tuple[bytes, bytes], tuple[bool, int, int]] = {}
+        self.spans: list[tuple[int, int]] = []  # when keys were between shards; sorted and disjoint
+        self.migrations: set[tuple[int, bytes]] = set()  # running atomic migrations: (shard, name)
+        self.migration_ms = 0  # when a migration command last arrived
         self.switched: set[int] = set()  # the shards that changed database since their last import began
-        self.is_ambiguous = False  # the database of a write is unknown: see `may_mix_databases`
+        self.is_ambiguous = False  # a Valkey slot import has made the database of a write uncertain
 
     def feed(self, shard: int, data: bytes, at_ms: int) -> None:
         """Process bytes of one stream. `at_ms` never decreases from call to call."""
@@ -76,9 +77,7 @@ class KeyMoves:
         self.migrations.add((shard, event.name))
 
     def span_around(self, at_ms: int) -> tuple[int, int]:
-        """The migration interval that contains a moment; the moment itself if no key was between two shards
-        then.
-        """
+        """The migration interval that contains a moment, or (at_ms, at_ms) if no key was moving then."""
         index = bisect.bisect_right(self.spans, at_ms, key=lambda span: span[1])
         is_inside = index < len(self.spans) and self.spans[index][0] <= at_ms
         return self.spans[index] if is_inside else (at_ms, at_ms)

@@ -19,7 +19,7 @@ from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.targets import shown_name, without_passwords
 from gossamer.ops.stores.stores import Store
 
-CLOCKS_DIFFER_S: Final = 300.0  # between machines; a backup from further in the future has a wrong time
+CLOCKS_DIFFER_S: Final = 300.0  # tolerated clock skew; a backup dated further ahead has a wrong time
 
 
 @dataclass
@@ -101,8 +101,9 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
     stale = [] if max_age_s is None else too_old(place, systems or {system: []}, max_age_s)
     for line in [*damage, *collapses.values(), *stale]:
         print_error(line)
-    is_reported = form == "metrics" and max_age_s is None  # failing would keep a collector's file outdated
-    is_empty = not entries and form == "text"  # for a program, an empty list is an answer
+    # A failure status would stop the metrics file from being updated.
+    is_reported = form == "metrics" and max_age_s is None
+    is_empty = not entries and form == "text"  # in JSON and metrics, an empty list is a valid result
     return not stale and (is_reported or not (is_empty or damage or collapses))
 
 

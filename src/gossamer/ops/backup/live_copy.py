@@ -88,7 +88,10 @@ class LiveCopy:
     # -- before the first write -----------------------------------------------------------------------------
 
     def admit(self, is_restart: bool, record: bytes) -> bool:
-        """Whether there is anything to do. Raises DataError and Refused for what would fail later."""
+        """Check the source and the target before the first write. Returns whether there is anything to do.
+
+        Raises DataError or Refused if the copy would fail later.
+        """
         source = InfoSnapshot(self.reading)
         if source.processes() & self.info_snapshot.processes():
             raise DataError(f"{self.source} and {self.target} are the same system")
@@ -141,7 +144,7 @@ class LiveCopy:
     # -- following ------------------------------------------------------------------------------------------
 
     def follow(self, switch: threading.Event) -> str:
-        """Returns the last line of the output."""
+        """Keep the target in sync until a stop or a switch. Returns the last line of the output."""
         self.mirror.synchronize()
         self.print_line(f"{self.target} follows {self.source}")
         due_s = 0.0

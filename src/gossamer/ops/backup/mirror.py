@@ -1,6 +1,6 @@
 """Keeps the target of a live copy equal to its source where replaying writes is not enough.
 
-It copies stale keys and function libraries, and repairs the target by comparison when unknown keys may differ:
+It copies stale keys and function libraries, and compares all keys when it is unknown which ones differ:
 after a gap in a stream, a flush, or a failover of the target.
 """
 
@@ -76,7 +76,7 @@ class Mirror:
         return self.scope.source_db(name[0]), name[1]
 
     def copy_with_linked(self, names: list[Name]) -> None:
-        """A write to a time series also changes the destinations of its rules, so those keys are copied together."""
+        """Copy keys, and the time series that compaction rules link to them: a write to one also changes the others."""
         copied: set[Name] = set()
         while names:
             copied.update(names)

@@ -123,7 +123,7 @@ def parts_of(
 
 
 def check_no_manifest_is_lost(store: Store) -> None:
-    """Checkpoints are written after the manifest, so a store that has some is not one that was never used."""
+    """Raise DataError if a folder has checkpoints but no manifest. The manifest is written first, so it was lost."""
     for name in read_catalog(store).unfinished:
         if any("/checkpoint-" in file for file in store.files(name)):
             raise DataError(f"{store.where(name)} holds an archive, but its {MANIFEST} is missing")
@@ -218,7 +218,7 @@ def parts_of_backups(
 
 
 def archive_with(store: Store, states: Sequence[State], at_ms: int, print_line: PrintLine) -> State:
-    """The end of the archive that is replayed for a moment: an intact one, and of those the last begun."""
+    """Choose the archive to replay for a moment, preferring intact ones, then the newest. Returns its end state."""
     archives = [(state, state.window) for state in states if state.window and state.window.periods()]
     covering = [state for state, window in archives if window.holds(at_ms)]
     if covering:

@@ -65,9 +65,10 @@ class ShardNodes:
 @dataclass
 class Positions:
     offsets: dict[str, int] = field(default_factory=dict)  # by replication ID
-    keys: dict[str, int] = field(default_factory=dict)  # at those offsets, where that is known
+    keys: dict[str, int] = field(default_factory=dict)  # key counts at those offsets, where known
     empty: set[str] = field(default_factory=set)  # the IDs of primaries that neither own nor import a slot
-    counting: set[str] = field(default_factory=set)  # those that count a tool for min-replicas-to-write
+    # The IDs of primaries that count a tool as a replica for min-replicas-to-write.
+    counting: set[str] = field(default_factory=set)
     slots_agree: bool = True
 
 
@@ -86,7 +87,7 @@ class Primaries:
         return with_nodes(self.given, self.system)
 
     def positions(self) -> Positions:
-        """Raises Unreachable, Refused and BackupError."""
+        """Query every primary for its offset and key count. Raises Unreachable, Refused or BackupError."""
         if time.monotonic() < self.rediscover_s:
             try:
                 return self.ask_all()
@@ -149,7 +150,7 @@ class Primaries:
         raise problem or Unreachable(shard.primary.address, "it has no primary")
 
     def fields_of(self, connection: Connection) -> dict[str, str]:
-        """The offset and the key counts come from one reply, so they belong to the same moment."""
+        """A node's INFO and CLUSTER INFO fields. The offset and key counts come from one reply, so they match."""
         fields: dict[str, str] = {}
         if self.system.kind == "cluster":
             with suppress(Refused):

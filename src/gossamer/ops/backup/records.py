@@ -36,7 +36,7 @@ class ShardRecord:
     node: str
     role: str
     slots: list[list[int]]
-    taken_ms: int  # the time of its data
+    taken_ms: int  # when the snapshot was taken
     keys: dict[str, int] = field(default_factory=dict)  # by database
     replication_id: str = ""
     offset: int = 0
@@ -60,7 +60,7 @@ class Manifest:
     begun_ms: int
     ended_ms: int = 0
     encrypted: bool = False
-    follows: bool = False
+    follows: bool = False  # made by `backup follow`, so it has an archive
     server: str = ""  # the server's own name and version: valkey 8.0.1
     shards: list[ShardRecord] = field(default_factory=list)
     format: int = FORMAT
@@ -127,7 +127,7 @@ def parse_manifest(data: bytes, where: str, key: bytes | None) -> Manifest:
 
 
 def checked(manifest: Manifest) -> Manifest:
-    """Valid JSON may still describe no backup. Raises one of the errors that `parse_manifest` reports."""
+    """Validate a manifest's field types and shards. Raises one of the errors that `parse_manifest` catches."""
     records: list[Manifest | ShardRecord] = [manifest, *manifest.shards]
     for record in records:
         for each in fields(record):
@@ -192,7 +192,7 @@ def read_catalog(store: Store) -> Catalog:
 
 
 def derive_system(manifest: Manifest, earlier: Sequence[Manifest]) -> None:
-    """Group a backup of a release that did not record the system."""
+    """Assign a system to a manifest from an older release, which did not record one."""
     manifest.identifiers = [f"replication {s.replication_id}" for s in manifest.shards if s.replication_id]
     if manifest.kind == "sentinel" and not manifest.source.startswith("@"):  # one Sentinel, many systems
         manifest.identifiers += [f"address {shard.node}" for shard in manifest.shards]
@@ -207,9 +207,10 @@ def derive_system(manifest: Manifest, earlier: Sequence[Manifest]) -> None:
 
 
 def matching_backup(backups: Sequence[Manifest], identifiers: Iterable[str]) -> Manifest | None:
-    """The newest backup of a system, if it has one of the identifiers. Older ones may have been reused.
+    """Find a system whose newest backup has one of the identifiers, and return that backup.
 
-    A named system comes last: a backup set aside with --system must not attract the nightly retention.
+    Identifiers of older backups are ignored, because another system may have reused them. Explicitly named systems
+    have the lowest priority, so that routine retention does not remove a backup that was set aside with --system.
     """
     wanted = set(identifiers)
     newest = {backup.system: backup for backup in backups}
@@ -233,7 +234,7 @@ def authenticated(store: Store, backup: Manifest, key: bytes | None) -> Manifest
 
 
 def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list[Manifest]:
-    """The complete backups of one system, the oldest first; empty only if it certainly has none.
+    """The complete backups of one system, the oldest first; empty only if the store certainly has none.
 
     Raises StoreError if a manifest is unreadable, or if there are several systems and `system` names none.
     """

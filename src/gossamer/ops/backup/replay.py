@@ -41,15 +41,14 @@ class Replayed:
     def __init__(
         self, snapshot: Part, stream: Iterable[bytes | KeyCount], manifest: Manifest, program: str = ""
     ) -> None:
-        self.missing = self.surplus = (
-            ""  # the first key count of the source that the replay was below, or above
-        )
-        # The Gossamer that wrote no checkpoints could keep the keys of a failed import, and sent a DEL for the others.
+        # Messages about the first offset at which the replay had fewer, or more, keys than the source.
+        self.missing = self.surplus = ""
+        # Gossamer releases without checkpoints could keep keys of a failed import, and sent DEL for those they dropped.
         self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
         self.offset = 0
         self.outgoing = bytearray()
         self.db_index = 0
-        self.module_aux: list[bytes] = []  # of the snapshot, if the server does not keep it
+        self.module_aux: list[bytes] = []  # the snapshot's module aux records that the server does not keep
         self.program = program
         self.names: set[bytes] = set()  # names of the commands in the stream
         self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
@@ -157,7 +156,7 @@ class Replayed:
             self.send(db_index, [b"DEL", key])
 
     def keys_in(self, slots: set[int]) -> Iterator[tuple[int, bytes]]:
-        """From a snapshot, because SCAN would hide the keys that have expired since."""
+        """Yield the keys in these slots. They are read from a snapshot, because SCAN would hide expired keys."""
         with closing(self.server.snapshot()) as snapshot:
             reader = EntryReader(snapshot.read, True, Discarding())
             while batch := reader.batch(READ_BYTES):

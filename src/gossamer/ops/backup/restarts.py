@@ -26,7 +26,7 @@ UPTIME_PRECISION_S: Final = 2
 
 
 def has_restarted_since(end: State, primary: dict[str, str], now_ms: int) -> bool:
-    """Whether a primary, by its INFO, has just started, and after the end of an archive."""
+    """Whether a primary's INFO shows that it started recently, and after the end of the archive."""
     uptime_s = number_in(primary, "uptime_in_seconds", RECENT_S)
     own = {f"process {primary.get('run_id')}", f"replication {primary.get('master_replid')}"}
     if uptime_s >= RECENT_S or own.intersection(end.backup.identifiers):

@@ -185,12 +185,12 @@ class ServerRestore:
             self.on_marker("DEL")
 
     def admit(self) -> bool:
-        """Whether there is anything to do. Raises DataError if the target must not be written to."""
+        """Check the target. Returns whether there is anything to do; raises DataError if it must not be written to."""
         options = self.options
         databases = InfoSnapshot(self.router).databases()
         count = databases.total() if options.into_db < 0 else databases[options.into_db]
         marker = self.on_marker("GET")
-        is_unfinished = False  # what --if-empty finds is half a restore, not data
+        is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
             begun = marked(marker)
             if {name: begun.get(name) for name in self.plan} == self.plan:
@@ -223,7 +223,7 @@ class ServerRestore:
         return True
 
     def check_source(self, reads_all: bool) -> None:
-        """Find what can be found before the first write: damage, and databases that the target lacks."""
+        """Before the first write, check the source for damage and for databases that the target lacks."""
         is_single = self.options.needs_one_database()
         databases: set[int] = set()
         for part in self.parts:
@@ -322,7 +322,7 @@ def marked(marker: bytes) -> dict[str, Any]:
 
 
 def holds_data(destination: Target | str, options: BackupRestoreOptions, connect: Connect) -> bool:
-    """Whether --if-empty has nothing to do. Half a restore is not data."""
+    """Whether the destination has data, so that --if-empty has nothing to do. A partial restore does not count."""
     if isinstance(destination, str):
         return os.path.isfile(destination)
     with SystemRouter(destination, connect) as router:
@@ -363,6 +363,6 @@ def restore(
         if router.system.kind == "replication" and router.owners[0] not in destination.seeds:
             print_line(f"{destination} is a replica: the keys go to its primary, {router.owners[0]}")
         job = ServerRestore(parts, router, options, progress, print_line)
-        if parts[0].is_live:  # its nodes may be others in the next run
+        if parts[0].is_live:  # the next run may read from other nodes
             job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
         return job.run() if job.admit() else None

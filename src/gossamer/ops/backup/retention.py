@@ -77,7 +77,10 @@ def kept(backups: Sequence[Manifest], rules: Rules) -> set[str]:
 
 
 def may_be_growing(end: State, snapshots: Sequence[State], now: datetime) -> bool:
-    """Whether an archiver may still be writing to an archive. If its history says so, the time does not matter."""
+    """Whether an archiver may still be writing to an archive.
+
+    That is assumed if the archive continues the replication history of a recent snapshot, or was written to recently.
+    """
     assert end.window is not None
     if end.window.is_closed or not end.backup.has_checkpoints:
         return False
@@ -110,7 +113,7 @@ def kept_archives(
 
 
 def expired(store: Store, states: Sequence[State], newest: State, rules: Rules, now: datetime) -> list[str]:
-    """The backups before `newest` that the rules do not keep. A damaged backup displaces no intact one."""
+    """The backups before `newest` that the rules do not keep. A damaged backup never replaces an intact one."""
     earlier = [state.backup for state in states[: states.index(newest)] if state.window is None]
     earlier = [backup for backup in earlier if backup.begun_ms < newest.backup.begun_ms]
     backups = [*earlier, newest.backup]

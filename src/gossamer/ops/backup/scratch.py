@@ -100,7 +100,10 @@ class ScratchServer:
         return ReplicaSnapshot(Connection(self.address, SCRATCH, ANSWER_S))
 
     def end_by_signal(self, number: int, frame: object) -> None:
-        """It does not wait for the server: the interrupted code may hold the lock of `Popen.wait`."""
+        """Kill the server, remove its files and re-raise the signal.
+
+        It does not wait for the server: the interrupted code may hold the lock of `Popen.wait`.
+        """
         self.process.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
         signal.signal(number, signal.SIG_DFL)

@@ -1,9 +1,9 @@
 """Stops a live copy before a source that has lost data deletes the same data from the target.
 
-Owns the key counts that `base/copies.py` decides by. They are taken from both systems by SCAN, for the copied
-keys of one shard, and only after a break in its replication history, so resharding does not distort them. If
-nothing relates the new history to the old one, as after a restart from an AOF, counts cannot show whether the
-last writes were lost, so the contents are compared. The histories outlast the process in the target's marker key.
+After a break in a shard's replication history, that shard's copied keys are counted in both systems by SCAN, and
+`base/copies.py` decides from the counts. Counting only then keeps resharding from distorting them. If the new history
+is unrelated to the old one, as after a restart from an AOF, counts cannot show whether the last writes were lost, so
+the contents are compared. The histories are saved in the target's marker key, so they survive a restart of the copy.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ SCAN_COUNT: Final = 1000
 
 @dataclass
 class Followed:
-    """What the target has of one shard."""
+    """A source shard, and the position in its replication history that the target has reached."""
 
     name: str  # the address of its primary
     slots: list[tuple[int, int]]  # first and last of each range
@@ -43,7 +43,10 @@ class Followed:
         return relation(candidate, self.history) == CONTINUES
 
     def is_related_to(self, primary: dict[str, str]) -> bool:
-        """A process keeps its data but changes its replication ID when it frees its backlog."""
+        """Whether a primary, given by its INFO, shares this history or is the same process.
+
+        The run ID counts because a process that frees its backlog changes its replication ID but keeps its data.
+        """
         is_same = bool(self.process) and primary.get("run_id") == self.process
         return is_same or relation(copy_in(primary), self.history) != UNRELATED
 
@@ -105,7 +108,8 @@ class SourceGuard:
         self.comparer = comparer
         self.reading, self.writing, self.scope = comparer.reading, comparer.writing, comparer.scope
         self.dropped: list[Followed] = []  # shards whose streams have ended, until all are followed again
-        self.accepted: tuple[int, set[str]] = (0, set())  # how many of them, and of which processes
+        # The last check that passed: number of dropped shards, source processes.
+        self.accepted: tuple[int, set[str]] = (0, set())
 
     def clear(self) -> None:
         self.dropped, self.accepted = [], (0, set())
@@ -148,7 +152,10 @@ class SourceGuard:
         return slots
 
     def check_contents(self, broken: list[Followed], unrelated: set[int]) -> None:
-        """Keys that only the source has are no objection: copying them overwrites nothing."""
+        """Raise DataError if copied keys in the `unrelated` slots are missing or different in the source.
+
+        Keys that only the source has are ignored: copying them overwrites nothing.
+        """
         suspects = [each for each in broken if each.history.replication_id and each.slot_set() & unrelated]
         if not suspects:
             return

@@ -1,7 +1,8 @@
 """The states of a system that a store can restore, from the earliest to the latest, and collapses between them.
 
-A state is a backup's snapshot or the end of its archive. Replication history orders two states wherever they
-share one (`base/copies.py`). Otherwise their times do, corrected by `Manifest.order_ms`.
+A state is a backup's snapshot or the end of its archive. A collapse is the loss of over half the keys.
+Two states that share a replication history are ordered by it (`base/copies.py`). Others are ordered by time,
+corrected by `Manifest.order_ms`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from gossamer.ops.backup.records import Manifest
 from gossamer.ops.stores.stores import Store
 
 PART_MIN_KEYS: Final = 100  # smaller databases and shards vary too much to judge
-EMPTIED_MIN_KEYS: Final = 10  # the same for a shard that has no key left, unless it may have restarted
+EMPTIED_MIN_KEYS: Final = 10  # the threshold for a shard that became empty; 1 if it may have restarted
 
 
 @dataclass(eq=False)
@@ -61,7 +62,7 @@ def end_of(manifest: Manifest, window: Window) -> int:
 
 
 def archive_state(store: Store, backup: Manifest) -> State | None:
-    """The end of a backup's archive. A damaged one ends where it once did, so that it is not skipped."""
+    """The state at the end of a backup's archive. A damaged archive keeps its original end, so it is not skipped."""
     if not backup.follows or not backup.name:  # a dry run's backup has no name
         return None
     window = archive_of(store, backup)
@@ -121,7 +122,7 @@ def continues_all(before: State, after: State) -> bool:
 
 
 def loss(before: State, after: State) -> str:
-    """Describe the loss of over half the keys: of all, of a shard or of a major database. Empty if none."""
+    """Describe a loss of over half the keys, overall or in one shard or large database. Empty if there is none."""
     total = before.key_count()
     if has_collapsed(total, after.key_count()):
         return f"the key count fell from {total:,} to {after.key_count():,}"
@@ -150,7 +151,7 @@ class Collapse:
 
 
 def collapse_at(states: Sequence[State], state: State) -> Collapse | None:
-    """The collapse that one of the states shows, unless it was accepted.
+    """The key count collapse that `state` shows; None if there is none, or it was accepted.
 
     Later states are compared with the last one that had not collapsed, so a second nearly empty backup hides
     nothing.
@@ -165,6 +166,6 @@ def collapse_at(states: Sequence[State], state: State) -> Collapse | None:
 
 
 def hides_loss(full: State, later: State) -> bool:
-    """Whether an archive began with a loss that its key counts are too coarse to show: that of one database."""
+    """Whether an archive's snapshot shows a loss in one database, which the archive's total key counts would hide."""
     is_smaller_archive = later.window is not None and later.key_count() < full.key_count()
     return is_smaller_archive and bool(loss(full, snapshot_state(later.backup)))

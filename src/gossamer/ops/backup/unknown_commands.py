@@ -28,7 +28,7 @@ def unknown_among(names: Iterable[bytes]) -> list[bytes]:
 
 
 def remedy_for(names: Iterable[bytes]) -> str:
-    """A renamed command is a secret of the source, so only its beginning is shown."""
+    """A message on how to replay unknown commands. Names are truncated, because a renamed command is a secret."""
     shown = ", ".join(key_text(name[:8]) + "..." * (len(name) > 8) for name in names)
     return (
         f"the stream has commands that Gossamer does not know ({shown}). If the source renames commands or loads "

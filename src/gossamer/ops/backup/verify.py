@@ -42,7 +42,7 @@ class Verdict:
 def verify(
     store: Store, manifest: Manifest, key: bytes | None, progress: Progress, replay_server: str = ""
 ) -> Verdict:
-    """Raises DataError and StoreError for damage."""
+    """Verify a backup's snapshots and archive. Raises DataError or StoreError if they are damaged."""
     verdict = Verdict()
     if manifest.needs_replay():
         verdict.problems += backup_damage(store, manifest)

@@ -93,7 +93,7 @@ def encode(words: Iterable[Word]) -> bytes:
 
 
 def embedded_hint(address: Address) -> str:
-    """What to do if an address that cannot be reached means a directory of gossamer.open()."""
+    """A hint for a connection error if the address refers to a directory, such as that of gossamer.open()."""
     folder = os.path.dirname(address.path)
     if os.path.basename(folder) == EMBEDDED_FOLDER and os.access(folder, os.X_OK):
         return (
@@ -184,7 +184,7 @@ class Connection:
         self.socket.settimeout(timeout_s)
 
     def log_in(self) -> None:
-        """Any address may turn out to be a Sentinel, which can have another password than its servers, or none.
+        """Authenticate with the server's credentials, then with the Sentinel's: any address may be a Sentinel.
 
         Passwords are renewed only after both the server's and the Sentinel's have failed. Otherwise every connection
         to a Sentinel would run the external password command.
@@ -244,7 +244,7 @@ class Connection:
             raise login_error(refused, password) from None
         return True
 
-    # -- asking -------------------------------------------------------------------------------------------
+    # -- requests -----------------------------------------------------------------------------------------
 
     def exchange(self, words: Sequence[Word]) -> Reply:
         self.send(words)
@@ -390,7 +390,7 @@ class Connection:
         """Set how long a reply may take from now on; None means for ever."""
         self.socket.settimeout(timeout_s)
 
-    # -- the end ------------------------------------------------------------------------------------------
+    # -- closing ------------------------------------------------------------------------------------------
 
     def lost(self, reason: str) -> Unreachable:
         self.close()
@@ -413,7 +413,7 @@ class Connection:
 
 
 def is_expired_login(reply: Reply) -> bool:
-    """Only the code counts: other errors may quote a login error, as those of MIGRATE and of scripts do."""
+    """Whether a reply is NOAUTH or WRONGPASS. Only the code counts: MIGRATE and script errors may quote one."""
     return isinstance(reply, ErrorReply) and reply.code() in (b"NOAUTH", b"WRONGPASS")
 
 

@@ -79,7 +79,7 @@ class System:
     sentinel_name: str = ""
     quorum_members: list[Address] = field(
         default_factory=list
-    )  # without Sentinel or Cluster; absent ones too
+    )  # a quorum group without Sentinel or Cluster, including members that are down
 
     def seeds(self) -> list[Address]:
         """The addresses from which the system can be found again."""
@@ -97,7 +97,7 @@ class System:
 
 
 def discover(target: Target, connect: Connect = Connection) -> System:
-    """The system of a target. Raises Unreachable if no seed answers (that of the last seed), and Refused."""
+    """Discover a target's system. Raises Refused, or the last seed's Unreachable if no seed answers."""
     problem: Unreachable | None = None
     for seed in target.seeds:
         try:
@@ -263,7 +263,10 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
 
 
 def elected_primary(fields: dict[str, str], access: Access, connect: Connect) -> Connection | None:
-    """If this quorum member does not serve: a connection to the member that does, which it may not have noticed."""
+    """A connection to the serving member of a quorum group, if the node with this INFO is not serving; else None.
+
+    That node may not have noticed the election yet.
+    """
     own = quorum_in(fields)
     for member in () if own.is_serving else own.members:
         address = member.parsed_address()

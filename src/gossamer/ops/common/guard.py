@@ -1,10 +1,10 @@
-"""Enforces dry runs and read-only targets below the tools, so that no tool can forget them.
+"""Enforces dry runs and read-only targets in the shared layer, so that no tool can forget them.
 
 `Connection` checks every request before it is sent. Code that writes a file or a store, or starts or stops a
 process, calls `check_change` first. Temporary files and scratch servers that a tool removes again are exempt.
 
 A dry run is a state of the whole process on purpose: it must also hold for threads and for connections that
-were given no options. Read-only is a property of one target, and travels in its `Access`.
+were given no options. Read-only is a property of one target, and is stored in its `Access`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _DRY_RUNS: Final[list[None]] = []  # one entry for each open `dry_run` block
 
 
 class Blocked(BaseException):
-    """A change was prevented. Like KeyboardInterrupt, it passes the handlers that retry or wrap errors."""
+    """A change was prevented. Like KeyboardInterrupt, it bypasses the handlers that retry or wrap errors."""
 
 
 class DryRunStop(Blocked):

@@ -18,7 +18,7 @@ EXPIRY_RETRY_S: Final = 20.0  # a command may return its cached token
 
 
 class RenewablePassword(str):
-    """As a string it is the first value. It goes wherever a password goes; all threads share its renewals."""
+    """A password that can be fetched again. Its string value is the first one; all threads share `latest`."""
 
     fetch: Callable[[], str]
     failure: type[Exception]  # what `fetch` raises
@@ -81,6 +81,6 @@ def renewed(password: str, refused: str) -> bool:
 
 
 def record_accepted(password: str) -> None:
-    """The next refusal is a new event, so the source is read at once."""
+    """Record a successful login, so that the next refusal fetches the password again without delay."""
     if isinstance(password, RenewablePassword):
         password.retry_at_s = 0.0

@@ -1,4 +1,4 @@
-"""Whether a snapshot file that was named directly belongs to a backup whose snapshots are not all of its data."""
+"""Detects that snapshot files named on the command line are only a part of their backup's data."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ UNCERTAIN: Final = "so it is unknown whether the snapshots of this backup have a
 
 
 def unread_data_by_path(names: Iterable[str], is_whole_folder: bool) -> dict[str, str]:
-    """For each path or object address whose backup has keys that are not read: the reason."""
+    """Map each path or object URL to the reason why some keys of its backup would not be read, if there is one."""
     folders: dict[str, dict[str, str]] = {}
     for name in names:
         folder, _, file = (name if is_object_url(name) else os.path.realpath(name)).rpartition("/")

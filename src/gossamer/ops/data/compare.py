@@ -55,7 +55,7 @@ class Suspect:
 
     source: Digest | None
     target: Digest | None
-    part: int = 0  # of the source
+    part: int = 0  # the index of the source part
     is_changing: bool = False
 
     def record(self) -> tuple[Any, ...]:
@@ -88,7 +88,7 @@ def digest_in(name: Name, summary: tuple[Any, ...]) -> Digest:
 
 
 class Comparison:
-    """`scan`, then `recheck`, then read `differences`. Keys are named by their database in the target.
+    """A comparison of two data sets: call `scan`, `recheck`, then `differences`. Database numbers are the target's.
 
     `ttl` is "keep" (equal expiry times), "ignore", or "shift": all keys of a stored part may expire later by
     the same amount, up to its age, as they do after a restore.
@@ -105,11 +105,11 @@ class Comparison:
         self.shifts_ms: dict[int, int] = {}
         self.source_keys = 0
         self.target_keys = 0
-        self.expired = 0  # on one side only, because they have expired
-        self.settled = 0  # equal when they were read again
+        self.expired = 0  # keys that are on one side only because they have expired
+        self.settled = 0  # keys that were equal when they were read again
 
     def moment_ms(self) -> int:
-        """What expires by this time may be absent."""
+        """The time of the comparison. A key that expires by then may be absent from either side."""
         if any(part.is_live for part in (*self.source.parts, *self.target.parts)):
             return now_ms() + CLOCK_TOLERANCE_MS
         return max(*self.source_reader.taken_ms, *self.target_reader.taken_ms) + CLOCK_TOLERANCE_MS
@@ -173,7 +173,7 @@ class Comparison:
             left = self.sift(True)
 
     def suspect(self, names: Iterable[Name]) -> None:
-        """Have these keys read again too."""
+        """Add these keys to the suspects, so that they are read again."""
         for name in names:
             self.suspects.add(name, Suspect(None, None).record())
 
@@ -245,7 +245,7 @@ class Comparison:
         return found
 
     def differing_libraries(self) -> list[bytes]:
-        """Every primary of a live target must have each library."""
+        """The names of the function libraries that differ. Every primary of a live target must have each library."""
         wanted = set(self.source_reader.extras.libraries.values())
         extras = self.target_reader.extras
         nodes = [list(extras.libraries.values())]

@@ -1,4 +1,4 @@
-"""What the tools mean by a data set, and the ledger in which a job accounts for it.
+"""The data set model that the tools share, and the counters (`Ledger`) with which a job accounts for every key.
 
 A data set is every key of every database, with its expiry time and those of its fields, the function
 libraries, and the data that modules keep outside keys. It consists of parts, one for each shard or file. Each
@@ -55,9 +55,9 @@ class Part:
     keys: dict[int, int] | None = None  # the keys it must have in each database, if that is known
     databases: set[int] | None = None  # those known to have keys, without reading the part
     missing: str = ""  # the evidence that a replay has fewer keys than its source had
-    surplus: str = ""  # or more, as when the snapshot came from a writable replica
+    surplus: str = ""  # the evidence that it has more, as when the snapshot came from a writable replica
     has_repeats: bool = False  # SCAN may have returned a key twice
-    module_aux: Sequence[bytes] = ()  # records that belong to it, but are not in its stream
+    module_aux: Sequence[bytes] = ()  # module aux records of this part that its RDB stream lacks
 
 
 @dataclass(frozen=True)
@@ -103,7 +103,7 @@ class Scope:
 
 
 class Ledger:
-    """What became of each key that a job read."""
+    """Counts a job's keys by outcome (written, expired, rejected ...), and collects its losses and notes."""
 
     def __init__(self) -> None:
         from gossamer.rdb.conversion import Losses  # here, so that the join agent loads no value types

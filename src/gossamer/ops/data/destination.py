@@ -47,7 +47,7 @@ def may_evict(fields: dict[str, str]) -> bool:
 
 
 def memory_needed(entry: Entry) -> int:
-    """An estimate for the key itself, and for its request in the server's buffers."""
+    """Estimate the memory that a key needs in the server, including its request in the input buffer."""
     attributes = KeyAttributes()
     attributes.value_type = entry.value_type
     measurer = Measurer(KeyStatsVisitor(), False, False)
@@ -91,7 +91,7 @@ class InfoSnapshot:
 
 
 def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> None:
-    """Raise DataError unless the target has a place for each of these databases of the source."""
+    """Raise DataError unless the target can select a database for each of these source databases."""
     for db_index in sorted(filter(scope.covers_db, databases)):
         try:
             router.on_primaries(partial(RouterLink.select, db_index=scope.target_db(db_index)))
@@ -104,7 +104,10 @@ def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> N
 def carry_libraries(
     router: Router, libraries: Mapping[bytes, bytes], scope: Scope, replaces: bool, ledger: Ledger
 ) -> None:
-    """Libraries serve all databases, so a job for one database replaces none, and one for some keys loads none."""
+    """Load the function libraries that a job's scope calls for.
+
+    Libraries are shared by all databases, so a job for one database replaces none, and a job with --keys loads none.
+    """
     if scope.patterns:
         for name in libraries:
             ledger.notes.add("function libraries are left out because of --keys", name)
@@ -124,7 +127,7 @@ def load_libraries(router: Router, libraries: Mapping[bytes, bytes], replaces: b
 
 
 def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
-    """Returns why the node does not have the library afterwards; empty if it does."""
+    """Load one library into a node. Returns the reason for a failure; empty if the node has the library."""
     try:
         link.call("FUNCTION", "LOAD", *["REPLACE"] * replaces, code)
     except Refused as error:
@@ -159,7 +162,7 @@ class Destination:
         self.writer.add(entry)
 
     def check_memory(self, entries: list[Entry]) -> None:
-        """Stop after the first eviction; and before it, if the target has keys of its own to lose."""
+        """Raise DataError if keys were evicted, or if this batch would evict keys that the target already had."""
         info_snapshot = InfoSnapshot(self.router)
         if info_snapshot.evictions_since(self.before):
             self.reconcile()

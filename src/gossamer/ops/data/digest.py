@@ -1,6 +1,6 @@
 """The content of a value, independent of its encoding and of the server that wrote it.
 
-A digest is a 64-bit keyed hash, valid within one process. It leaves out what replicas do not agree on either:
+A digest is a 64-bit keyed hash, valid within one process. It leaves out data that differs even between replicas:
 the times at which stream entries were delivered and consumers were seen, and the idempotency ids of streams.
 """
 
@@ -58,7 +58,7 @@ def visit(entry: Entry, visitor: ElementVisitor) -> None:
 
 class Digest(NamedTuple):
     kind: int
-    content: int  # hash of the elements that have no expiry time; 0 if there are no others
+    content: int  # hash of the elements that have no expiry time; 0 if all elements have one
     fields: dict[int, int]  # hash of an expiring field with its value -> its expiry time
     counters: int  # hash of a stream's counters; 0 if its encoding has none
     consumers: int  # hash of a stream's consumer names
@@ -162,7 +162,7 @@ class Digester(ElementVisitor):
             self.chain(*items)
 
     def vector_set(self, items: list[int | bytes]) -> None:
-        """Loading a vector set reorders its elements and the links between them.
+        """Hash a vector set without its element order and links, because loading changes both.
 
         Items: id, dimensions, count, settings, flags | [dimensions, projection] | element ...
         element: name, [attributes], vector | numbers: its links, and last its norm and range

@@ -61,7 +61,7 @@ class ModuleRecord:
 
 
 class Extras:
-    """Collected from all parts. The shards of a cluster usually have the same."""
+    """The function libraries and module aux records of all parts. A cluster's shards usually have identical ones."""
 
     def __init__(self) -> None:
         self.libraries: dict[bytes, bytes] = {}  # name -> code
@@ -75,7 +75,7 @@ class Extras:
             self.conflicts.add(library_name(code))
 
     def add_module_record(self, raw: bytes) -> None:
-        """Empty records are dropped: they would only keep a server without the module from loading a file."""
+        """Add a record unless it is empty: an empty one would only stop a server without the module from loading."""
         if not is_empty_aux(raw):
             record = ModuleRecord(raw)
             if not self.modules.setdefault((record.module, follows_keys(raw)), record).equals(record):
@@ -96,7 +96,10 @@ class Extras:
         return {(each.module, each.raw) for each in self.modules.values() if each.definitions is None}
 
     def report(self, losses: Losses, carries_modules: bool, carries_definitions: bool = False) -> None:
-        """List what does not reach the target. A file carries all module aux data, commands only `definitions`."""
+        """Add what does not reach the target to `losses`.
+
+        A file holds all module aux data. A live target receives only the `definitions`, as commands.
+        """
         lost = () if carries_modules else self.opaque() if carries_definitions else self.modules
         for what, names in (
             (LOST_CONFLICT, sorted(self.conflicts)),

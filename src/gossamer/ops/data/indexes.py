@@ -19,7 +19,7 @@ CONFLICT: Final = "the target has another definition; --replace overwrites it"
 
 
 def carry_indexes(router: Router, extras: Extras, scope: Scope, replaces: bool, losses: Losses) -> None:
-    """Whatever the target lacks afterwards is added to `losses`."""
+    """Create the indexes and dictionaries on every primary. Those that fail are added to `losses`."""
     for label, commands in extras.definitions().items() if scope.covers_db(0) else ():
         reasons = {"they exist only in database 0"}
         if scope.target_db(0) == 0:
@@ -29,7 +29,10 @@ def carry_indexes(router: Router, extras: Extras, scope: Scope, replaces: bool, 
 
 
 def warn_of_shards(router: Router, extras: Extras, scope: Scope, print_line: Callable[[str], None]) -> None:
-    """Before the first key is written. A snapshot has its indexes before its keys."""
+    """Warn that a Gossamer target with several shards cannot hold the search indexes.
+
+    It can be called before the first key is written, because a snapshot lists its indexes before its keys.
+    """
     names = sorted(extras.index_names()) if len(router.addresses) > 1 and scope.covers_db(0) else []
     if names and any(
         "gossamer_version" in each
@@ -42,7 +45,7 @@ def warn_of_shards(router: Router, extras: Extras, scope: Scope, print_line: Cal
 
 
 def define(commands: Commands, replaces: bool, link: RouterLink) -> str:
-    """Returns why the node does not have the definition afterwards; empty if it does."""
+    """Create one index or dictionary on a node. Returns the reason for a failure; empty on success."""
     try:
         link.select(0)
         for argv in commands:
@@ -56,7 +59,7 @@ def define(commands: Commands, replaces: bool, link: RouterLink) -> str:
 
 
 def run(link: RouterLink, argv: list[bytes], replaces: bool) -> bool:
-    """Run one defining command; False if its name means something else in the target."""
+    """Run one defining command. Returns False if the target keeps another definition under the same name."""
     try:
         link.call(*argv)
         return True
@@ -76,7 +79,10 @@ def run(link: RouterLink, argv: list[bytes], replaces: bool) -> bool:
 
 
 def is_defined_by(link: RouterLink, create: list[bytes]) -> bool:
-    """No command returns an index's definition, so a copy is created and both are described by the same server."""
+    """Whether the existing index matches an FT.CREATE command.
+
+    No command returns an index's definition, so a probe index is created and the FT.INFO of both is compared.
+    """
     options = create[2:]
     if b"TEMPORARY" in options[: options.index(b"SCHEMA")]:  # a copy left behind would delete the documents
         at = options.index(b"TEMPORARY")
@@ -95,7 +101,7 @@ def description(link: RouterLink, index: bytes) -> list[Reply]:
 
 
 def drop_indexes(names: set[bytes], link: RouterLink) -> None:
-    """Their documents stay, which for a temporary index needs the option."""
+    """Drop indexes but keep their documents. For a temporary index, that requires _FORCEKEEPDOCS."""
     for name in names.intersection(search_indexes_of(link)):
         link.select(0).call("FT.DROPINDEX", name, "_FORCEKEEPDOCS")
 

@@ -1,4 +1,4 @@
-"""Copies keys between two cluster nodes whose RDB versions differ, so that MIGRATE cannot."""
+"""Copies keys between two cluster nodes when MIGRATE fails because their RDB versions differ."""
 
 from __future__ import annotations
 

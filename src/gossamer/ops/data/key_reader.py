@@ -41,7 +41,7 @@ def make_entry(
 
 
 def entry_of_payload(name: Name, payload: bytes, expire_at_ms: int = -1) -> Entry:
-    """Raises DataError for a damaged hash template."""
+    """Build an entry from a DUMP payload. Raises DataError for a damaged hash template."""
     is_valkey = int.from_bytes(payload[-10:-8], "little") >= VERSION_VALKEY
     value_type, value = type_of_byte(payload[0], is_valkey), payload[1:-PAYLOAD_FOOTER_BYTES]
     if is_templated(value_type) and not is_valkey:
@@ -53,7 +53,7 @@ def entry_of_payload(name: Name, payload: bytes, expire_at_ms: int = -1) -> Entr
 
 
 class KeyReader:
-    """`version` is the RDB version of the last value read."""
+    """Reads keys in pipelined batches. `version` is the RDB version of the last value read."""
 
     def __init__(self, router: Router) -> None:
         self.router = router

@@ -14,7 +14,7 @@ BATCH_KEYS: Final = 500
 
 
 class KeyTable:
-    """Maps (database, key) to any value that `marshal` takes. The file has no name and ends with `close`."""
+    """Maps (database, key) to any value that `marshal` accepts, in a temporary SQLite file that `close` deletes."""
 
     def __init__(self) -> None:
         self.database = sqlite3.connect("")

@@ -43,7 +43,7 @@ def is_forbidden(error: Exception) -> bool:
         "unsupported",
         "disabled",
     )
-    return any(word in str(error).lower() for word in words)  # only its text has the server's reply
+    return any(word in str(error).lower() for word in words)  # the reply is only in the message
 
 
 def is_without_quorum(error: Exception) -> bool:
@@ -66,7 +66,7 @@ class LiveSource:
     def read_shard(self, shard: Shard, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         """Call `consume` with the snapshot of one node after another, until it succeeds.
 
-        It then owns the snapshot.
+        On success, `consume` is responsible for closing the snapshot.
         """
         primary = shard.primary
         problems: list[Exception] = []
@@ -88,7 +88,7 @@ class LiveSource:
         raise next((each for each in problems[::-1] if is_without_quorum(each)), problems[-1])
 
     def read_retrying(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
-        """A server drops a reader that stalls for `repl-timeout`, as one does that waits for its store."""
+        """Read a node, and retry if it dropped us for exceeding `repl-timeout`, as can happen with a slow store."""
         for _ in range(ATTEMPTS - 1):
             try:
                 return self.read_node(node, consume)
@@ -97,7 +97,10 @@ class LiveSource:
         return self.read_node(node, consume)
 
     def request_snapshot(self, connection: Connection) -> ReplicaSnapshot:
-        """Some proxies close the connection instead of answering a command that they do not know."""
+        """Request a snapshot by PSYNC. If the connection is closed twice, that counts as a refusal.
+
+        Some proxies close the connection instead of answering a command that they do not know.
+        """
         try:
             return ReplicaSnapshot(connection)
         except ClosedOnRequest:

@@ -16,7 +16,10 @@ REMEDY: Final = (
 
 
 def are_incompatible(primary: dict[str, str], replica: dict[str, str]) -> bool:
-    """By the INFO of both. Gossamer reads both forms, and writes the one that its replica needs."""
+    """Whether the INFO of a primary and a replica shows that they use different listpack back-length forms.
+
+    Gossamer is always compatible: it reads both forms, and writes the one that its replica needs.
+    """
     if "gossamer_version" in primary or "gossamer_version" in replica:
         return False
     forms = {

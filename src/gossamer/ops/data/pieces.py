@@ -40,7 +40,7 @@ LOST_WITHOUT: Final = {
 
 
 def partial_name(key: bytes) -> bytes:
-    """The same for every attempt, so that the next one removes what a killed run left."""
+    """A temporary key name in the same slot. It is deterministic, so a retry removes what a killed run left."""
     slot = key_slot(key)
     tag = next(number for number in itertools.count() if key_slot(b"%d" % number) == slot)
     return b"%b{%d}%b" % (PARTIAL_PREFIX, tag, hashlib.sha256(key).hexdigest()[:16].encode())
@@ -62,7 +62,10 @@ class PieceWriter(ElementVisitor):
         self.lost: set[str] = set()
 
     def write(self, replaces: bool) -> bool:
-        """Returns False if the key exists and may not be replaced. Raises Interrupted, DataError and Refused."""
+        """Write the key. Returns False if it exists and may not be replaced.
+
+        Raises Interrupted, DataError or Refused.
+        """
         key, db_index = self.entry.key, self.entry.db_index
         self.router.call(db_index, key, "DEL", self.partial)
         try:

@@ -36,7 +36,7 @@ OWNED, FOREIGN, IMPORTING = range(3)
 
 
 class SingleCopy(Gatherer):
-    """BytesIO hands its buffer over without a copy; joining pieces would hold a large value twice."""
+    """Collects a large value in a BytesIO, which returns its buffer uncopied; joining pieces would double memory."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -68,7 +68,7 @@ def slot_ranks(part: Part) -> bytearray:
 
 
 def released_form(entry: Entry) -> Entry:
-    """Re-encode the hashes of Redis 7.4's release candidates. Valkey uses one of their type bytes too."""
+    """Re-encode a hash from a Redis 7.4 release candidate in the final format: Valkey reuses one of its type bytes."""
     if entry.value_type in (TYPE_HASH_METADATA_PRE_GA, TYPE_HASH_LISTPACK_EX_PRE_GA):
         payload = dump(
             Decoder(Limits()).read(Input(entry.value), entry.value_type), VERSION_WITH_FIELD_EXPIRY
@@ -80,7 +80,7 @@ def released_form(entry: Entry) -> Entry:
 class DataReader:
     """One pass over a data set. Each entry has the database number that it will have in the target.
 
-    `index` is the part of the current entry. `extras` is complete when `entries` has ended.
+    `index` identifies the part that the current entry came from. `extras` is complete when `entries` has ended.
     """
 
     def __init__(self, parts: Sequence[Part], scope: Scope, ledger: Ledger, progress: Progress) -> None:
@@ -97,7 +97,7 @@ class DataReader:
         self.taken_ms = [part.taken_ms for part in parts]
 
     def entries(self) -> Generator[Entry]:
-        """Raises DataError if a part is damaged, which its checksum may show only at its end."""
+        """Yield each key once. Raises DataError for a damaged part, possibly only at the checksum at its end."""
         merges = self.scope.into_db >= 0 and self.scope.db < 0
         may_repeat = merges or len(self.parts) > 1 or self.parts[0].has_repeats
         with KeyTable() as seen, KeyTable() as foreign, KeyTable() as importing:

@@ -11,7 +11,7 @@ Invariant: the bytes returned by `read` end at `offset`; no byte is returned twi
 `is_live()`, they arrive without delay. After a snapshot or a lost connection, they are late until we have
 caught up with the server.
 
-The server takes an acknowledged offset as a promise (WAIT). A consumer that keeps data in memory for a while
+The server treats acknowledged data as replicated (WAIT). A consumer that keeps data in memory for a while
 sets `stored_offset`, and nothing beyond it is acknowledged.
 """
 
@@ -73,8 +73,9 @@ class ReplicaFeed:
         self.stored_offset: int | None = None
         self.acknowledged = -1
         self.acknowledgement: list[str] = []  # the request to the current node, without the offset
-        self.is_login_refused = False  # and it was reported
-        self.is_silent = False  # neither acknowledge nor reconnect: both count for min-replicas-to-write
+        self.is_login_refused = False  # the last login was refused, and a warning was printed
+        # Do not acknowledge or reconnect, so that min-replicas-to-write does not count us.
+        self.is_silent = False
 
     def begin(self) -> ReplicaSnapshot:
         """The snapshot from the first node that gives one. If none does, raises the error of the last one."""
@@ -237,7 +238,11 @@ class ReplicaFeed:
 
 
 def acknowledgement_for(info: dict[str, str]) -> list[str]:
-    """The version matters only for the snapshot. It is lowered together with ACK, because that has no reply."""
+    """The REPLCONF ACK command for a server, without the offset.
+
+    For a Valkey cluster it also announces UNAWAITED_VERSION; the higher version matters only for the snapshot. Both
+    go in one command, because REPLCONF ACK gets no reply.
+    """
     major = info.get("valkey_version", "0").partition(".")[0]
     waits = info.get("cluster_enabled") == "1" and "gossamer_version" not in info and int(major) >= 8
     return ["REPLCONF", *(["version", UNAWAITED_VERSION] if waits else []), "ACK"]

@@ -24,7 +24,7 @@ from gossamer.ops.common.refusals import is_denial
 MARK_BYTES: Final = 40
 LINE_MAX_BYTES: Final = 1024
 PREPARING_TIMEOUT_S: Final = 120.0  # a server sends an empty line each second while it prepares
-PAUSE_S: Final = 1.0  # the smallest repl-timeout
+PAUSE_S: Final = 1.0  # the smallest repl-timeout: a longer pause in reading may end the transfer
 READ_BYTES: Final = 1 << 18
 KNOWN_VERSION: Final = "9.1.0"  # Valkey sends no features that are newer than this version
 

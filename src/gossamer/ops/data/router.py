@@ -25,7 +25,7 @@ from gossamer.resp.reply_reader import ErrorReply
 REPLY_TIMEOUT_S: Final = 120.0
 WAIT_LIMIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
 PAUSE_S: Final = 0.2
-DROPS_MAX: Final = 5  # a request that loses its connection this often is taken to be the cause
+DROPS_MAX: Final = 5  # after this many lost connections, the request itself is assumed to be the cause
 TRANSIENT: Final = frozenset((b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"BUSY", b"MASTERDOWN", b"READONLY"))
 
 T = TypeVar("T")
@@ -74,7 +74,7 @@ class RouterLink:
         return self.connection
 
     def select(self, db_index: int) -> Connection:
-        """SELECT is never pipelined: if it failed, the commands behind it would reach another database."""
+        """Select a database. SELECT is never pipelined: if it failed, later commands would use the wrong one."""
         connection = self.open()
         if db_index != self.db_index:
             try:

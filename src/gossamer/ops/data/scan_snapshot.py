@@ -120,7 +120,7 @@ class ScanSnapshot:
         self.writer.end()
 
     def in_file_version(self, entry: Entry) -> Entry:
-        """Gossamer dumps each value in the oldest version that holds it, so the versions of its payloads differ."""
+        """Re-encode an entry in the file's RDB version. Gossamer dumps each value in the oldest version possible."""
         encoded = encoded_for(entry, self.version)
         if encoded.entry is None or encoded.lost:
             raise DataError(f"{self.node.address}: key {key_text(entry.key)} needs a newer RDB version")

@@ -1,7 +1,4 @@
-"""Redis's DUMP leaves out the compaction rules of a time series.
-
-Code that reads keys that way must recover them.
-"""
+"""Recovers the compaction rules of a time series, which Redis's DUMP leaves out."""
 
 from typing import Any, Final
 
@@ -27,7 +24,7 @@ def is_series(entry: Entry) -> bool:
 
 
 def linked_keys(entry: Entry) -> set[Name]:
-    """The keys of the rules that a series is part of, including its own."""
+    """The keys that compaction rules link to a series, including the series itself; empty if it has no rules."""
     value = decoded_module(entry.value) if is_series(entry) else None
     if value is None:
         return set()
@@ -36,7 +33,10 @@ def linked_keys(entry: Entry) -> set[Name]:
 
 
 class SplitRules:
-    """Finds the rules that stop in a cluster. A rule is in force only if both of its keys name each other."""
+    """Finds compaction rules whose keys are in different slots, and so stop working in a cluster.
+
+    A rule is in force only if both of its keys name each other.
+    """
 
     def __init__(self) -> None:
         self.links: set[tuple[Name, Name]] = set()

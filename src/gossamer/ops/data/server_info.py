@@ -33,7 +33,7 @@ def info_of(server: ServerInfo, *section: str) -> dict[str, str]:
 
 
 def info_text(server: ServerInfo, *section: str) -> str:
-    """Redis answers a section that it does not have with nothing; some proxies answer with an error."""
+    """The text of INFO. If a proxy rejects the section, the default INFO is returned instead."""
     try:
         return text_of(server.call("INFO", *section))
     except Refused as error:
@@ -70,7 +70,7 @@ def copy_in(fields: dict[str, str]) -> Copy:
 
 
 def would_lose(candidate: dict[str, str], existing: dict[str, str]) -> str:
-    """Why most keys of a server would be lost if another one replaced it, by the INFO of both; else empty."""
+    """Why replacing `existing` by `candidate` (both INFO fields) would lose most keys; empty if it would not."""
     ours, theirs = copy_in(candidate), copy_in(existing)
     if has_collapsed(theirs.keys, ours.keys) and objection(ours, theirs):
         return f"it has {ours.keys:,} keys instead of {theirs.keys:,}, and lacks writes of that history"

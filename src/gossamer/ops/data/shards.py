@@ -48,7 +48,7 @@ def check_coverage(system: System) -> None:
 
 
 def data_shards(system: System) -> list[Shard]:
-    """The shards that may hold keys. A primary without slots does while it imports its first one."""
+    """The shards that may hold keys. That includes primaries without slots: they may be importing their first."""
 
     def is_member(node: DiscoveredNode) -> bool:
         return node.role == "primary" and not node.is_failing() and not node.flags & {"handshake", "noaddr"}
@@ -71,7 +71,7 @@ def info_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) ->
 
 
 def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect) -> list[DiscoveredNode]:
-    """The candidates in the order to try them. If the primary, the last one, is down, the best replica leads."""
+    """The nodes in the order to try them. The primary is last; if it is down, the most complete replica is first."""
     if len(nodes) < 3 or info_if_reachable(nodes[-1], access, connect):
         return list(nodes)
     infos = {node.address: info_if_reachable(node, access, connect) for node in nodes[:-1]}

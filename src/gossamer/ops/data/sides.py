@@ -24,12 +24,17 @@ from gossamer.ops.data.server_info import libraries_of, search_data_of
 
 @dataclass
 class Side:
+    """One side of a comparison: the parts of its data set."""
+
     parts: Sequence[Part]
     router: Router | None = None  # for reading single keys again, if the side is live
 
 
 def common_shard(one: Target, other: Target, connect: Connect) -> Shard | None:
-    """The shard, if two addresses name a cluster's replica and another node of its shard. Raises DataError."""
+    """The shard of two targets that are different nodes of one cluster, at least one a replica; otherwise None.
+
+    Raises DataError if such nodes are in different shards.
+    """
     named: set[str] = set()
     for target in (one, other):
         if len(target.seeds) != 1 or (system := discover(target, connect)).kind != "cluster":
@@ -49,7 +54,7 @@ def common_shard(one: Target, other: Target, connect: Connect) -> Shard | None:
 
 
 def connect_readonly(connect: Connect, address: Address, access: Access) -> Connection:
-    """Without READONLY, the replica of a cluster redirects reads to its primary."""
+    """Connect and send READONLY; without it, a cluster replica redirects reads to its primary."""
     with ExitStack() as on_failure:
         connection = on_failure.enter_context(connect(address, access))
         connection.call("READONLY")
@@ -67,10 +72,10 @@ def live_side(
     scans: bool = True,
     shard: Shard | None = None,
 ) -> Iterator[Side]:
-    """The primaries of a system, read by SCAN if possible: that makes no server fork.
+    """A live system as a comparison side. Its primaries are read by SCAN if possible, which avoids a fork.
 
-    A replica that is named directly is read itself, or comparing it with its primary would prove nothing. In
-    a cluster any node represents all, unless its `shard` is given.
+    If the target names a replica, that replica is read; otherwise comparing it with its primary would prove nothing.
+    Any cluster node stands for the whole cluster, unless `shard` is given.
     """
     source = LiveSource(target, connect, print_line)
     source.scope = scope

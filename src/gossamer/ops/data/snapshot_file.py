@@ -79,7 +79,7 @@ class SnapshotFile:
         return found
 
     def add_extras(self, extras: Extras, keeps_modules: bool = True) -> None:
-        """Write those that the file does not have yet."""
+        """Write the module records and function libraries that the file does not have yet."""
         for record in self.unwritten(each.raw for each in extras.modules.values() if keeps_modules):
             self.writer.module_aux(record)
         for code in self.unwritten(extras.libraries.values()):

@@ -184,8 +184,8 @@ class Source:
         self.size_bytes = size_bytes
         self.opener = opener
         self.is_live = is_live  # each reading gives a new snapshot
-        self.database = -1  # the only one that its address selects
-        self.unread_data = ""  # describes later data that belongs to it, and is not read
+        self.database = -1  # the database that its URL selects; -1: all
+        self.unread_data = ""  # describes later writes that the snapshot lacks, such as the rest of an AOF
         self.path = ""  # only for a local file, which other processes can read too
 
     def open(self) -> SourceStream:

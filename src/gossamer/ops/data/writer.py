@@ -3,7 +3,7 @@
 Owns the encoding that each node gets, and what an error reply to RESTORE means. Nothing is assumed from a
 server's name: a value goes in its own encoding first, and is converted only for a node that rejects it.
 
-Invariant: every entry ends in exactly one count of the ledger, or DataError is raised.
+Invariant: every entry is counted under exactly one outcome in the `Ledger`, or DataError is raised.
 """
 
 from __future__ import annotations
@@ -66,14 +66,14 @@ LOST_EXISTING: Final = "keys were not written because the target has another val
 
 
 class Encoded(NamedTuple):
-    """An entry as one RDB version holds it; None if that cannot hold it at all."""
+    """An entry and its encoding in one RDB version. `entry` is None if that version cannot hold the value."""
 
     original: Entry
     entry: Entry | None
     lost: tuple[str, ...] = ()
 
     def report(self, ledger: Ledger) -> None:
-        """What does not change the content, such as the time of a consumer's last read, is only a note."""
+        """Record what the conversion lost. Metadata, such as the time of a consumer's last read, gets only a note."""
         for what in self.lost:
             is_minor = self.entry is not None and same_value(self.original, self.entry)
             (ledger.notes if is_minor else ledger.losses).add(
@@ -82,7 +82,10 @@ class Encoded(NamedTuple):
 
 
 def encoded_for(entry: Entry, version: int, at_ms: int = -1) -> Encoded:
-    """A version without field expiry leaves out the fields that have expired by `at_ms`; -1: by now."""
+    """Encode an entry for an RDB version.
+
+    A version without field expiry leaves out the fields that have expired by `at_ms`; -1 means now.
+    """
     is_valkey = entry.value_type == TYPE_HASH_2
     if can_hold(entry.value_type, version, is_valkey):
         return Encoded(entry, entry)
@@ -138,7 +141,7 @@ def payload_of(entry: Entry) -> Word:
 
 
 class KeyWriter:
-    """`add` entries, then `flush`. `on_stored` is called for each one that the target then has."""
+    """Writes entries by RESTORE: `add` them, then `flush`. `on_stored` is called for each one in the target."""
 
     def __init__(
         self,
@@ -178,7 +181,7 @@ class KeyWriter:
         self.settle_conflicts()
 
     def write_batch(self, entries: list[Entry]) -> list[Entry]:
-        """Returns those that must be sent again in another encoding."""
+        """Write entries. Returns those that must be sent again in another encoding."""
         self.may_have_written = True
         batch: list[tuple[Encoded, Request]] = []
         small: list[Request] = []
@@ -253,7 +256,7 @@ class KeyWriter:
         return words
 
     def send_large(self, request: Request) -> bool:
-        """Returns False if the request is too large: a server then closes the connection."""
+        """Send one large request. Returns False if the server closes the connection, which means it is too large."""
         for _ in range(2):  # the first connection may have been closed because it was idle
             request.drops = 0
             try:
@@ -296,9 +299,10 @@ class KeyWriter:
         self.ledger.losses.add(what, label(entry.db_index, entry.key))
 
     def write_pieces(self, entry: Entry, lacks_permission: bool = False) -> None:
-        """`lacks_permission` refers to RESTORE.
+        """Write a value by ordinary commands instead of RESTORE, or count it as rejected.
 
-        If these commands are denied too, they would be for all other keys.
+        `lacks_permission` means that an ACL denied RESTORE. If it denies these commands too, DataError is raised,
+        because all other keys would fail in the same way.
         """
         if entry.value_type == TYPE_MODULE_2:
             module = module_type_name(Input(entry.value).unsigned()).decode()
@@ -333,7 +337,10 @@ class KeyWriter:
             self.reject(entry, f"values that the target does not accept ({reason})")
 
     def settle_conflicts(self) -> None:
-        """A key with the same value does not conflict: an earlier run, or a repeated request, has written it."""
+        """Count each key that already existed as identical or as a conflict.
+
+        An identical value may have been written by an earlier run or a repeated request.
+        """
         conflicts, self.conflicts = self.conflicts, []
         entries = [each.entry for each in conflicts if each.entry]
         for encoded, is_held in zip(conflicts, already_held(self.router, entries), strict=True):

@@ -52,7 +52,7 @@ def read_key(path: str) -> bytes:
 
 
 def mac_of(key: bytes, data: bytes) -> str:
-    """A code which proves that the author of the data has the key."""
+    """The HMAC that authenticates a manifest."""
     return hmac.new(key, b"manifest" + data, hashlib.sha256).hexdigest()
 
 

@@ -58,7 +58,7 @@ def explained(error: Exception) -> tuple[str, bool]:
 
 @contextmanager
 def translated() -> Iterator[None]:
-    """Raises TemporaryFailure, or else the library's exception with a readable text."""
+    """Turn the library's errors into TemporaryFailure, or re-raise permanent ones with a readable message."""
     from obstore.exceptions import BaseError
 
     try:

@@ -34,7 +34,7 @@ ABORT_WAIT_S: Final = 10.0
 QUICK_RETRIES: Final = {"max_retries": 2, "retry_timeout": timedelta(seconds=2)}
 # The library's read timeout includes the time for sending a request, so large uploads cannot have one.
 TIMEOUTS: Final = {"timeout": "30d", "read_timeout": "60s"}
-UPLOAD_TIMEOUT_S: Final = 600  # of one part; on Linux, the library detects a dead connection within a minute
+UPLOAD_TIMEOUT_S: Final = 600  # per part; on Linux, the library detects a dead connection within a minute
 CLIENT_OPTIONS: Final = (
     "allow_http", "timeout", "read_timeout", "connect_timeout", "proxy_url", "proxy_excludes",
     "proxy_ca_certificate",

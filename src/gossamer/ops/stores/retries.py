@@ -88,7 +88,7 @@ class Retries:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Report it if the block takes long. A request that hangs raises nothing until its timeout."""
+        """Print a warning while the block is slow, because a hanging request raises nothing until its timeout."""
         begun_s, done = time.monotonic(), threading.Event()
 
         def watch() -> None:

@@ -30,7 +30,7 @@ STATUS, HANDLE, DATA, NAME, ATTRS = 101, 102, 103, 104, 105
 OK, END, ABSENT, FAILURE, UNSUPPORTED = 0, 1, 2, 4, 8
 READS, WRITES, WRITES_NEW = 1, 2, 2 | 8 | 16
 BLOCK_BYTES: Final = 32768
-AHEAD: Final = 64
+AHEAD: Final = 64  # the number of blocks in one pipelined batch
 HAS_SIZE, HAS_OWNER, HAS_MODE, HAS_TIMES, HAS_MORE = 1, 2, 4, 8, 0x80000000
 PACKET_MAX_BYTES: Final = 1 << 24
 SILENCE_S: Final = 300.0  # ssh notices a dead network sooner; this is for a server that hangs
@@ -39,7 +39,7 @@ SSH_OPTIONS: Final = (
     # As OpenSSH's own sftp does: the backup host gets no access to the user's agent, display or ports.
     "ForwardAgent=no", "ForwardX11=no", "PermitLocalCommand=no", "ClearAllForwardings=yes",
 )  # fmt: skip
-# What ssh prints when trying again cannot help, and when something accepted the connection and dropped it.
+# Messages of ssh: PERMANENT for errors that a retry cannot fix, DROPPED for a connection accepted and then closed.
 PERMANENT: Final = re.compile(
     "Permission denied|Host key verification failed|Too many authentication|subsystem request failed|"
     "Unable to negotiate|[Bb]ad configuration|Bad owner"
@@ -234,7 +234,7 @@ class SftpClient:
 
     @contextmanager
     def writing(self, path: str) -> Iterator[None]:
-        """SFTP 3 has no status for a full disk: OpenSSH answers "Failure". So the free space is looked up."""
+        """Add the free disk space to a write error. SFTP 3 has no status for a full disk: OpenSSH answers "Failure"."""
         try:
             yield
         except SftpFailure as error:
@@ -347,7 +347,7 @@ class SftpFile:
         self.name = path
         self.path = text(path)
         self.flags = flags
-        self.place = 0  # the bytes before it were received, or confirmed by the server
+        self.place = 0  # file offset; the bytes before it were received, or confirmed by the server
         self.buffer = bytearray()
         self.channel: Channel | None = None
         self.handle = b""
@@ -422,6 +422,6 @@ class SftpFile:
 
     def close(self) -> None:
         if self.channel is not None and self.channel.close.alive:
-            with suppress(ConnectionLost):  # which closes the file too
+            with suppress(ConnectionLost):  # losing the connection closes the file too
                 self.channel.ask(CLOSE, self.handle)
         self.channel = None

@@ -42,7 +42,7 @@ from gossamer.ops.stores.sftp import text as sftp_text
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
 # Locations as scp and restic write them, a URL that lost a slash, and a ~ that no shell has expanded.
 NOT_LOCAL: Final = re.compile(r"[\w.-]+:(/(?!/)|~)|[\w.-]+@[\w.-]+:|(s3|gs|az|azure|sftp):|~/")
-CLAIMED: Final = "begun"
+CLAIMED: Final = "begun"  # the name of the empty object that reserves a folder in an object store
 
 
 class StoreError(PlaceError):
@@ -148,7 +148,7 @@ class Store:
     def __init__(self, place: str, backend: Backend, retries: Retries | None = None) -> None:
         self.place = place
         self.backend = backend
-        self.retries = retries or Retries(place)  # a remote backend has the same object
+        self.retries = retries or Retries(place)  # shared with a remote backend
 
     def where(self, name: str) -> str:
         return f"{self.place}/{name}"
@@ -184,7 +184,7 @@ class Store:
             reader.close()
 
     def claim(self, folder: str) -> bool:
-        """Create a new folder at the top. Returns False if it exists, even if it was made just now."""
+        """Atomically create a top-level folder. Returns False if it already exists."""
         check_change(f"create {self.where(folder)}")
         with Failures(self.where(folder)):
             return self.backend.claim(folder)
@@ -240,7 +240,7 @@ class Folder:
         return make_folder(self.root / folder)
 
     def entries(self, folder: str) -> list[os.DirEntry[str]]:
-        """Only a folder that does not exist yet counts as empty; a link to an unmounted disk does not."""
+        """List a folder. A missing one counts as empty, but a broken symbolic link (an unmounted disk) raises."""
         path = self.root / folder
         try:
             return list(os.scandir(path))
