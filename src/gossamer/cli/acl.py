@@ -18,14 +18,14 @@ ON_SENTINELS: Final = (
     "info sentinel|masters sentinel|slaves sentinel|sentinels sentinel|get-master-addr-by-name "
     "sentinel|ckquorum"
 )
-# Redis 7.0 refuses a rule that names CLIENT NO-TOUCH. It is granted as CLIENT without these instead.
+# Redis 7.0 refuses a rule that names CLIENT NO-TOUCH. So all of CLIENT is granted, minus these subcommands.
 CLIENT_ADMINISTRATION: Final = [
     f"client|{name}" for name in "kill list no-evict pause unblock unpause".split()
 ]
 
 
 def main(argv: list[str]) -> int:
-    """Options of the named subcommand, as in `acl restore --follow`, become part of its name."""
+    """Run `gossamer acl`. Options of the named subcommand (`acl restore --follow`) are passed on as positionals."""
     own = {"--help", "--", *(option.name for option in SUBCOMMANDS[0].options)}
     argv = [word[1:] if re.fullmatch("-[^-h]", word) else word for word in argv]
     return run(

@@ -201,7 +201,7 @@ def declare(
     writes: Writes = Writes.SERVERS,
     needs: str = CHANGES,
 ) -> Subcommand:
-    """`usage` is the subcommand's name and its positional arguments; `example` is what follows the name."""
+    """Declare a subcommand. `usage` is its name and positional arguments; `example` is what follows the name."""
     name, _, positionals = usage.partition(" ")
 
     def run(arguments: Arguments) -> int:

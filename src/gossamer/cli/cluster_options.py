@@ -1,8 +1,8 @@
 """The options of `gossamer cluster`, under the names of redis-cli, valkey-cli and redis-trib.rb.
 
 An option sets the field of `ops.cluster.session.ClusterOptions` that its `dest` names; the defaults are
-there. redis-cli accepts every option with every subcommand. Here a subcommand that writes refuses another's
-option, unless it is `harmless`: ignoring `--slots 10` would move more than the user expects.
+there. redis-cli accepts every option with every subcommand. Here a subcommand that writes refuses the options
+of other subcommands, unless they are `harmless`: ignoring `--slots 10` would move more than the user expects.
 """
 
 from __future__ import annotations

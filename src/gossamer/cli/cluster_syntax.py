@@ -23,7 +23,7 @@ from gossamer.ops.common.targets import Address, access_from_environment, with_s
 
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"
 AFTER_CALL: Final = ("--only-", "--dry-run", "--simulate")  # still options at the end of a called command
-# A subcommand without these options asks nothing and changes nothing, as they demand.
+# Accepted everywhere: a subcommand that does not declare them never prompts and changes nothing anyway.
 ALWAYS_MET: Final = ("--yes", "--dry-run", "--simulate", "--no-auth-warning")
 HELP: Final = """\
 usage: gossamer cluster SUBCOMMAND [options] ...
@@ -35,7 +35,7 @@ To resume an interrupted command, run it again."""
 
 
 class HelpWanted(Exception):
-    """The text is the help to print."""
+    """Raised when help is requested; the message is the help text."""
 
 
 def run_cluster(subcommands: Sequence[Subcommand], argv: list[str]) -> int:

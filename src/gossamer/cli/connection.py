@@ -46,7 +46,7 @@ CONNECTION_OPTIONS: Final = (
 
 
 def access_of(arguments: Arguments) -> Access:
-    """What the connection options say. `parse_target` adds the targets file and the environment."""
+    """The login, TLS and jump host from the options. `parse_target` adds the targets file and the environment."""
     if arguments.askpass:
         import getpass
 

@@ -101,7 +101,7 @@ def play_role(program: str, words: list[str]) -> int | None:
 
 
 def load_server() -> Callable[..., int]:
-    """Import the server. The garbage collector waits meanwhile: it would walk the new modules again and again."""
+    """Import the server with the garbage collector disabled, or it would scan the new modules repeatedly."""
     os.environ.setdefault(
         "OPENBLAS_NUM_THREADS", "1"
     )  # NumPy would start a thread pool that search never uses

@@ -1,7 +1,7 @@
 """The declaration of an option, the parsed arguments, and the options that many subcommands share.
 
-Invariant: no option is silently ignored. One that depends on another says so with `only_with` or `not_with`. It is
-then refused where it has no effect, or gets a warning if it is declared `harmless`.
+Invariant: no option is silently ignored. A dependency between options is declared with `only_with` or `not_with`.
+The option is then refused where it has no effect, or gets a warning if it is declared `harmless`.
 """
 
 from __future__ import annotations

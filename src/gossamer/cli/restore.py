@@ -53,7 +53,7 @@ def database_of(arguments: Arguments, place: str, chosen: int, option: str) -> i
 
 
 def options_of(arguments: Arguments, source: str, target: str) -> BackupRestoreOptions:
-    """What DATA_SET_OPTIONS, --ttl and the two addresses say."""
+    """Build the restore options from DATA_SET_OPTIONS, --ttl and the database numbers in the two addresses."""
     from gossamer.ops.backup.restore import BackupRestoreOptions
 
     return BackupRestoreOptions(

@@ -227,7 +227,7 @@ def cli(words: list[str], program: str = "Redis") -> int:
 
 
 def shell(arguments: Arguments) -> int:
-    """Errors have the texts and exit statuses of redis-cli."""
+    """Run the mode, script, command or session that the arguments select. Errors match those of redis-cli."""
     try:
         given = Words(arguments)
         options = given.options()

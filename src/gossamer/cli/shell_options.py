@@ -21,7 +21,7 @@ UNSUPPORTED: Final = (
 
 
 def option(usage: str, help: str, **settings: Any) -> Option:
-    """`usage` is the flag, and the name of its value if it has one. redis-cli accepts any combination."""
+    """Declare an option from its usage, such as `-p PORT`. It is `harmless`: redis-cli accepts any combination."""
     name, _, metavar = usage.partition(" ")
     if metavar:
         return Option(name, metavar=metavar, help=help, harmless=True, **settings)

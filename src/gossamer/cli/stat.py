@@ -30,7 +30,7 @@ WITH_DEFAULTS: Final = {  # these options take a value only after `=`
 
 
 def main(argv: list[str]) -> int:
-    """As in redis-stat, -h may precede a host."""
+    """Run `gossamer stat`. As in redis-stat, -h may precede a host."""
     argv = [f"{word}={WITH_DEFAULTS[word]}" if word in WITH_DEFAULTS else word for word in argv]
     return run(STAT, argv if argv == ["-h"] else [word for word in argv if word != "-h"])
 

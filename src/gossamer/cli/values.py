@@ -33,7 +33,7 @@ def moment_ms(text: str) -> int:
 
 
 def not_empty(text: str) -> str:
-    """For an option that an unset shell variable must not turn off."""
+    """Reject an empty value, so that an unset shell variable cannot silently disable an option."""
     if not text:
         raise ArgumentTypeError("the value is empty")
     return text

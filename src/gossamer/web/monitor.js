@@ -1,5 +1,5 @@
 "use strict";
-// Draws what /events says. Everything that comes from a server is put in as text, never as markup.
+// Renders the readings from /events. Everything that comes from a server is inserted as text, never as markup.
 
 const by = (id) => document.getElementById(id);
 

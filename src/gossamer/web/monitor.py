@@ -12,7 +12,7 @@ this file.
     POST /failover        {"node": address}, only with --allow-actions
 
 Safety. A password protects everything (any user name; HTTP Basic, which browsers, curl and Prometheus
-support). A change needs our own Origin and a header of our own, which a foreign page cannot send. Names of
+support). A change needs the same Origin and a custom header, which another site cannot send (CSRF). Names of
 keys and commands are untrusted bytes: they are sent as JSON and inserted into the page as text. The page's
 security policy forbids all scripts and resources except its own.
 """
@@ -225,7 +225,7 @@ class PageRequest(BaseHTTPRequestHandler):
         page = self.server.page
         if not page.password:
             host = urlsplit(f"//{self.headers.get('Host', '')}").hostname or ""
-            if is_local(host):  # a foreign name that leads to this machine is an attack through the browser
+            if is_local(host):  # any other host name could be a DNS rebinding attack
                 return True
             self.answer(HTTPStatus.FORBIDDEN, b"Use the loopback address.\n")
             return False
@@ -245,7 +245,7 @@ class PageRequest(BaseHTTPRequestHandler):
         return False
 
     def is_own_page(self) -> bool:
-        """Whether our own page requests the change, and not a foreign page in the same browser."""
+        """Whether the request comes from the monitor's page, and not from another site (CSRF)."""
         origin = self.headers.get("Origin")
         return (
             self.headers.get(ACTION_HEADER) == "yes"
@@ -336,7 +336,7 @@ class PageRequest(BaseHTTPRequestHandler):
             self.act(lambda monitor: node_actions.fail_over(monitor, sample, node))
 
     def act(self, tool: Any) -> None:
-        """Ask a server something. If it refuses, that is sent as the answer."""
+        """Run a node action and send its result as JSON. An ActionError is sent with status 409."""
         monitor = self.server.page.monitor
         if monitor is None:
             self.answer(HTTPStatus.CONFLICT, b"Not available in a replay.\n")

@@ -81,7 +81,7 @@ class Progress:
             self.stream.flush()
 
     def tenth(self) -> int:
-        """How many tenths are done. If the size is unknown: how often it has doubled since the first MiB."""
+        """How many tenths are done. If the size is unknown: how often the bytes done have doubled since 1 MiB."""
         if self.total_bytes < 0:
             return (self.done_bytes >> 20).bit_length()
         return 10 * self.done_bytes // max(self.total_bytes, 1)

@@ -1,4 +1,4 @@
-"""What a server with `durability quorum` reports in INFO replication. Asks no server."""
+"""Parses the fields that a server with `durability quorum` reports in INFO replication."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class QuorumStatus:
     state: str
     problem: str
     member_id: str
-    group: str  # empty until the group is founded, or this server has its log
+    group: str  # the group ID; empty until the group is created, or this server has received its log
     is_member: bool
     term: int
     position: tuple[int, int]  # the term and the offset at which its log ends
@@ -60,7 +60,7 @@ class QuorumStatus:
         return [member for member in self.members if member.state in ("absent", "syncing")]
 
     def summary(self) -> str:
-        """Of a primary: `serving, 3 of 3 members online, term 2`."""
+        """A primary's status as text: `serving, 3 of 3 members online, term 2`."""
         if not self.group:
             return f"{self.state}, no members yet"
         return f"{self.state}, {self.online} of {len(self.members)} members online, term {self.term}"

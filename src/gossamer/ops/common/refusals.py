@@ -33,10 +33,10 @@ def is_login_error(message: bytes) -> bool:
 
 
 def is_denial(message: bytes) -> bool:
-    """Whether an error says that the command is not available, as opposed to not now, or not without a login."""
+    """Whether an error means that the command is unavailable, as opposed to a temporary or login error."""
     return TEMPORARY.match(own_words(message)) is None and not is_login_error(message)
 
 
 def lacks_quorum(message: bytes) -> bool:
-    """Whether a server with `durability quorum` refuses for now. The command did not run."""
+    """Whether an error means that the server has no quorum at present. The command did not run."""
     return NO_QUORUM.match(message) is not None

@@ -116,7 +116,7 @@ class Address:
 
 @dataclass(frozen=True)
 class Tls:
-    """The settings of TLS, by which the server and we prove our identity."""
+    """TLS settings: certificates, verification and ciphers."""
 
     ca_file: str = ""
     cert_file: str = ""
@@ -133,7 +133,7 @@ class Tls:
 
 @dataclass(frozen=True)
 class Access:
-    """Login, TLS and route. They are the same for all nodes of a system."""
+    """Login, TLS and ssh jump host. They are the same for all nodes of a system."""
 
     user: str = ""
     password: str = field(default="", repr=False)
@@ -151,7 +151,7 @@ class Access:
 
 @dataclass(frozen=True)
 class Target:
-    """One system: the first addresses to ask, and the access."""
+    """A server, replication group or cluster: its seed addresses, and how to connect to it."""
 
     seeds: tuple[Address, ...]
     access: Access = Access()
@@ -407,7 +407,7 @@ def secret_of(entry: dict[str, str], key: str, where: str) -> str:
 
 
 def password_from_file(path: str) -> str:
-    """A regular file is read again when its password is refused; a pipe can be read only once."""
+    """Read a password file. A regular file is read again after a refused login; a pipe is read only once."""
     if not os.path.isfile(os.path.expanduser(path)):
         return read_password(path)
     return RenewablePassword(lambda: read_password(path), TargetError)
@@ -433,7 +433,7 @@ def password_in(content: bytes, where: str) -> str:
 
 
 def output_of(command: str, where: str) -> str:
-    """Run a command of the user, and return its output without the line end: a password from outside."""
+    """Run the user's password command, and return its output without the line ending."""
     import subprocess
 
     try:
@@ -446,7 +446,7 @@ def output_of(command: str, where: str) -> str:
 
 
 def access_from_environment(access: Access) -> Access:
-    """Take the password (as redis-cli does) and the route from the environment, if the user gave none."""
+    """Take the password (as redis-cli does) and the jump host from the environment, if the user gave none."""
     return replace(
         access,
         password=access.password or os.environ.get(PASSWORD_VARIABLE, ""),

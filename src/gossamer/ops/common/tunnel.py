@@ -16,7 +16,7 @@ from typing import Final
 from gossamer.ops.common.targets import Address
 
 CONNECT_TIMEOUT_S: Final = 15
-LAST_WORDS_S: Final = 1.0
+LAST_WORDS_S: Final = 1.0  # how long to wait for ssh to exit and print its error
 PERSIST_S: Final = 10
 DIRECTORY_MAX: Final = 40  # characters: the system limits the path of a socket
 
@@ -39,7 +39,7 @@ class Tunnel:
     def __init__(self, via: str, address: Address) -> None:
         if via.startswith("-") or ("://" in via and not via.startswith("ssh://")):
             raise OSError(errno.EINVAL, f"not a jump host: {via}; write ssh://user@host")
-        self.words = ""
+        self.words = ""  # the last error message of ssh
         self.socket, theirs = socket.socketpair()
         command = shlex.split(os.environ.get("GOSSAMER_SSH") or "ssh")
         command += options(

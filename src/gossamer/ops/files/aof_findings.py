@@ -5,12 +5,11 @@ not know manifests, nor how findings are shown. `persistence/aof_format.py` deci
 that a file is valid here exactly if a server can parse it. A nested MULTI and an EXEC without MULTI are
 damage here, as for redis-check-aof.
 
-Where a damaged file is cut:
+An item is a command or an annotation; a unit is a single command or a whole transaction. Where a file is cut:
 
-    torn                after the last complete unit, as a server does when it loads the file
-    damage that a       after the last correct checksum line: any byte from there on may be wrong
-    checksum covers
-    other damage        after the last complete unit before the damage
+    torn (incomplete last write)   after the last complete unit, as a server does when it loads the file
+    damage under a checksum        after the last correct checksum line: any byte from there on may be wrong
+    other damage                   after the last complete unit before the damage
 
 Invariants: `keep_bytes` never ends inside an item, a unit or a #QUORUM batch. Bytes that a checksum proves
 wrong are not kept.
@@ -68,7 +67,7 @@ class Fault:
     kind: str
     reason: str
     offset: int
-    doing: str
+    doing: str  # what was being read, as text
     keep_bytes: int
     keep_commands: int
     lost_commands: int
@@ -214,7 +213,7 @@ class AofScan:
             self.complete_end = int(self.scanner.complete_end)
             self.complete_commands = self.findings.commands
 
-    # -- what is wrong ------------------------------------------------------------------------------------
+    # -- faults -------------------------------------------------------------------------------------------
 
     def damage(self, error: CorruptError) -> Fault:
         findings = self.findings

@@ -46,7 +46,10 @@ def quorum_state_file(path: str) -> str:
 
 
 def retire_state_file(name: str, backup: bool) -> None:
-    """Make the member a new one. Under its old ID it would vote as if it still had what it acknowledged."""
+    """Remove or rename a quorum member's state file, so that it rejoins as a new member.
+
+    Under its old ID it would vote as if it still had the writes that it acknowledged.
+    """
     if backup:
         os.rename(name, free_name(name))
     else:
@@ -56,7 +59,7 @@ def retire_state_file(name: str, backup: bool) -> None:
 
 @contextmanager
 def servers_excluded(path: str) -> Iterator[None]:
-    """Hold the lock that a Gossamer server takes on the AOF with this file. Raises CheckError if one has it."""
+    """Keep Gossamer servers from using this file's AOF, by holding its lock. Raises CheckError if one has it."""
     locks = set()
     for spelling in (os.path.abspath(path), os.path.realpath(path)):  # the directory may be a link
         directory, name = os.path.split(spelling)
@@ -82,7 +85,7 @@ def cut_file(request: CutRequest, state_file: str = "") -> str:
     refuse_change(request)
     check_change(f"truncate {request.path} to {request.keep_bytes} bytes")
     kept = copy_beside(request.path) if request.backup else ""
-    if state_file:  # first: a crash in between must not leave the old identity with the shorter log
+    if state_file:  # before truncating: a crash must not leave the old ID with the shorter log
         retire_state_file(state_file, request.backup)
     with open(request.path, "r+b", buffering=0) as file:
         refuse_change(request)

@@ -409,7 +409,10 @@ def state_file_to_retire(
     options: CheckAofOptions,
     print_line: Callable[[str], None],
 ) -> str:
-    """The state file of a quorum member, if the cut may remove acknowledged writes. A torn end has none."""
+    """The quorum state file to remove if the cut may drop acknowledged writes; else empty.
+
+    A torn end contains no acknowledged writes.
+    """
     name = quorum_state_file(member.path)
     if not request.careful and options.until_s < 0:
         return ""

@@ -27,7 +27,7 @@ NUMBER_DIGITS: Final = 18
 
 
 class CheckError(Exception):
-    """The check, or what else was requested, cannot be done; the text is for the user."""
+    """A check, repair or salvage cannot be done; the message is for the user."""
 
 
 def open_file(path: str) -> tuple[BinaryIO, int]:
@@ -44,7 +44,7 @@ def open_file(path: str) -> tuple[BinaryIO, int]:
 
 
 def time_text(seconds: int) -> str:
-    """A readable time; empty if there is no such time."""
+    """A Unix time as UTC text; "no time" if it is out of range."""
     try:
         return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
     except (OverflowError, ValueError, OSError):

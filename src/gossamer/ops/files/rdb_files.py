@@ -59,7 +59,7 @@ TARGETS: Final = {
     "valkey-9.2": 81,
 }
 KEPT_AUX: Final = ("redis-ver", "valkey-ver", "redis-bits", "ctime")
-BOOKKEEPING: Final = "streams without"  # losses of counters and times, which leave entries and groups intact
+BOOKKEEPING: Final = "streams without"  # prefix of the losses that affect only a stream's counters and times
 # Scripts rely on convert and merge to list these losses and succeed.
 DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE, LOST_PROTECTION)
 ANY_LOSS: Final = ("",)
@@ -185,7 +185,7 @@ def known_version(sources: Sequence[Source], target: str) -> int:
 
 
 def form_like(source: Source) -> int:
-    """The form of back-lengths of the server that wrote a snapshot."""
+    """The listpack back-length form (datatypes/back_lengths.py) of the server that wrote a snapshot."""
     with source.open() as stream:
         try:
             reader = EntryReader(stream.read, False, Discarding())
@@ -196,7 +196,7 @@ def form_like(source: Source) -> int:
 
 
 def known_form(sources: Sequence[Source], target: str) -> int:
-    """The form of back-lengths of the server that the user named, or else that of all sources."""
+    """The back-length form of the server that the user named, or else the one that all sources share."""
     if target:
         product, _, release = target.partition("-")
         return int(form_of_release(product == "valkey", release.encode()))

@@ -1,7 +1,7 @@
 """Reads a snapshot from any source in one pass, for all tools that examine keys.
 
-Owns the head of the file, the progress, and the error text for damage. Must not know what is done with the
-keys.
+Owns the records before the keys (`Head`), the progress, and the error text for damage. Must not know what is
+done with the keys.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KeyFilter, KeyStatsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes, RawValueHandler, Reader, Visitor
 
-SERVERS: Final = ("auto", "redis", "valkey")  # whose memory sizes to report; auto: the writer's
+# Whose memory layout to estimate; auto: that of the server that wrote the file.
+SERVERS: Final = ("auto", "redis", "valkey")
 
 
 class ToolError(Exception):

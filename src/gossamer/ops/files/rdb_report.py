@@ -70,7 +70,7 @@ class Report:
         self.classes = character_classes(separators)
         self.sources: list[str] = []
         self.total: Row = [0, 0, 0, 0]
-        self.unseen_bytes = 0
+        self.unseen_bytes = 0  # memory that MEMORY USAGE does not count; see rdb/memory.py
         self.tables: dict[Any, Row] = {}  # by snapshot and database, since each has its own hash table
         self.rows: dict[str, dict[Any, Row]] = {name: {} for name in SECTIONS}
         self.largest: list[Large] = []

@@ -1,4 +1,4 @@
-"""Summarises snapshots on all cores: a process for each file; several for a large one, which share its keys.
+"""Summarises snapshots in parallel: one process per file, or several for a large file, each with some of its keys.
 
 Owns the division of the work. Must not know what the totals are for. Sources that are not local files are
 read in this process, one after the other: a live system should not get requests from all cores at once.

@@ -42,7 +42,7 @@ Write = Callable[[bytes], object]
 
 
 def backslashed(data: bytes) -> bytes:
-    """Write everything except plain characters as \\xNN."""
+    """Escape every byte outside printable ASCII as \\xNN."""
     return NOT_PLAIN.sub(lambda found: b"\\x%02X" % found[0][0], data)
 
 
@@ -67,7 +67,7 @@ def utf8_of(data: bytes) -> str:
 
 
 def spelled_key(key: bytes, escape: str) -> bytes:
-    """Encode a key. A key of plain characters stays as it is."""
+    """Encode a key. A key of printable ASCII stays as it is."""
     return spelled(key, escape) if NOT_PLAIN.search(key) else key
 
 

@@ -95,7 +95,7 @@ class Output:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        """After an error, an earlier file of that name stays as it was."""
+        """Flush and finish the output. After an error, an existing file of that name is left unchanged."""
         if self.file is None:
             self.flush()
         elif kind is not None:
@@ -154,7 +154,7 @@ def write_text(sources: Sequence[Source], request: TextRequest, output: Output, 
 
 
 def write_extras(text: ProtocolText, extras: Extras, request: TextRequest) -> None:
-    """Libraries and search indexes become commands too, unless only some keys are exported."""
+    """Write function libraries and search indexes as commands, unless only some keys are exported."""
     is_whole = request.selection == Selection()
     for line in loss_lines(text.notes):
         print_error(f"note: {line}")

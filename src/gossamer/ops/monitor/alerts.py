@@ -43,7 +43,7 @@ class Alert:
 
 @dataclass
 class Cut:
-    """A replica has lost its link to the primary."""
+    """When, and at which offset, a replica lost its link to the primary."""
 
     since: float
     offset: float  # where the replica was in the replication stream

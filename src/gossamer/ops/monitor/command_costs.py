@@ -23,7 +23,7 @@ class CommandCost:
 
 
 def costliest(servers: Iterable[tuple[NodeSample, NodeSample, float]]) -> list[CommandCost]:
-    """`servers`: the earlier and the later sample of each, and the seconds between them."""
+    """The commands that use most time. `servers` has each server's two samples and the seconds between them."""
     costs: dict[str, CommandCost] = {}
     for before, after, passed_s in servers:
         if not any(field.startswith("cmdstat_") for field in before.fields):

@@ -1,6 +1,6 @@
 """One stream of readings, from servers or a recording, for all outputs: lines, screen, browser, Prometheus.
 
-Owns the pace, the last reading, and the history for charts. One thread makes the readings by running
+Owns the sampling interval, the last reading, and the history for charts. One thread makes the readings by running
 `readings()`; others wait for them with `after()`. Must not know the outputs.
 """
 
@@ -41,7 +41,7 @@ class Feed:
         self.latest: Reading | None = None
         self.number = 0  # the number of `latest`
         self.history: deque[Point] = deque(maxlen=HISTORY)
-        self.news = threading.Condition()
+        self.news = threading.Condition()  # notified for each new reading
         self.keys: Callable[[], KeyFindings] | None = (
             None  # returns the findings about keys, if keys are sampled
         )

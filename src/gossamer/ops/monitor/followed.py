@@ -27,7 +27,7 @@ from gossamer.ops.common.discovery import (
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, SystemSample
 
-FORGET_S: Final = 600.0  # how long a server is shown after the last server that mentioned it
+FORGET_S: Final = 600.0  # how long a server stays listed after any server last reported it
 ABSENT: Final = frozenset(("noaddr", "handshake"))
 
 

@@ -73,7 +73,8 @@ class KeySampler:
         self.numbers: dict[str, dict[tuple[str, int, int, bytes], KeyRow]] = {"size": {}, "heat": {}}
         self.findings = KeyFindings()
         self.steps = 0
-        self.slots: dict[str, list[KeyRow]] = {}  # the hottest of each primary; empty if it does not count
+        # Each primary's hottest slots; empty if it has no slot statistics.
+        self.slots: dict[str, list[KeyRow]] = {}
 
     def run(self, latest: Callable[[], Reading | None], stopped: threading.Event) -> None:
         """Scan until stopped, one step each second."""
@@ -85,7 +86,7 @@ class KeySampler:
             leave(walk)
 
     def step(self, nodes: list[NodeSample]) -> None:
-        """Examine the keys of one second."""
+        """Examine one second's quota of keys."""
         holders = [node for node in nodes if node.fields and node.role in (PRIMARY, REPLICA)]
         by_shard: dict[tuple[str, int], list[NodeSample]] = {}
         for node in holders:

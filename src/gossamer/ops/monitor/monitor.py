@@ -1,4 +1,4 @@
-"""Collects the monitor's data: asks every server of a system again and again, and follows its changes.
+"""Collects the monitor's data: polls every server of a system, and follows its changes.
 
 Owns the connections and the rounds. It sends INFO, CLUSTER INFO and, to one node only, CLUSTER NODES; never
 MONITOR. Must not know who uses the samples, nor what their numbers mean.
@@ -88,7 +88,7 @@ class MonitorLink:
             self.fail(str(error), now)
 
     def needs_connection(self) -> bool:
-        """A connection with an old token is replaced before the server closes it."""
+        """Whether there is no connection, or its token is outdated and the server will soon close it."""
         if self.connection is None:
             return True
         password = self.connection.login[1]
@@ -132,7 +132,7 @@ class Monitor:
         self.connect = connect
         self.asks_commands = False  # also ask for calls and times of every command
         self.asks_slow_log = False
-        self.request_lock = threading.Lock()  # a round must not see half a batch of key sampling
+        self.request_lock = threading.Lock()  # keeps a poll from running inside a batch of key sampling
         self.links: dict[Address, MonitorLink] = {}
         self.pool = ThreadPoolExecutor(THREADS, "connect")
         self.searches: dict[str, Future[System]] = {}

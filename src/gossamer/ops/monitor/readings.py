@@ -27,7 +27,7 @@ class KeyRow:
 
     name: str
     kind: str
-    number: float  # bytes, uses (Redis's logarithmic count) or microseconds
+    number: float  # bytes, the LFU counter, or microseconds
     address: str
     database: int
 

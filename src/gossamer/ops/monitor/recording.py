@@ -26,7 +26,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
 
 READ_BYTES: Final = 1 << 16
-PACKED_READ_BYTES: Final = 1 << 10  # at most this many bytes are lost before the point where a run was killed
+PACKED_READ_BYTES: Final = 1 << 10  # small, because a killed run's last read of this size may be lost
 PACKED_BEGIN: Final = b"\x1f\x8b\x08"
 
 
@@ -117,7 +117,7 @@ def lines_of(file: BinaryIO, is_packed: bool) -> Iterator[bytes]:
 
 
 def unpacked(file: BinaryIO) -> Iterator[bytes]:
-    """Decompress the data of several runs in one file. After a killed run, the next one begins abruptly."""
+    """Decompress the gzip members in a file, one per run. A killed run leaves its member unterminated."""
     unpacker = None
     data = b""
     while more := file.read(PACKED_READ_BYTES):

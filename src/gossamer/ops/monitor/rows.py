@@ -1,4 +1,4 @@
-"""One server in the numbers that people compare. The monitor shows them, and its alerts use them."""
+"""The per-server statistics that the monitor shows, and that its alerts use."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ Number = float | None  # None: not known yet
 
 @dataclass
 class Row:
-    """One server, in numbers that people compare."""
+    """The statistics of one server: one row of the monitor's table."""
 
     address: str
     system: str

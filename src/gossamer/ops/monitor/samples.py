@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 PRIMARY = "primary"
 REPLICA = "replica"
 SENTINEL = "sentinel"
-OWN = "sampling_"  # before the name of a counter: the part of it that the monitor's key sampling caused
+OWN = "sampling_"  # prefix of the fields that count the monitor's own key sampling requests
 
 
 def parts_of(text: str) -> dict[str, str]:
@@ -21,7 +21,7 @@ def parts_of(text: str) -> dict[str, str]:
 
 
 def number_of(text: str) -> float:
-    """A field as a finite number. Other values could not be summed or shown."""
+    """Parse a field as a number; 0 if it is invalid or not finite, which could not be summed or shown."""
     try:
         number = float(text)
     except ValueError:

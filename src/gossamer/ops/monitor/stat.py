@@ -1,4 +1,4 @@
-"""`gossamer stat` as lines and as CSV, in the form of redis-stat; and the common start of all its outputs.
+"""The line and CSV output of `gossamer stat`, in the format of redis-stat, and the startup shared by all outputs.
 
 Owns the format of the lines. Must not know how the numbers are computed (`readings.py`), nor the other
 outputs: the caller passes in everything else that uses the feed.
@@ -58,7 +58,7 @@ class StatOptions:
     access: Access = Access()  # from the options alone, for switching to another target
     faces: list[Callable[[Feed, Monitor | None], None]] = field(
         default_factory=list
-    )  # other outputs, which start before the first sample
+    )  # functions that start other outputs, such as the web page, before the first sample
 
 
 def open_feed(options: StatOptions, stack: ExitStack) -> tuple[Feed, Monitor | None]:
@@ -199,7 +199,7 @@ class LinePrinter:
         self.print_line(self.rule * (sum(width_of(name) + 1 for name in self.names) - 1))
 
     def show_keys(self, reading: Reading) -> None:
-        """Print the biggest and the hottest key whenever another one leads."""
+        """Print the biggest and the hottest key whenever they change."""
         keys = reading.keys
         if keys is None:
             return

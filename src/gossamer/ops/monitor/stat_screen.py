@@ -215,7 +215,7 @@ class StatScreen(App[None]):
         self.monitor: Monitor | None = None
         self.reading: Reading | None = None
         self.order = 0
-        self.goes_on = threading.Event()
+        self.goes_on = threading.Event()  # cleared while the display is paused
         self.goes_on.set()
         self.shown: list[list[str]] = []
 
@@ -343,7 +343,7 @@ class StatScreen(App[None]):
                 amount = size(row.number) if what == "big" else number(row.number)
                 table.add_row(*(Text(value) for value in (what, row.name, row.kind, amount, row.address)))
 
-    # -- keys ---------------------------------------------------------------------------------------------
+    # -- key bindings -------------------------------------------------------------------------------------
 
     def action_filter(self) -> None:
         box = self.query_one("#filter", Input)

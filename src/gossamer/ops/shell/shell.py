@@ -1,4 +1,4 @@
-"""A session of `gossamer cli`: one connection, which is renewed if lost, with the behaviour of redis-cli.
+"""A session of `gossamer cli`: one connection, which is reopened if lost, with the behaviour of redis-cli.
 
 Owns: login, database and protocol of each new connection, redirections, repeats, subscriptions, and which
 texts go to standard output or to standard error. Must not know how a line is edited (`terminal.py`), nor how
@@ -48,13 +48,13 @@ class ShellOptions:
 
     target: Target = field(default_factory=lambda: Target((Address("127.0.0.1"),)))
     form: str = RAW
-    between: bytes = b"\n"
-    behind: bytes = b"\n"
+    between: bytes = b"\n"  # raw output: the delimiter between elements
+    behind: bytes = b"\n"  # raw output: the delimiter after a reply
     protocol: int = 2
     insists_on_protocol: bool = False
     repeat: int = 1  # -1: without end
     interval_s: float = 0.0
-    follows: bool = False
+    follows: bool = False  # follow cluster redirections (-c)
     fails: bool = False  # exit with status 1 after an error reply
     shows_pushes: bool = False
     connect_timeout_s: float = CONNECT_TIMEOUT_S
@@ -74,7 +74,7 @@ def print_error(text: str) -> None:
 
 
 class Shell:
-    """Sends requests and prints replies. `interactive`: lines are typed, and lost connections are renewed."""
+    """Sends requests and prints replies. `interactive`: lines are typed, and lost connections are reopened."""
 
     def __init__(self, options: ShellOptions, interactive: bool = False) -> None:
         self.options = options
@@ -86,7 +86,7 @@ class Shell:
         self.in_transaction = False
         self.database_before = 0
         self.is_asking = False
-        self.tames = sys.stdout.isatty()
+        self.tames = sys.stdout.isatty()  # escape terminal control bytes in replies
 
     # -- the connection -------------------------------------------------------------------------------------
 
@@ -135,6 +135,7 @@ class Shell:
             self.prepare_by("HELLO 3 failed" if self.options.insists_on_protocol else "", "HELLO", "3")
 
     def prepare_by(self, complaint: str, *words: str) -> bool:
+        """Send a setup command, and return whether it succeeded. An error is printed if `complaint` is not empty."""
         assert self.connection is not None
         try:
             self.connection.send(words)
@@ -287,7 +288,7 @@ class Shell:
             self.write(b"\n")
 
     def ask_whether_read(self, connection: Connection, name: bytes) -> None:
-        """Let the guard pass a command that the server flags as read-only, such as JSON.GET."""
+        """Ask COMMAND INFO whether a command, such as JSON.GET, is read-only; if so, allow it on this connection."""
         entries = self.ask("COMMAND", "INFO", name).items
         entry = entries[0].items if entries and isinstance(entries[0], KindReply) else []
         flags = entry[2].items if len(entry) > 2 and isinstance(entry[2], KindReply) else []

@@ -24,7 +24,7 @@ from gossamer.ops.shell.command_help import typed_words
 
 SECRETS: Final = ("auth", "requirepass", "masterauth", "acl setuser", "hello", "migrate", "key-file-pass")
 
-Look = Callable[[bytes, bytes], list[bytes]]
+Look = Callable[[bytes, bytes], list[bytes]]  # (prefix, hash key or b"") -> the matching keys or fields
 
 
 class CommandCompleter(Completer):

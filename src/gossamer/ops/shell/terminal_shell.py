@@ -1,6 +1,6 @@
 """A session of `gossamer cli` at a terminal: pages long output, explains values, asks before deleting data.
 
-Owns what a person gets in addition to the replies, and the first prompt. `terminal.py` edits the lines. This
+Owns these interactive features, and the first prompt. `terminal.py` edits the lines. This
 module imports only what the first prompt needs.
 """
 
@@ -34,7 +34,7 @@ class TerminalShell(Shell):
 
     def __init__(self, options: ShellOptions) -> None:
         super().__init__(options, True)
-        self.looker: Connection | None = None
+        self.looker: Connection | None = None  # a separate connection for completion
 
     def write(self, data: bytes) -> None:
         lines = os.get_terminal_size(sys.stdout.fileno()).lines or SCREEN_LINES
@@ -71,7 +71,7 @@ class TerminalShell(Shell):
             self.write("".join(f"  {printable(line)}\n" for line in text.split("\n")).encode())
 
     def look(self, begin: bytes, key: bytes) -> list[bytes]:
-        """Find keys, or fields of a hash, by their beginning: on a separate connection, within a moment."""
+        """Find keys, or fields of the hash `key`, by prefix. Uses a separate connection with a short timeout."""
         pattern = (
             b"".join(b"\\" + bytes([c]) if c in b"*?[]\\^" else bytes([c]) for c in begin.strip(b"\"'"))
             + b"*"
