@@ -26,7 +26,7 @@ class Clock:
         return self.now_us()
 
     def monotonic_us(self) -> i64:
-        """For leases: unaffected by any wall clock adjustment, however small. Its origin is arbitrary."""
+        """The time for leases, unaffected by even the smallest wall clock adjustment. Its origin is arbitrary."""
         return self.now_us()
 
     def unix_us(self) -> i64:

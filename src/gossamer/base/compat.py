@@ -1,6 +1,6 @@
 """The releases that Gossamer emulates (the directive `compat`), and one table of how they differ.
 
-A row is a behaviour and a column is a release. Code asks for the behaviour (`compat.hscan_novalues`) and never
+A row is a behaviour and a column is a release. Code tests the behaviour (`compat.hscan_novalues`) and never
 compares versions: Redis and Valkey forked after 7.2, so their releases have no common order. `since_72` stands for the
 many small differences of Redis 7.0 from all later releases, and `is_valkey` only chooses the product's name.
 

@@ -41,7 +41,7 @@ class Copy:
         self.offset: i64 = offset
         self.previous_id: str = previous_id
         self.previous_offset: i64 = previous_offset
-        self.ancestors: dict[str, i64] = {}  # earlier histories, oldest first, and its last offset in each
+        self.ancestors: dict[str, i64] = {}  # earlier replication ID -> last shared offset; oldest first
         self.restarts: list[str] = []  # the ancestors that ended in a restart rather than a failover
         self.rivals: list[str] = []  # histories that were found to conflict with this one
         self.began_empty: bool = False  # it has no history but its own and `ancestors`
@@ -79,6 +79,7 @@ class Copy:
 
 
 def relation(candidate: Copy, existing: Copy) -> i64:
+    """How the candidate's history relates to the existing copy's: CONTINUES, BEHIND, DIVERGED or UNRELATED."""
     if candidate.end_in(existing.replication_id) >= existing.offset:
         return CONTINUES
     if existing.end_in(candidate.replication_id) >= candidate.offset:

@@ -115,7 +115,7 @@ def _nearest_quotient(digits: i64, places: i64) -> float:
 
 
 def eight_digits(value: i64) -> i64:
-    """One decimal digit in each byte, the last one in the highest.
+    """The eight decimal digits of `value`, one per byte, with the last digit in the highest byte.
 
     The digits are split in half three times, all parts in parallel. Each division is a multiplication and a shift.
     """

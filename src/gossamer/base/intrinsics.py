@@ -1,7 +1,7 @@
 """Operations on memory and sockets that compiled Python cannot express.
 
 The body of each function here is its definition, and is what runs in interpreted mode. In compiled modules the build
-replaces each call by the function of the same name in intrinsics.h. None of them knows a format or makes a decision.
+replaces each call by the function of the same name in intrinsics.h. None contains format or policy logic.
 
 Rules for callers: pass arguments by position, and never let one modify a container that an earlier argument was
 read from (compiled code borrows arguments, so that reading `items[i]` writes no reference count). Every range must

@@ -8,7 +8,7 @@ from gossamer.base.errors import MissingExtra
 
 @final
 class Lazy:
-    """The object at `path`, which is `file:name` within `package`. `extra` installs the libraries it needs."""
+    """The object at `path`, which is `file:name` within `package`. `extra` is the pip extra that it needs."""
 
     def __init__(self, path: str, package: str = "gossamer.modules") -> None:
         self.path: str = path
@@ -18,7 +18,7 @@ class Lazy:
         self.missing: str = ""  # the missing library; retrying the import for every key would be too slow
 
     def get(self) -> Any:
-        """Raises MissingExtra."""
+        """Import the object if necessary and return it; raises MissingExtra."""
         if self.loaded is None and not self.missing:
             file, _, name = self.path.partition(":")
             try:

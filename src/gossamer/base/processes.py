@@ -33,7 +33,7 @@ class Processes:
         raise NotImplementedError
 
     def exit_status(self, process_id: i64) -> i64 | None:
-        """None while the child runs; then its status, or minus its fatal signal; CANCELLED_STATUS for SIGUSR1."""
+        """The child's exit status or negated fatal signal (CANCELLED_STATUS for SIGUSR1); None while it runs."""
         raise NotImplementedError
 
     def record_written(self, keys: i64) -> None:

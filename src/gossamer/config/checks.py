@@ -74,7 +74,11 @@ def check_ipv6(word: bytes, compat: Compat) -> None:
 
 
 def check_title_template(word: bytes, compat: Compat) -> None:
-    """Known variables only, braces closed ({{ is a brace), and not empty when optional ones are."""
+    """Validate proc-title-template.
+
+    It may use only known variables, must close its braces ({{ is a literal brace), and must give a non-empty title even
+    if the optional variables are empty.
+    """
     empty = (b"title", b"server-mode", b"unixsocket", b"config-file")
     full = (b"listen-addr", b"port", b"tls-port")
     refused = ConfigError("template format is invalid or contains unknown variables")

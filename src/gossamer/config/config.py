@@ -1,8 +1,8 @@
 """One server's configuration: the value of every directive, changes to them, and change listeners.
 
 Owns: the values, CONFIG GET and CONFIG SET as plain calls, the listeners, and the fields of Settings and Limits,
-which mirror the directives. Directives and their kinds are in directives.py and kinds.py, files in file.py. Must
-not know: sockets, the engine; the file system only through a ConfigBackend.
+which mirror the directives. Directives and their kinds are in directives.py and kinds.py, files in file.py. Must not
+know sockets or the engine, and reaches the file system only through a ConfigBackend.
 
 Invariants: every directive of the emulated release always has a value of its kind; a SET that fails, in parsing or
 in a listener, leaves every value unchanged.
@@ -54,7 +54,7 @@ class ConfigBackend:
         return b"/"
 
     def change_directory(self, path: bytes) -> None:
-        """Raises OSError."""
+        """Change the working directory; raises OSError."""
 
     def read_file(self, path: bytes) -> bytes:
         """The whole content; raises OSError."""
@@ -72,7 +72,7 @@ class ConfigBackend:
         return [pattern]
 
     def check_log_file(self, path: bytes) -> None:
-        """Raises OSError unless the file can be appended to."""
+        """Raise OSError unless the file can be opened for appending."""
 
     def replace_file(self, path: bytes, content: bytes) -> None:
         """Replace the content durably: a crash leaves the old or the new content. Raises OSError."""
@@ -338,6 +338,7 @@ class Config:
                 self.store(directive, value)
 
     def keep(self, directive: Directive, value: object) -> None:
+        """Store a value, and mirror it in Settings and Limits."""
         self.values[directive.name] = value
         self.write_setting(directive, value)
         self.write_limit(directive)

@@ -138,7 +138,7 @@ def also(directive: Directive, alias: str) -> Directive:
 
 
 def only(directive: Directive, versions: str) -> Directive:
-    """Restrict the directive to some releases, given as marks of base/compat.py."""
+    """Restrict the directive to some releases, given as a condition for Compat.has()."""
     directive.only = versions
     return directive
 

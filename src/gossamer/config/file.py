@@ -143,7 +143,7 @@ def start(
     try:
         Loader(config).load(text)
         defaults = backend.directory_defaults(config) if sentinel_lines is None else b""
-        if defaults:  # known only once `dir` is: reload everything on top of them
+        if defaults:  # these depend on `dir`, so load the text again on top of them
             backend.change_directory(began_in)
             config = Config(find_compat(text, find_compat(defaults, compat)), backend)
             config.config_file = path

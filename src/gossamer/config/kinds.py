@@ -79,7 +79,7 @@ def parse_integer(text: bytes) -> int:
 
 
 class Directive:
-    """One directive. `only` lists the releases that know it, as marks of base/compat.py ("" is all).
+    """One directive. `only` selects the releases that know it, as a condition for Compat.has() ("": all).
 
     `limit` names the field of Limits that mirrors the value. `valkey_default` is set if Valkey's default differs.
     """
@@ -172,7 +172,7 @@ class PowerOfTwo(Number):
 
 
 class RdbVersion(Number):
-    """A version that Gossamer can write."""
+    """An RDB version that Gossamer can write."""
 
     def bounded(self, value: int) -> int:
         if value != self.high and not self.low <= value <= VERSION_LAST:
@@ -295,7 +295,7 @@ class Choice(Directive):
 
 
 class Switches(Choice):
-    """Parts of a feature that can be enabled one by one; the setting says whether any is."""
+    """A feature whose parts can be enabled separately; its attribute in Settings is true if any part is enabled."""
 
     def setting(self, value: object) -> object:
         return bool(value)
@@ -340,7 +340,7 @@ class Directory(Text):
 
 
 class SavePoints(Directive):
-    """Pairs of seconds and changes."""
+    """save: the value is a tuple of (seconds, changes) pairs."""
 
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         if not words or words == [b""]:
@@ -444,7 +444,7 @@ class Addresses(Directive):
 
 
 class OomScoreValues(Directive):
-    """oom-score-adj-values: of the primary, of a replica, of a background child."""
+    """oom-score-adj-values: three scores, for a primary, a replica and a background child."""
 
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         if len(words) != 3:

@@ -36,7 +36,7 @@ CLIENT_CAPA_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIR
 CLIENT_ASKING: Final = 1 << 9  # ASKING applies to its next command
 CLIENT_NO_DATA_ACCESS: Final = (
     1 << 17
-)  # durability quorum: it has not accessed data yet, so its replies need not wait
+)  # `durability quorum`: the client has not accessed data yet, so its replies need not wait for a commit
 
 REPLY_ON: Final = 0
 REPLY_OFF: Final = 1
@@ -55,7 +55,7 @@ class ClientTransport:
         """Send the contents of the client's reply buffer."""
 
     def send_released(self, pieces: list[bytes]) -> None:
-        """Send output that was held until its commit."""
+        """Send output that reply_hold.py held back until a quorum committed the writes before it."""
 
     def gathered_bytes(self) -> i64:
         """Reply bytes moved out of the writer and waiting for the next flush."""
@@ -135,7 +135,7 @@ class LoopState:
         self.resumed: list[Client] = []  # unblocked clients whose buffered requests have yet to run
 
     def begin(self) -> None:
-        """Read the clock."""
+        """Refresh the cached time at the start of an iteration."""
         self.now_us = self.clock.wake_us()
 
     def unix_us(self) -> i64:
@@ -160,7 +160,7 @@ class LoopState:
         self.depth += 1
 
     def leave_unit(self, begun_us: i64) -> i64:
-        """Leave the command entered with enter_unit(); returns the elapsed microseconds."""
+        """End the command that enter_unit() began; returns the elapsed microseconds."""
         self.depth -= 1
         return self.now_us - begun_us
 
@@ -210,7 +210,7 @@ class Client(Session):
         self.is_replica: bool = False  # it has requested the replication stream
         self.last_offset: i64 = 0  # replication offset after its last write
         self.uncommitted_bytes: i64 = 0  # output held back by reply_hold.py
-        self.quorum_member: bytes = b""  # set if this is a member's control connection
+        self.quorum_member: bytes = b""  # set if this is the control connection of a quorum member
         self.is_import_source: bool = False
         self.read_events: i64 = 0
         self.monitor: bool = False
@@ -353,7 +353,7 @@ class Client(Session):
                 self.set_reply_mode(REPLY_ON)
 
     def drop(self) -> None:
-        """Discard its replies and run no further request; the next flush closes it. Safe inside any command."""
+        """Discard the client's replies and further requests; the next flush closes it. Safe inside any command."""
         self.is_dropped = True
         self.reply.start_discarding()
         self.close_after_reply = True

@@ -89,7 +89,7 @@ HTTP_WORDS: Final = frozenset((b"post", b"host:"))
 
 @final
 class Caller(Client):
-    """A client with a reference to its engine, as the engine's own commands need it."""
+    """A client with a reference to its engine, which the engine's own commands (CLIENT, CONFIG, INFO ...) need."""
 
     def __init__(self, engine: Engine, client_id: i64) -> None:
         reply = ReplyWriter(engine.limits.compat)
@@ -121,7 +121,7 @@ class Engine:
         self.keyspace.modules.keyspace = self.keyspace
         self.module_versions: dict[bytes, int] = {}  # built-in module name -> version
         self.own_expiring: OwnExpiringKeys = OwnExpiringKeys(self.keyspace, clock)
-        self.memory_checked: i64 = -1  # see is_only_memory_limited()
+        self.memory_checked: i64 = -1  # now_ms + dirty at the last successful memory check of a read
         self.is_replica: bool = False
         self.mode: bytes = b"standalone"  # or sentinel or cluster, for HELLO and INFO
         self.commands: CommandTable = CommandTable()
@@ -245,7 +245,7 @@ class Engine:
         self.own_expiring.forget()
 
     def update_expiry(self) -> None:
-        """Only a primary that is not in import mode deletes expired keys."""
+        """Recompute whether this server deletes expired keys: only a primary that is not in import mode does."""
         state = self.state
         if state.importing:
             state.hides_expired = True
@@ -434,7 +434,10 @@ class Engine:
             self.blocking.serve_ready()
 
     def is_only_memory_limited(self, client: Client, command: Command) -> bool:
-        """Fast path for caches: `maxmemory` is the only server flag set, and eviction brings memory under the limit."""
+        """Whether admission can be skipped (the fast path for caches).
+
+        It can if `maxmemory` is the only server flag set, and eviction brings memory under the limit.
+        """
         if (
             self.server_flags.bits != SERVER_MAXMEMORY
             or client.brings_own_data
@@ -505,7 +508,7 @@ class Engine:
         self.reject(client, command, message)
 
     def reject(self, client: Client, command: Command | None, message: bytes) -> None:
-        """Reply with an error, also for an unknown command. Inside MULTI, this makes EXEC fail."""
+        """Reply with an error; `command` may be None. Inside MULTI, this makes EXEC fail."""
         if client.queued is not None:
             client.queue_broken = True
             client.free_queued_commands()

@@ -133,7 +133,7 @@ class DurabilityBackend:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClusterRouting:
-    """Errors are complete replies without the leading '-'."""
+    """The engine's interface to cluster mode. Errors are complete replies without the leading '-'."""
 
     def refusal(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """The redirection or error for a request; None if it may run here.
@@ -147,8 +147,10 @@ class ClusterRouting:
         return None
 
     def refusal_of_woken(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """Like refusal_of_blocked(), after one of its keys changed: the key may have been migrated ahead of its
-        slot."""
+        """Like refusal_of_blocked(), after one of the client's keys changed.
+
+        The key may have been migrated already, although its slot is still here.
+        """
         return None
 
     def run_imported(self, client: Client, argv: list[bytes]) -> None:
@@ -171,7 +173,7 @@ class ClusterRouting:
         return []
 
     def has_lease(self) -> bool:
-        """Whether no other node can have been elected in this shard yet."""
+        """Whether this primary's lease is still valid, so that no other node of the shard can have been elected."""
         return True
 
     def on_transfer_failed(self, keys: list[bytes]) -> None:
@@ -264,7 +266,7 @@ NO_REPLICATION: Final = b"ERR this server has no replication"
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ReplicationBackend:
-    """Offsets are positions in the replication stream."""
+    """The engine's interface to the replicas. Offsets are positions in the replication stream."""
 
     def offset(self) -> i64:
         """The current end of the replication stream."""
@@ -277,7 +279,7 @@ class ReplicationBackend:
     def count_slot_aware_replicas(self, version: i64) -> i64:
         """The number of up-to-date replicas, or -1 if any replica cannot apply slot migration commands from the stream.
 
-        Valkey can from `version` on; Redis rejects them and logs an error.
+        Valkey replicas can apply them from release `version` on; Redis rejects them and logs an error.
         """
         return -1
 
@@ -300,7 +302,7 @@ class ReplicationBackend:
         """All databases were flushed, so a snapshot in progress for replicas is obsolete."""
 
     def forget(self, client: Client) -> None:
-        """A replica has disconnected."""
+        """Forget a disconnected client, if it is a replica."""
 
 
 class RoleBackend:
@@ -323,7 +325,7 @@ class RoleBackend:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class SnapshotBackend:
-    """Implemented by persistence; the default makes no snapshots. Times are Unix seconds."""
+    """The RDB snapshot interface, implemented by persistence; the default saves nothing. Times are Unix seconds."""
 
     def __init__(self) -> None:
         self.last_save_s: i64 = 0  # last successful save, or server start
@@ -349,14 +351,17 @@ class SnapshotBackend:
     def start_background(self, may_wait: bool, may_run_now: bool = True) -> bool:
         """Start a background save; raises CommandError if that is impossible.
 
-        Returns False if it was scheduled instead: with `may_wait`, until another child exits; without
-        `may_run_now`, until the end of the transaction, which the snapshot would otherwise capture in part.
+        Returns False if it was scheduled instead. With `may_wait`, it may be deferred until another child exits.
+        Without `may_run_now`, it is deferred until the current transaction ends, to avoid saving half of it.
         """
         return False
 
 
 def no_rewrite(may_run_now: bool) -> bool:
-    """Start an AOF rewrite; False if it was scheduled instead. Raises CommandError if that is impossible."""
+    """The default `Backends.request_rewrite`, which always raises CommandError.
+
+    A real implementation starts an AOF rewrite, and returns False if it was scheduled instead.
+    """
     raise CommandError(b"ERR this server has no append only file")
 
 
@@ -370,7 +375,7 @@ def no_rewrite(may_run_now: bool) -> bool:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class DebuggerBackend:
-    """One session at a time."""
+    """Gives the Lua debugger exclusive use of a client's connection, for one session at a time."""
 
     def refusal(self, client: Client) -> bytes | None:
         """Why this client cannot debug, or None."""

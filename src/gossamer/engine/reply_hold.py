@@ -22,7 +22,7 @@ from gossamer.engine.dispatch.effects import Effects
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.scripts.run import RUNNING_SCRIPTS
 
-# Neither reads nor writes, but resharding relies on their replies.
+# These commands are not flagged as reads or writes, but resharding relies on their replies.
 SLOT_COMMANDS: Final = frozenset(
     (
         b"cluster|setslot",
@@ -33,7 +33,7 @@ SLOT_COMMANDS: Final = frozenset(
         b"cluster|migration",
     )
 )
-# What these clients receive later can reveal writes.
+# After these commands, what the client receives later can reveal writes.
 LISTENING_COMMANDS: Final = frozenset(
     (
         b"subscribe",
@@ -56,7 +56,7 @@ def accesses_data(command: Command) -> bool:
 
 @final
 class HeldOutput:
-    """Bytes for one client, and what they depend on."""
+    """Output held for one client, with the replication offset and the time at which it was produced."""
 
     def __init__(self, client: Client, pieces: list[bytes], offset: i64, time_us: i64) -> None:
         self.client: Client = client
@@ -74,18 +74,19 @@ class ReplyHold:
         self.backends: Backends = backends
         self.effects: Effects = effects
         self.is_on: bool = False  # `durability quorum` is set
-        self.has_group: bool = False
-        self.is_serving: bool = False
+        self.has_group: bool = False  # this server belongs to a quorum group
+        self.is_serving: bool = False  # this server is the group's leader and serves clients
         self.suspends_expiry: bool = False
         self.refusal: bytes | None = (
             None  # under SERVER_NO_QUORUM: the error for data commands; None: they wait
         )
         self.fails_ping: bool = False
-        self.committed: i64 = 0
+        self.committed: i64 = 0  # the replication offset that a majority has
         self.lease_until_us: i64 = 0
         self.queue: deque[HeldOutput] = deque()
 
     def classify(self, client: Client, command: Command) -> None:
+        """Clear CLIENT_NO_DATA_ACCESS if the command accesses data or subscribes to changes."""
         if accesses_data(command) or command.full_name in LISTENING_COMMANDS:
             client.set_flag(CLIENT_NO_DATA_ACCESS, False)
 
@@ -118,6 +119,7 @@ class ReplyHold:
         )
 
     def release(self, committed: i64, lease_until_us: i64) -> None:
+        """Record the committed offset and the end of the lease, and send the held output that both cover."""
         self.committed = committed
         self.lease_until_us = lease_until_us
         queue = self.queue

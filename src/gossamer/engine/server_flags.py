@@ -46,7 +46,7 @@ class ServerFlags:
             self.bits &= ~flag
 
     def refusing(self, flags: i64) -> i64:
-        """The set flags that reject a request or script command with the given command flags.
+        """Those of the active server flags that reject a request or script command with the given command flags.
 
         Memory is not included: only an eviction attempt shows whether there is enough.
         """

@@ -129,7 +129,7 @@ class Database:
         return True
 
     def handle_expired(self, key: bytes) -> bool:
-        """The entry at the cursor has expired: remove it, hide it, or treat it as live."""
+        """The entry at the cursor has expired: remove it, hide it, or treat it as live (and return True)."""
         state = self.state
         if (state.removes_expired() or state.removes_for_write()) and not self.is_hidden(key):
             self.expire_found(key)
@@ -321,7 +321,7 @@ class Database:
         return self.table.found_payload()
 
     def lookup_list(self, key: bytes, for_write: bool) -> List | None:
-        """The list at key; raises WRONGTYPE. The same holds for the three below."""
+        """The list at key, or None; raises WRONGTYPE. lookup_hash(), lookup_set() and lookup_zset() are alike."""
         value = self.lookup_write(key) if for_write else self.lookup_read(key)
         if value is None or isinstance(value, List):
             return value
@@ -731,7 +731,7 @@ class Database:
             table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
     def encoded(self, value: Value) -> tuple[i64, bytes]:
-        """Like encode_packed(), but module values, which are slow to unpack, stay objects while there are few."""
+        """Like encode_packed(), but the first FEW_MODULE_VALUES module values stay objects: unpacking is slow."""
         if isinstance(value, ModuleValue):
             if value.data_type.state_class.path:
                 self.state.listener.on_state_needed(value.data_type.state_class)
@@ -740,8 +740,10 @@ class Database:
         return encode_packed(value)
 
     def stored_form(self, value: Value) -> Value:
-        """The value to store: a stream is packed, except that the first few busy ones stay objects, which are
-        faster."""
+        """The form in which to store a value.
+
+        Streams are packed, except that up to FEW_STREAMS busy ones stay objects, which are faster.
+        """
         if not isinstance(value, Stream):
             return value
         if self.held_streams < FEW_STREAMS:
@@ -1069,7 +1071,7 @@ class Database:
         return keys
 
     def live_keys(self, slot: i64 = -1) -> list[bytes]:
-        """Every key that has not expired. In cluster mode, given a slot: those in the table that holds that slot."""
+        """Every key that has not expired. In cluster mode, `slot` limits the search to the table holding that slot."""
         by_slot = self.by_slot
         keys: list[bytes] = []
         shows_all: bool = not (self.state.expires_now or self.state.hides_expired)
@@ -1093,7 +1095,7 @@ class Database:
         return self.table.found_key()
 
     def enter_random(self) -> None:
-        """Enter a random table, weighted by its key count. The database must not be empty."""
+        """Make a random table current, weighted by its key count. The database must not be empty."""
         by_slot = self.by_slot
         if by_slot is None:
             return
@@ -1115,7 +1117,7 @@ LOOKUP_BUCKETS: Final = 64  # buckets checked for expired fields when a command 
 
 @final
 class FieldExpiry:
-    """Part of one Database."""
+    """Removes or hides the expired hash fields of one Database."""
 
     def __init__(self, database: Database) -> None:
         self.database: Database = database
@@ -1185,7 +1187,7 @@ class FieldExpiry:
         state.listener.on_modified(key, database.index)
 
     def expire_at(self, key: bytes, buckets: i64) -> None:
-        """expire_fields() for a key that is scheduled for a check in `hashes`."""
+        """expire_fields() for a key that is scheduled for a check in `timed_hashes`."""
         there: bool = self.database.locate(key)
         assert there, "what is scheduled is stored"
         held = self.database.found_value(key)

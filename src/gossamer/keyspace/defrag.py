@@ -1,9 +1,9 @@
 """Defragmentation: moves stored bytes out of sparsely used regions of the heap, whose pages can then be returned.
 
 A pass walks the data twice. The first walk measures how much of each region is in use, and the emptiest regions
-become sources. The second replaces each block in a source with a copy. The allocator chooses the copy's address, so
-a copy that lands in a source is kept to plug that hole, as are the originals, and all are freed at the end. Until
-then a pass increases resident memory in proportion to its sources.
+become sources. The second replaces each block in a source with a copy. The allocator chooses the copy's address, so a
+copy may land in a source. Such copies and the replaced originals stay allocated, so that their space is not reused, and
+are freed at the end. Until then a pass increases resident memory in proportion to its sources.
 
 Commands run between the steps. They may cause a pass to miss blocks or visit them twice, which is harmless: a step
 only replaces bytes with an equal copy.
@@ -26,7 +26,7 @@ REGION_BYTES: Final = 1 << REGION_SHIFT
 REGIONS_MIN: Final = 1 << 14
 GRADE_SHIFT: Final = 7  # regions are compared in steps of 128 bytes in use
 SOURCE_GRADE_MAX: Final = (REGION_BYTES >> GRADE_SHIFT) * 7 // 8
-FRESH_BYTES: Final = 1 << 20  # may be moved even without free holes
+FRESH_BYTES: Final = 1 << 20  # this much may be moved even if other regions have no holes
 BLOCKS_PER_STEP: Final = 256
 LOOK_AHEAD: Final = 8
 FROM_THE_END: Final = i64(1 << 60)
@@ -38,7 +38,7 @@ MOVING: Final = 2
 
 @final
 class Defragmenter:
-    """start(), then step() until it returns False."""
+    """Runs defragmentation passes: call start(), then step() until it returns False."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace: Keyspace = keyspace
@@ -141,7 +141,7 @@ class Defragmenter:
         return address >> REGION_SHIFT & (len(self.in_use) - 1)
 
     def count(self, address: i64, size: i64) -> None:
-        """A block that spans two regions counts in full in both: emptying either means moving all of it."""
+        """Add a block to its region's usage. A block that spans two regions counts in full in both."""
         first = self.region_of(address)
         last = self.region_of(address + size)
         self.in_use[first] += size
@@ -149,7 +149,7 @@ class Defragmenter:
             self.in_use[last] += size
 
     def choose_sources(self) -> None:
-        """Choose the emptiest regions, as many as comfortably fit into the others' holes."""
+        """Choose the emptiest regions as sources, as long as their blocks fill at most 2/3 of the others' holes."""
         regions = vec[i64]([0] * (SOURCE_GRADE_MAX + 1))
         holes: i64 = 0
         for used in self.in_use:

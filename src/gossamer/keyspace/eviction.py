@@ -38,7 +38,7 @@ _TENACITY_STEP: Final = 1.15
 @final
 @mypyc_attr(acyclic=True)
 class Candidate:
-    """A key that may be evicted; the one with the highest score goes first."""
+    """A key that may be evicted; the highest score is evicted first."""
 
     def __init__(self, score: i64, key: bytes, db_index: i64) -> None:
         self.score: i64 = score

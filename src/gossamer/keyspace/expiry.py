@@ -91,7 +91,7 @@ class ExpireCycle:
             remaining -= 1
 
     def rescan_skipped(self) -> None:
-        """An import may have finished: reschedule the skipped keys, because a table reports each key only once."""
+        """Reschedule the keys skipped during a slot import, because a sweep reports each key only once."""
         self.skipped_slots = self.keyspace.state.hidden_slots
         for index, key in self.skipped_keys:
             database = self.keyspace.databases[index]
@@ -103,8 +103,10 @@ class ExpireCycle:
         self.skipped_keys.clear()
 
     def is_importing(self, database: Database, key: bytes) -> bool:
-        """Whether a key is still being imported, so that its source node controls expiry. If so, it is recorded for
-        later."""
+        """Whether a key is still being imported, so that its source node controls expiry.
+
+        If so, it is recorded for rescan_skipped().
+        """
         if not database.is_hidden(key):
             return False
         self.skipped_keys.add((int(database.index), key))

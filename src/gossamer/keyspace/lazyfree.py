@@ -14,7 +14,7 @@ from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import Value
 
 LARGE_BYTES: Final = 64 * 1024  # smaller values are freed immediately
-COUNTED_EFFORT: Final = 64  # but count as lazily freed above this effort, as in Redis
+COUNTED_EFFORT: Final = 64  # they still count as lazily freed above this free_effort(), as in Redis
 FEW_VALUES: Final = 2  # values that may stay queued while new ones are created
 ENTRIES_PER_STEP: Final = 1024
 LAST_ENTRIES_PER_STEP: Final = 8  # freeing the last entries releases whole arenas, which is slow
@@ -37,8 +37,7 @@ class LazyFree:
         self.values.append(value)
 
     def make_room(self, new_bytes: i64) -> None:
-        """A large value was created: immediately free queued values of about its size, which is cheaper than
-        creating it was.
+        """A large value was created: immediately free queued values of about its size, which adds little cost.
 
         Otherwise clients that keep replacing large values would outpace lazy free, and memory would grow without bound.
         """

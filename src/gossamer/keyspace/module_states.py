@@ -72,7 +72,7 @@ class ModuleHooks:
 
 @final
 class ModuleStates:
-    """One server's module states, each created on first use. While `active` is false, no call is needed."""
+    """One server's module states, each created on first use. Callers skip this class while `active` is false."""
 
     def __init__(self, databases: list[Database]) -> None:
         self.keyspace: object = (
@@ -120,11 +120,13 @@ class ModuleStates:
         return state
 
     def need(self, state_class: Lazy) -> None:
+        """Schedule the creation of a state, if it does not exist yet."""
         if state_class.loaded not in self.by_class and state_class not in self.needed:
             self.needed.append(state_class)
             self.active = True
 
     def touch(self) -> None:
+        """The states may have changed: schedule background work and a new memory measurement."""
         self.has_work = True
         self.measured_bytes = -1
 
@@ -208,7 +210,7 @@ class ModuleStates:
         return any(state.is_building() for state in self.states)
 
     def build(self) -> bool:
-        """Run a slice of each build; True if none was needed."""
+        """Run a slice of each unfinished index build; True if there was none."""
         is_built = True
         for state in self.current():
             if state.is_building():

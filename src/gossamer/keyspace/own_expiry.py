@@ -23,7 +23,7 @@ STEP_KEYS: Final = 64
 
 @final
 class OwnExpiringKeys:
-    """Covers all databases of one server."""
+    """The expiring keys that clients wrote on this replica, as (database, key) pairs across all databases."""
 
     def __init__(self, keyspace: Keyspace, clock: Clock) -> None:
         self.keyspace: Keyspace = keyspace

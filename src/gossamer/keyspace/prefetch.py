@@ -1,8 +1,9 @@
 """Prefetches the memory of several keys into the CPU cache before they are looked up.
 
 A look-up in a large database is a chain of cache misses: the bucket list, the directory, the entry, the value's
-location, the value. The processor can wait for many misses at once, so each link is fetched for all keys before the
-next is read. This only affects speed: it changes nothing, and keeps nothing for the look-ups that follow.
+location, the value. The processor can wait for many misses at once, so each step of the chain is fetched for all keys
+before the next step is read. This only affects speed: it changes nothing, and keeps nothing for the look-ups that
+follow.
 """
 
 from typing import Final, final
@@ -36,14 +37,14 @@ DIRECTORY_BYTES: Final = 72  # including the bucket's object header
 
 @final
 class Prefetcher:
-    """add() some keys of one database, then finish()."""
+    """Prefetches a batch of keys of one database: call add() for each key, then finish()."""
 
     def __init__(self) -> None:
         self.count: i64 = 0
         self.idle: PackedTable = PackedTable(0)  # placeholder, so that no real table is kept alive
         self.tables: list[PackedTable] = [self.idle] * BATCH_KEYS
-        self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash slot, then the bucket
-        self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash, then the entry, then the handle
+        self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash slot, later its bucket
+        self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash, later entry, then handle
         self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # overflow object numbers; -1: none
 
     def add(self, by_slot: SlotTables | None, key: bytes) -> None:

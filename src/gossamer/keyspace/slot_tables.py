@@ -4,9 +4,9 @@ Owns which table holds a key, and the totals over all tables. A group of sixteen
 it exceeds 4,096 keys; then each slot gets its own. So an empty database costs a list of 16,384 references, a
 million keys cost about half a byte each, and iterating over a slot visits at most 4,096 keys of other slots.
 
-Invariants: a key is in `tables[slot]` and no other table; only the one "entered" table may change, and `count`,
-`expires` and `bytes` are the totals as of when it was entered. `nothing` is the shared empty table and is never
-written to.
+Invariants: a key is in `tables[slot]` and no other table; only the current table (`entered`, set by enter()) may
+change, and `count`, `expires` and `bytes` exclude its changes until add_changes() is called. `nothing` is the shared
+empty table and is never written to.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class SlotTables:
         self.record_sums()
 
     def enter(self, table: PackedTable) -> PackedTable:
-        """Make this the table that may change."""
+        """Make `table` the current table, the only one that may change."""
         left = self.entered
         if left is not table:
             self.add_changes()
@@ -58,13 +58,14 @@ class SlotTables:
         return table
 
     def record_sums(self) -> None:
+        """Remember the current table's counters, so that add_changes() can compute the difference."""
         table = self.entered
         self.entered_count = table.count
         self.entered_expires = table.expires_count
         self.entered_bytes = table.bytes_used
 
     def add_changes(self) -> None:
-        """Add the entered table's changes to the totals."""
+        """Add the current table's changes to the totals."""
         table = self.entered
         self.count += table.count - self.entered_count
         self.expires += table.expires_count - self.entered_expires
@@ -72,7 +73,7 @@ class SlotTables:
         self.record_sums()
 
     def table_of(self, slot: i64) -> PackedTable:
-        """Enter and return a slot's table, creating it if needed."""
+        """Return a slot's table, creating it if needed, and make it the current table."""
         table = self.shared[slot >> GROUP_BITS]
         if table is not self.nothing:
             if table.count <= GROUP_KEYS_MAX:

@@ -24,7 +24,7 @@ LFU_INIT_VALUE: Final = 5
 
 @final
 class KeyspaceState:
-    """Shared by every Database of a Keyspace."""
+    """The state shared by every Database of a Keyspace."""
 
     def __init__(self, limits: Limits, rng: Random64, listener: KeyspaceListener) -> None:
         self.limits: Limits = limits

@@ -14,10 +14,10 @@ from gossamer.datatypes.value import KIND_STRING
 
 @final
 class TimedHashes:
-    """Part of one Database."""
+    """The schedule of field expiry checks for one Database."""
 
     def __init__(self) -> None:
-        self.hashes: PackedTable | None = None  # their keys; None until there is one
+        self.hashes: PackedTable | None = None  # hash key -> time of its next check; None if empty
 
     def count(self) -> i64:
         """Number of hashes with expiring fields."""

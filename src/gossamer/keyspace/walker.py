@@ -20,10 +20,10 @@ from gossamer.keyspace.entries import decode_packed
 
 @final
 class Walker:
-    """next() moves to the next entry and fills the fields; False at the end.
+    """Iterates over a database: next() moves to the next entry and fills the attributes, or returns False at the end.
 
-    A string has its bytes in `payload` and kind KIND_STRING; a packed value its bytes and its kind; any other value
-    is in `value`, with kind KIND_OBJECT.
+    A string has its bytes in `payload` and kind KIND_STRING; a packed value has its bytes there too, with its own kind;
+    any other value is in `value`, with kind KIND_OBJECT.
     """
 
     def __init__(self, database: Database) -> None:

@@ -82,7 +82,7 @@ def line_bytes(data: bytes, start: i64) -> i64:
 
 @final
 class RequestParser:
-    """Feed it bytes, then call next() until it returns None."""
+    """Parses one client's requests: call feed() with received bytes, then next() until it returns None."""
 
     def __init__(self, limits: Limits) -> None:
         self.limits: Limits = limits
@@ -93,8 +93,8 @@ class RequestParser:
         self.remaining: i64 = 0
         self.bulk_bytes: i64 = -1
         self.pieces: list[bytes | memoryview] = []
-        self.large_ending: bytes = b"\r\n"  # of the last long argument; checked later, as feed() never raises
-        self.missing: i64 = 0
+        self.large_ending: bytes = b"\r\n"  # last long argument's terminator; next() checks it
+        self.missing: i64 = 0  # bytes of the long argument, with its CR LF, still to arrive
         self.pieces_bytes: i64 = 0
         self.argv_bytes: i64 = 0
         self.waiting: list[bytes] = []  # received after `buffer`; joined to it lazily

@@ -110,7 +110,7 @@ class Frame:
 
 @final
 class ReplyReader:
-    """Feed it bytes, then call next() until it returns NOTHING. It is unusable after a ProtocolError.
+    """Parses replies: call feed(), then next() until it returns NOTHING. It is unusable after a ProtocolError.
 
     With `keeps_kinds` all values are KindReply objects.
     """

@@ -143,6 +143,7 @@ class ReplyWriter:
         return False
 
     def attach(self, content: bytes) -> None:
+        """Insert `content` at the current end of `out` without copying it; see pop_pieces()."""
         self.attached = content
         self.attached_at = len(self.out)
         self.attached_bytes = len(content)

@@ -38,6 +38,8 @@ LOADS_WITHIN_S = 3600.0
 
 
 class EmbeddedDirectory:
+    """The files and locks of one such directory."""
+
     NAME = "gossamer-embedded"
 
     def __init__(self, path: str) -> None:
@@ -46,6 +48,7 @@ class EmbeddedDirectory:
         self.starting = FileLock(self.place("start.lock"))
 
     def place(self, name: str) -> str:
+        """The path of a file in the `gossamer-embedded` subdirectory."""
         return os.path.join(self.path, self.NAME, name)
 
     def exists(self) -> bool:
@@ -162,8 +165,10 @@ class EmbeddedDirectory:
         poll(is_settled, timeout_s)
 
     def claim(self, aof_lock: str) -> str:
-        """Prepare to start a server here. Returns why it must not start, or empty. The server releases `starting`
-        later."""
+        """Prepare to start a server here.
+
+        Returns why it must not start, or empty. The caller must release the lock `starting` once the server listens.
+        """
         if IS_POSIX:
             self.make_private()
         if not self.starting.acquire(LOADS_WITHIN_S):

@@ -83,7 +83,7 @@ class Host:
         return SystemDisk()
 
     def new_processes(self) -> Processes | None:
-        """The child processes that make snapshots; None: those of the system."""
+        """The implementation of child processes for snapshots; None selects real fork()."""
         return None
 
     def new_background(self) -> Background:

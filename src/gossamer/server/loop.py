@@ -53,7 +53,7 @@ class Timer:
 
 @final
 class Loop:
-    """Owns the poller and the endpoints by descriptor."""
+    """The event loop of one server. It owns the poller, the timers and the endpoints by descriptor."""
 
     def __init__(self, engine: Engine, hooks: LoopHooks, host: Host) -> None:
         self.engine: Engine = engine
@@ -147,7 +147,7 @@ class Loop:
             self.serve_group()
 
     def serve_group(self) -> None:
-        """Run the group's requests. A slow command re-enters here to serve the clients after its own."""
+        """Run the group's requests. A slow command re-enters here to serve the remaining clients of the group."""
         group = self.group
         requests = self.group_requests
         if len(requests) > 1:

@@ -25,15 +25,15 @@ READ_BYTES = 1 << 16
 
 @final
 class SocketDebuggerBackend(DebuggerBackend):
-    """The sessions of one server."""
+    """The debugging sessions of one server."""
 
     def __init__(self, engine: Engine, log: Log) -> None:
         self.engine: Engine = engine
         self.log: Log = log
         self.children: list[int] = []
-        self.connection: Connection | None = None  # of the client that is debugging
+        self.connection: Connection | None = None  # the debugging client's connection
         self.parser: RequestParser = RequestParser(engine.limits)
-        self.is_apart: bool = False
+        self.is_apart: bool = False  # the session runs in a forked child
 
     def refusal(self, client: Client) -> bytes | None:
         if client.transport.is_encrypted():

@@ -301,8 +301,10 @@ class Server:
         return self.shutdown.request_end(save, now, force)
 
     def shut_down_between_commands(self, save: bool | None, now: bool, force: bool) -> None:
-        """Call shut_down() once no command is running, so that a slow script can finish. Until then it can be
-        aborted."""
+        """Call shut_down() once no command is running, so that a slow script can finish.
+
+        Until then the shutdown can be aborted.
+        """
         self.shutdown.is_scheduled = True
 
         def shut_down_then() -> int:

@@ -133,8 +133,7 @@ class SystemDisk(Disk):
 
 @final
 class SystemBackground(Background):
-    """One thread, started with its queue on the first task. A child process lacks the thread and must submit
-    nothing."""
+    """The background thread, started on the first task. A forked child has no such thread and must submit nothing."""
 
     def __init__(self) -> None:
         self.tasks: queue.SimpleQueue[BackgroundTask] | None = None

@@ -37,7 +37,7 @@ def uses_selected_database(command: Command) -> bool:
 
 
 def database_number(word: bytes, count: i64) -> i64:
-    """The database that an argument names; -1 if there is none, which the command itself will report."""
+    """The database that an argument names; -1 if it is invalid (the command itself reports that error)."""
     number: i64 = to_int64(word) if is_int64(word) else -1
     return number if 0 <= number < count else -1
 
@@ -45,7 +45,7 @@ def database_number(word: bytes, count: i64) -> i64:
 def first_denied_database(
     allowed: list[int], count: i64, selected: i64, command: Command, argv: list[bytes]
 ) -> i64:
-    """Position of the first denied database argument; 0 if the denied one is implicit; -1 if all are allowed."""
+    """Position of the first denied database argument; 0 if a denied database is used implicitly; -1 if allowed."""
     for position in database_positions(command, argv):
         number: i64 = database_number(argv[position], count) if position < len(argv) else -1
         if number >= 0 and number not in allowed:

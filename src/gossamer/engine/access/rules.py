@@ -7,7 +7,7 @@ Must not know users, passwords, clients.
 
 Invariants: `all_keys` implies that `patterns` is empty, and `all_channels` that `channels` is; no rule contains
 whitespace, so the text can be parsed again. Redis 7.0 derives the command rules from the allowed set, while 7.2 and
-Valkey remember them as given: `words` is always kept, and shown from 7.2 on.
+Valkey remember them as given. `words` always holds the rules as given, but is shown only from 7.2 on.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Catalogue:
     """The commands that rules can refer to, by their original names (ignoring rename-command)."""
 
     def __init__(self, compat: Compat) -> None:
-        self.remembers_words: bool = compat.since_72
+        self.remembers_words: bool = compat.since_72  # command rules are shown as given
         self.merges_open_selectors: bool = compat.since_72
         self.lists_databases: bool = compat.acl_lists_databases
         self.database_count: i64 = DATABASE_MAX
@@ -79,6 +79,7 @@ class Catalogue:
         return self.by_category
 
     def file(self, command: Command) -> None:
+        """Add a command to the list of each of its categories."""
         for category in command.all_categories:
             self.by_category.setdefault(category.encode(), []).append(command)
 
@@ -265,7 +266,7 @@ class Selector:
             self.set_command(command, allow)
 
     def apply_allowed(self, name: bytes) -> None:
-        """`+command`, `+container|subcommand` or `+command|first-argument`."""
+        """Apply a rule `+command`, `+container|subcommand` or `+command|first-argument`."""
         base, bar, last = name.rpartition(b"|")
         if not bar:
             base = name
@@ -342,7 +343,7 @@ class Selector:
         base = b"+@all" if self.future_commands else b"-@all"
         words = self.words if self.catalogue.remembers_words else compacted(self)
         if any([self.catalogue.is_of_module(word[1:]) for word in words]):
-            words = self.words  # so that a server without modules can load rules that never named one
+            words = self.words  # as given: compaction may add module names that other servers cannot load
         return b" ".join([base, *words])
 
     def keys_text(self) -> bytes:
@@ -362,8 +363,11 @@ class Selector:
         return b"db=" + b",".join([b"%d" % number for number in databases]) if databases else b""
 
     def shows_databases(self) -> bool:
-        """Whether to show database rules. For releases without them, only if they restrict access, so that those
-        servers can load our files."""
+        """Whether to show database rules.
+
+        When the emulated release lacks them, they are shown only if they restrict access, so that real servers of that
+        release can load our files.
+        """
         return self.catalogue.lists_databases or self.databases is not None
 
     def text(self) -> bytes:

@@ -3,8 +3,8 @@
 Owns the blocked clients and the counting of acknowledgements. Must not know about files: DurabilityBackend reports
 the AOF's progress as a monotonic offset.
 
-A command can also be held until replicas have it (CLUSTER SETSLOT): `hold` stores it, and once enough replicas have
-acknowledged it, it runs with its client as `confirmed`.
+A command can also be held until replicas have it (CLUSTER SETSLOT): hold() stores the command, which runs once enough
+replicas have acknowledged it. While it runs, `confirmed` is its client.
 
 Invariants: `Client.last_write` is the AOF offset after the client's last write. A client in `waiting` is blocked in
 WAIT or WAITAOF, is held, or was unblocked after the last pop_served().
@@ -88,8 +88,7 @@ class Acknowledgements:
             self.confirmed = None
 
     def answer(self, client: Client, command: Command) -> bool:
-        """Reply with the number of servers that have the writes; False if the command is not one that waits for
-        them."""
+        """Reply to an unblocked WAIT or WAITAOF, or run the client's held command; False for any other command."""
         held = self.held.pop(client, None)
         if held is not None:
             self.run_held(client, command, held[0], held[1])

@@ -25,7 +25,8 @@ from gossamer.resp.errors import FORCED_UNBLOCK
 
 # Clients blocked on keys: their order per key, and their timeouts.
 #
-# A command that is run again and still cannot be served keeps its place, so clients are served in queue order.
+# A client whose command is run again and still cannot be served keeps its position, so clients are served in queue
+# order.
 #
 # Invariants: a client appears once in `waiting[db][key]` for each key in its `blocked_on`; `ready` holds, without
 # duplicates, the keys changed since clients were last served.
@@ -164,12 +165,12 @@ class BlockedKeys:
             self.record_modified(key, db_index)
 
     def record_database_changed(self, db_index: i64) -> None:
-        """All keys of a database may have changed (SWAPDB)."""
+        """Mark all keys with blocked clients in a database as ready, after SWAPDB."""
         for key in self.waiting[db_index]:
             self.record_modified(key, db_index)
 
     def drop_old_deadlines(self) -> None:
-        """Remove the stale heap entries that an earlier deadline keeps from being popped."""
+        """Rebuild the heap without the entries of unblocked clients, which pile up behind an earlier deadline."""
         current: list[tuple[int, int]] = []
         for client_id, client in self.clients.items():
             if client.blocked_until_ms > 0:
@@ -232,7 +233,10 @@ class Blocking:
     # -- serving blocked clients --------------------------------------------------------------------------
 
     def may_serve(self) -> bool:
-        """False while loading. Ready keys stay marked until the data set is complete."""
+        """Whether blocked clients may be served: not while loading.
+
+        Ready keys stay marked until the data set is complete.
+        """
         return self.calls.server_flags.bits & SERVER_LOADING == 0
 
     def serve_ready(self) -> None:
@@ -295,7 +299,7 @@ class Blocking:
         return db.found_type_name(key)
 
     def end_group_read(self, client: Client) -> None:
-        """Unblock an XREADGROUP client whose stream is gone with an error; since 7.2, the command's own error."""
+        """Send an error to an XREADGROUP client whose stream is gone. Since 7.2, the command is rerun to produce it."""
         if not client.limits.compat.since_72:
             self.end(client, b"UNBLOCKED the stream key no longer exists")
         else:
@@ -431,7 +435,7 @@ class Blocking:
     def unblock_all_on_role_change(self, primary: tuple[bytes, int] | None) -> None:
         """This server became a replica: unblock its clients, which must retry on the new primary.
 
-        If `primary` is given, READONLY readers stay blocked, and clients that support redirection get one.
+        If `primary` is given, READONLY readers stay blocked, and clients with CLIENT CAPA redirect get -REDIRECT.
         """
         for client in list(self.blocked_keys.clients.values()):
             command = client.blocked_command

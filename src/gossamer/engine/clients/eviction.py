@@ -4,8 +4,8 @@ Owns both totals. Must not know sockets; ClientTransport reports a connection's 
 set, code that fills or empties a buffer calls update(); otherwise readers of the totals call recount().
 
 Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no
-key is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for those as well, without
-`maxmemory-clients`, and for a client with CLIENT NO-EVICT ON.
+key is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for the same clients, for a
+client with CLIENT NO-EVICT ON, and for all clients if `maxmemory-clients` is not set.
 """
 
 from __future__ import annotations

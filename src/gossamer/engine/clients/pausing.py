@@ -1,7 +1,7 @@
 """Client pauses: CLIENT PAUSE, and the write pause during a failover, shutdown or slot handover.
 
 Owns the paused clients, in request order. Must not know which requests a pause stops (admission.py) or how they run
-afterwards: the engine pops them from `released`.
+afterwards; the engine pops unpaused clients from `released`.
 
 Invariants: SERVER_PAUSED is set, and expiry is suspended, exactly during a pause; a client in `clients` or
 `released` has `paused` set and its request in `blocked_argv`.
@@ -58,7 +58,7 @@ class Pausing:
         self.clients = {}
 
     def retry_requests(self) -> None:
-        """Run admission again for the paused requests. Those that are still paused return here."""
+        """Run admission again for the paused requests. Those that must still wait are held again."""
         self.released.extend(self.clients)
         self.clients = {}
 
@@ -80,6 +80,7 @@ class Pausing:
                 self.end()
 
     def close(self) -> None:
+        """Enter the paused state: suspend expiry and make admission check each request."""
         self.state.expiry_paused = True
         self.server_flags.set(SERVER_PAUSED, True)
 

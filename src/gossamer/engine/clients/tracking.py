@@ -6,9 +6,9 @@ subcommands (engine/commands/tracking.py).
     CLIENT TRACKING on                 GET k -> table[k] has the client; k changes -> one message, entry removed
     CLIENT TRACKING on BCAST PREFIX p  a key that begins with p changes -> a message at the end of the iteration
 
-Invariants: `active` is false exactly while no key or prefix is tracked, so that a write then costs one test;
-CLIENT_TRACKING is set exactly while a client has tracking on. An entry may name a client that has turned tracking
-off: it is skipped. `by_slot` holds the keys of `table`, grouped by slot.
+Invariants: `active` is false exactly while no key or prefix is tracked, so that tracking then costs a write only one
+check; CLIENT_TRACKING is set exactly while a client has tracking on. A table entry may name a client that has turned
+tracking off; that client is skipped. `by_slot` holds the keys of `table`, grouped by slot.
 """
 
 from __future__ import annotations

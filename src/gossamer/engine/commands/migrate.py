@@ -122,7 +122,10 @@ class Transfer:
             self.repeat_in_other_format()
 
     def fence(self) -> None:
-        """Make the target close this shard's earlier connection. Redis and Valkey reply with an error instead."""
+        """Make the target close this shard's earlier MIGRATE connection, so that no delayed request on it can run.
+
+        Redis and Valkey reply with an error instead.
+        """
         cluster = self.client.engine.backends.cluster
         migration = self.migration
         request = [] if cluster is None else cluster.migrate_fence(migration.keys[0])
@@ -135,12 +138,12 @@ class Transfer:
         if migration.login:
             self.target.read_line(migration.timeout_ms)
         self.target.read_line(migration.timeout_ms)
-        if not cluster.has_lease():  # then this fence may have come after that of a later primary
+        if not cluster.has_lease():  # without a lease, our fence may have replaced that of a newer primary
             raise CommandError(NO_LEASE)
         self.target.is_fenced = True
 
     def detect_back_lengths(self) -> None:
-        """Detect the target's listpack back-length encoding: it would accept the other one, and crash later."""
+        """Detect how the target encodes listpack back-lengths. It would accept the wrong form and crash later."""
         timeout_ms = self.migration.timeout_ms
         login = self.migration.login
         if login:
@@ -168,7 +171,7 @@ class Transfer:
 
     def repeat_in_other_format(self) -> None:
         """Resend rejected keys in the other format. Redis and Valkey reject each other's encoding of field TTLs,
-        and the target's kind is unknown."""
+        and we do not know which of the two the target is."""
         self.writing = True
         self.sent_keys = []
         for key in self.to_repeat:

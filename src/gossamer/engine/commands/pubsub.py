@@ -41,7 +41,7 @@ def psubscribe(client: Caller, argv: list[bytes]) -> None:
 
 
 def ssubscribe(client: Caller, argv: list[bytes]) -> None:
-    if client.deny_blocking:  # in a transaction, where SUBSCRIBE may run
+    if client.deny_blocking:  # in a transaction; plain SUBSCRIBE is allowed there
         raise CommandError(b"ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")
     for channel in argv[1:]:
         client.engine.pubsub.subscribe_shard(client, channel)
@@ -69,7 +69,10 @@ def unsubscribe_each(
     held: dict[bytes, None],
     end: Callable[[Client, bytes], object],
 ) -> None:
-    """Unsubscribe from the names in argv, or from all of this kind, and confirm each. With none, confirm once."""
+    """Unsubscribe from the names in argv, or from all of this kind, and confirm each.
+
+    If there are none, confirm once.
+    """
     check_subscribed(client, kind)
     is_shard = kind == b"sunsubscribe"
     names = argv[1:] if len(argv) > 1 else list(held)

@@ -28,7 +28,7 @@ def monitor(client: Caller, argv: list[bytes]) -> None:
 
 
 def may_shut_down_safely(engine: Engine) -> bool:
-    """SHUTDOWN SAFE: a cluster primary that owns slots must stay up. Logs a refusal."""
+    """Whether SHUTDOWN SAFE may proceed: not on a cluster primary that owns slots. A refusal is logged."""
     cluster = engine.backends.cluster
     if cluster is None or not cluster.owns_slots():
         return True

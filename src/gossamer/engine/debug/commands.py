@@ -156,7 +156,7 @@ def debug_quicklist_packed_threshold(client: Caller, argv: list[bytes]) -> None:
 
 
 def debug_replybuffer(client: Caller, argv: list[bytes]) -> None:
-    """Validated but without effect: reply buffers here shrink whenever they are sent."""
+    """DEBUG REPLYBUFFER: only validate the arguments. Our reply buffers shrink whenever they are sent."""
     what = argv[2].lower()
     if len(argv) != 4 or what not in (b"peak-reset-time", b"resizing"):
         raise unknown(argv)
@@ -214,7 +214,7 @@ def positive(word: bytes) -> i64:
 
 
 def debug_populate(client: Caller, argv: list[bytes]) -> None:
-    """These keys are not propagated to replicas or the AOF."""
+    """DEBUG POPULATE count [prefix] [size]: create string keys, without propagating them to replicas or the AOF."""
     client.propagate_nothing()
     count = positive(argv[2])
     prefix = argv[3] if len(argv) > 3 else b"key"
@@ -308,7 +308,7 @@ def debug_accept(client: Caller, argv: list[bytes]) -> None:
 
 
 def debug_restart(client: Caller, argv: list[bytes]) -> None:
-    """RESTART, CRASH-AND-RECOVER: no reply, unless it fails."""
+    """DEBUG RESTART and CRASH-AND-RECOVER: restart the server. There is a reply only if that fails."""
     delay_ms = integer_argument(argv[2]) if len(argv) > 2 else 0
     client.engine.backends.hooks.restart(argv[1].lower() == b"restart", max(0, int(delay_ms)))
     raise CommandError(b"ERR failed to restart the server. Check server logs.")
@@ -426,7 +426,7 @@ class Subcommand:
         self.handler = function
         self.fewest = fewest
         self.most = most
-        self.most_elsewhere = most_elsewhere  # maximum in releases without the `extended` mark
+        self.most_elsewhere = most_elsewhere  # maximum for releases where compat.has(extended) is false
         self.extended = extended
 
     def function(self, client: Caller, argv: list[bytes]) -> None:

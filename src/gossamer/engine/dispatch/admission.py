@@ -7,7 +7,7 @@ Admission returns a verdict, and the engine acts on it. It has only two side eff
 and it consumes ASKING.
 
 Invariant: no server state rejects a command from the primary, because the replication offset advances whatever the
-reply is. A command that cannot run now is held back before it reaches the engine.
+reply is. A replicated command that cannot run now is held back before it reaches the engine.
 """
 
 from typing import Final, final
@@ -67,7 +67,7 @@ from gossamer.resp.errors import NO_AUTH as NO_AUTH_ERROR
 # Verdicts that are not errors.
 QUEUED: Final = b"QUEUED"  # queue it in the transaction
 PAUSED: Final = b"PAUSED"  # hold it until the pause ends
-IGNORED: Final = b""  # its client is closing
+IGNORED: Final = b""  # drop it: the client is closing
 
 PUBSUB_CONTEXT: Final = frozenset(
     (
@@ -184,7 +184,7 @@ class Admission:
         if cluster is not None:
             if not (hold.has_group or cluster.owns_slots() or queued is not None):
                 if not may_write(self.functions, command, argv):
-                    return None  # tools examine a new node before it has replicas
+                    return None  # allow reads: cluster tools examine a new node before it has replicas
             redirection = cluster.refusal(client, command, argv)
             if redirection is not None and redirection.startswith(b"MOVED "):
                 return redirection  # but not ASK, which would reveal that a key is missing here
@@ -239,7 +239,7 @@ class Admission:
         return refusal
 
     def redirection_to_primary(self, client: Client, flags: i64) -> bytes | None:
-        """A standalone replica redirects writes, and reads unless the client sent READONLY."""
+        """The -REDIRECT error of a standalone replica, or None. Reads are redirected too, except after READONLY."""
         primary = self.config.primary()
         if primary is None or not flags & (WRITE if client.reads_replica else WRITE | READONLY):
             return None

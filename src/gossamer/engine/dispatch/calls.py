@@ -72,7 +72,7 @@ class Calls:
         function = command.function
         assert function is not None
         if self.server_flags.bits & SERVER_MONITORED and command.name in RUNNING_SCRIPTS:
-            # Before the commands that it calls.
+            # MONITOR shows a script before the commands that it calls.
             self.monitors.feed(loop_state.unix_us(), client, command, argv)
         try:
             function(client, argv)

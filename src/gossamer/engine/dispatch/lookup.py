@@ -22,7 +22,7 @@ class CommandTable:
     def __init__(self) -> None:
         self.by_name: dict[bytes, Command] = {}
         self.spelled: dict[bytes, Command] = {}  # by the name as clients spelled it: GET, get, Get
-        # Cache of recent names and their commands, indexed by name_place(): faster than a dict.
+        # Cache of recent names and their commands, indexed by a hash of the name (name_place): faster than a dict.
         self.recent_names: list[bytes] = [b""] * RECENT_NAMES
         self.recent: list[Command | None] = [None] * RECENT_NAMES
 

@@ -18,7 +18,7 @@ def disabled_reason(config: Config, client: Client, name: bytes) -> bytes | None
 
 
 def check_enabled(config: Config, client: Client, name: bytes) -> None:
-    """Raise that error, for a command that admission did not check."""
+    """Raise the error from disabled_reason(), if any, for a command that admission did not check."""
     refusal = disabled_reason(config, client, name)
     if refusal is not None:
         raise CommandError(refusal)

@@ -37,7 +37,7 @@ def command(client: Caller, argv: list[bytes]) -> None:
 
 
 def command_count(client: Caller, argv: list[bytes]) -> None:
-    """COMMAND COUNT: containers count once."""
+    """COMMAND COUNT: the number of commands, not counting subcommands."""
     client.reply.integer(len(client.engine.commands.by_name))
 
 

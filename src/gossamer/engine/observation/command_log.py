@@ -55,7 +55,10 @@ def wire_bytes(argv: list[bytes]) -> i64:
 
 @final
 class CommandLog:
-    """`records` is newest first. `watch_above` is the lowest cost that this log or the latency monitor records."""
+    """One log of commands whose cost reached a threshold.
+
+    `records` is newest first. `watch_above` is the lowest cost that this log or the latency monitor records.
+    """
 
     def __init__(self, threshold: i64) -> None:
         self.threshold: i64 = threshold  # negative: off

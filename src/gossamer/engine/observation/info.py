@@ -99,7 +99,7 @@ class EngineInfo:
         info_fields[b"paused_timeout_milliseconds"] = left_ms
 
     def add_activity(self, info_fields: InfoFields) -> None:
-        """Pipelines (commands per read), slow commands and hot keys."""
+        """Add the fields on pipelining (commands per read), slow commands and hot keys."""
         engine = self.engine
         statistics = engine.statistics
         reads, commands = int(statistics.reads_processed), int(statistics.commands_processed)

@@ -365,6 +365,7 @@ DEFAULT: Final = (
     b"cluster", b"keyspace", b"threads", b"hotkeys", b"keysizes",
 )  # fmt: skip
 NOT_IN_ALL: Final = (b"debug",)
+# Sections that only some releases have, with the condition for Compat.has().
 SECTION_MARKS: Final = {
     b"debug": "since_72",
     b"threads": "redis_80",

@@ -26,7 +26,7 @@ def size_label(bits: int) -> bytes:
 
 @final
 class KeySizes:
-    """The scan of one server."""
+    """One server's incremental scan of value sizes, and its last result."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace: Keyspace = keyspace

@@ -33,7 +33,7 @@ class LatencySeries:
 
 @final
 class LatencyMonitor:
-    """Off while `threshold_ms` is 0 (latency-monitor-threshold)."""
+    """The latency spikes of each event. Off while `threshold_ms` is 0 (latency-monitor-threshold)."""
 
     def __init__(self) -> None:
         self.threshold_ms: i64 = 0

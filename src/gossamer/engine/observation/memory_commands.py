@@ -66,6 +66,7 @@ def write_row(client: Caller, name: bytes, amount: int | float) -> None:
         client.reply.integer(amount)
 
 
+# Rows that only some releases have, with the condition for Compat.has().
 ROW_MARKS: Final = {
     b"replica.fullsync.buffer": "redis_88",
     b"replicas.repl.buffer": "valkey_91",

@@ -1,7 +1,7 @@
 """The Lua debugger, which speaks the protocol of `redis-cli --ldb`.
 
-Owns a session: the script's lines, breakpoints, and replies to debugger commands. Variables are shown by its Lua
-half (lua/debugger.lua). Must not know how the client is reached: DebuggerBackend does that.
+Owns a session: the script's lines, breakpoints, and replies to debugger commands. Variables are shown by the part
+written in Lua (lua/debugger.lua). Must not know how the client is reached: DebuggerBackend does that.
 
 A session is the client's EVAL after SCRIPT DEBUG YES or SYNC. Each reply is an array of status lines; the last
 contains <endsession> and is followed by the script's reply.
@@ -64,7 +64,7 @@ VALKEY_LINES: Final = {
 
 @final
 class ScriptDebugger(LuaDebugger):
-    """One session."""
+    """One debugging session."""
 
     def __init__(self, scripts: Scripts, backend: DebuggerBackend, body: bytes) -> None:
         self.scripts: Scripts = scripts

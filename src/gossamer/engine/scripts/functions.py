@@ -140,9 +140,10 @@ class Functions:
         self.functions: dict[bytes, Function] = {}  # by lower-case name
         self.codes: list[bytes] = []
         self.registrar: LibraryRegistrar = LibraryRegistrar()
-        self.made: LuaWorld | None = None
+        self.made: LuaWorld | None = None  # the Lua runtime, once world() has created it
 
     def world(self) -> LuaWorld:
+        """The functions' Lua runtime, created on first use."""
         world = self.made
         if world is None:
             host = EngineLuaHost(self.scripts, self.registrar)

@@ -4,10 +4,10 @@ Owns lupa and the Lua sources (lua/sandbox.lua defines what a script sees). Must
 do: they go to a LuaHost.
 
 Invariants: no Python object is reachable from a script (host functions live in upvalues of the sandbox, return
-bytes and never raise; attribute access is denied to all Lua code); the runtime's memory is limited, and whatever
-the host pushes onto Lua's stack fits in a reserve above the limit, because a Lua error there would abort the
-process; bytecode is never loaded. The runtime is LuaJIT, which is faster, or Lua 5.1 if lupa lacks it. Either way,
-Lua 5.1 defines which scripts are valid and what they mean (`lua_source.py`).
+bytes and never raise; attribute access is denied to all Lua code); the runtime's memory is limited, and whatever the
+host pushes onto Lua's stack fits in a reserve above the limit, because a Lua error there would abort the process;
+bytecode is never loaded. The runtime is LuaJIT, which is faster, or Lua 5.1 if lupa lacks it. Either way, Lua 5.1
+defines which scripts are valid and what they mean (`lua_source.py`).
 """
 
 from typing import Any, Final, final
@@ -97,8 +97,8 @@ class LuaHost:
     def call(self, *arguments: object) -> object:
         """command_of() for calls through lupa: the most common replies are returned as ready Lua values.
 
-        Any other reply is a tuple: the text of a status and True, or RESP in the protocol that the script
-        chose and False.
+        A status is returned as (text, True), and any other reply as (RESP bytes, False), in the protocol that the
+        script chose.
         """
         raise NotImplementedError
 
@@ -127,7 +127,7 @@ class LuaHost:
         """Drop the reference to the runtime. It refers back to this host, and that cycle would never be collected."""
 
     def check_acl(self, *arguments: object) -> bytes:
-        """:1 if the user may run the command, :0 if not."""
+        """redis.acl_check_cmd: the RESP integer 1 if the user may run the command, else 0."""
         raise NotImplementedError
 
     def log(self, level: int, text: bytes) -> None:
@@ -193,7 +193,7 @@ def deny_attributes(value: object, name: object, is_setting: bool) -> str:
 
 
 class LuaWorld:
-    """One runtime, for scripts or for functions.
+    """One sandboxed Lua runtime. EVAL scripts and function libraries each have their own.
 
     `constants` are extra fields of the `redis` table, as `NAME=value` pairs.
     """
@@ -337,6 +337,7 @@ class LuaWorld:
         argv: list[bytes],
         reply: ReplyWriter,
     ) -> bool:
+        """Run a function through the entry point `runner` (RUN_SCRIPT or RUN_FUNCTION); the result is as in run()."""
         result: Any
         try:
             if self.host.limits_reply() != self.is_reply_limited:

@@ -38,14 +38,16 @@ _BLOCK_ENDS: Final = frozenset((b"end", b"until"))
 _RETURN_ENDS: Final = frozenset((b"end", b"until", b"else", b"elseif", b";"))
 
 
-# Detect globals that a script only reads. Per name: all uses, and those that read a field or the length, or pass
-# the value on. Calls and arithmetic do not count, because their errors would name the global; nor do assignments.
+# Detect globals that a script only reads. For each name, _USES matches all uses, and _READS those that read a field or
+# the length, or pass the value on. Calls and arithmetic do not count, because their errors would name the global; nor
+# do assignments.
 _USES: Final = rb"(?<![A-Za-z0-9_.])%b(?![A-Za-z0-9_])"
 _READS: Final = (
     rb"(?<![A-Za-z0-9_.])%b\s*(?:\[|\.\s*[A-Za-z_])|(?<=#)%b(?![A-Za-z0-9_])|(?<=[A-Za-z0-9_]\()%b(?=\))"
 )
 _WORDS: Final = (b"KEYS", b"ARGV")
-# Detect libraries that a script only calls. Per name: all occurrences, and those that just call one of its functions.
+# Detect libraries that a script only calls. For each name, _PLACES matches all occurrences, and _CALLS those that only
+# call one of its functions.
 _PLACES: Final = rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])"
 _CALLS: Final = rb"(?<![A-Za-z0-9_])%b\s*\.\s*[A-Za-z_][A-Za-z0-9_]*\s*[({\"']"
 _LIBRARIES: Final = (b"redis", b"string", b"table", b"cjson", b"cmsgpack", b"math", b"bit", b"struct")
@@ -195,6 +197,7 @@ class _Function:
         self.names_arg = False
 
     def follow(self, word: bytes, before: bytes, end: int) -> None:
+        """Scan the next token; `before` is the previous one."""
         if self.body_at < 0:
             self.takes_more = self.takes_more or word == b"..."
             if word == b")":
@@ -205,6 +208,7 @@ class _Function:
             self.names_arg = True
 
     def arguments(self) -> list[tuple[int, int, bytes]]:
+        """The insertion that declares `arg`, if the function needs it."""
         if self.takes_more and self.names_arg and not self.uses_more:
             return [(self.body_at, self.body_at, _ARGUMENTS)]
         return []
@@ -238,6 +242,7 @@ class _Returned:
             self.is_one = False
 
     def brackets(self) -> list[tuple[int, int, bytes]]:
+        """End the expression. Returns the insertions that parenthesize it, if it may be a single call."""
         begin, end = self.begin, self.end
         self.begin = -1
         is_call = self.last[-1:] in (b")", b"}", b'"', b"'", b"]")

@@ -38,7 +38,7 @@ REPLICATE_ALL: Final = 3  # TARGET_AOF | TARGET_REPLICAS of engine/interfaces.py
 
 @final
 class ScriptRun:
-    """The script that runs now."""
+    """The state of the script that is currently running."""
 
     def __init__(
         self,

@@ -252,12 +252,12 @@ class Scripts:
         self.may_use_signals: bool = True
         self.real_clock: Clock | None = None  # times slow scripts if the engine's clock can be frozen
         self.limits_replies: bool = False  # a limit applies to the output of normal clients
-        self.first_tick_us: i64 = 0  # first tick of the running script, by that clock
+        self.first_tick_us: i64 = 0  # time of the running script's first tick(), on `real_clock`
         self.from_eval: i64 = 0  # number of cached scripts added by EVAL
         self.cached_bytes: i64 = 0
         self.evicted: i64 = 0
         self.running: ScriptRun | None = None
-        self.made: LuaWorld | None = None
+        self.made: LuaWorld | None = None  # the Lua runtime, once world() has created it
         self.parser: SyntaxChecker | None = None
         self.debugger: LuaDebugger | None = None  # while a client debugs
         self.load_until_us: i64 = 0  # deadline for the library being loaded

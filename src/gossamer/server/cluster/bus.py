@@ -4,7 +4,7 @@ Owns the sockets and packet framing. The state machine (cluster/machine.py) inte
 
 Invariants: a framing error closes the link; a malformed packet is dropped, and the link stays open. A peer can make
 this node buffer one packet of the declared length, and a packet is decoded only when complete. While a command runs
-(a long script that runs the event loop), PINGs are answered but nothing is decided: packets and lost links reach
+(a long script that runs the event loop), PINGs are answered but nothing else is processed: packets and lost links reach
 the state machine afterwards, in order.
 """
 
@@ -118,7 +118,7 @@ class BusConnection(OutgoingHandler):
         self.link: Link = link
         self.reader: PacketReader = PacketReader()
         self.kept: list[Message] = []  # messages received while a command ran
-        self.lost_because: str = ""  # set if the link was lost after those
+        self.lost_because: str = ""  # set if the link was lost after the `kept` messages
         self.waits: bool = False  # deferred until the command ends
         self.connection: OutgoingConnection = OutgoingConnection(bus.loop, self)
 

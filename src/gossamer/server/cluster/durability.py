@@ -1,8 +1,8 @@
-"""A cluster node with `durability quorum`: connects the cluster's machine to the quorum group of its shard.
+"""A cluster node with `durability quorum`: connects the cluster state machine to the quorum group of its shard.
 
 Owns when the slot state is written to the log and restored from it (cluster/logged_slots.py).
 
-Invariant: the cluster changes the data set of a member only while `is_leading()`.
+Invariant: cluster logic changes the data set of a group member only while `is_leading()`.
 """
 
 from __future__ import annotations
@@ -25,17 +25,19 @@ from gossamer.replication.quorum.service import QuorumService
 from gossamer.server.cluster.stale_copies import StaleCopies
 from gossamer.server.loop import Loop
 
-GOSSIP_TIMEOUTS: Final = 2  # node-timeouts to learn of a node that the log names; then it counts as forgotten
+GOSSIP_TIMEOUTS: Final = 2  # node timeouts to wait for gossip about an unknown node in the log
 
 
 @final
 class ServerShardGroup(ShardGroup):
+    """The ShardGroup of a real server, backed by its QuorumService."""
+
     def __init__(self, service: QuorumService, router: Router, loop: Loop) -> None:
         self.service: QuorumService = service
         self.router: Router = router
         self.core: Core = router.core
         self.stale_copies: StaleCopies = StaleCopies(router, loop)
-        self.led: Membership | None = None  # the first entry of the term whose slots were restored
+        self.led: Membership | None = None  # first log entry of our term, once its slots are restored
         self.restore_by_ms: i64 = 0
         self.is_changed: bool = False  # the slot state may differ from the log's
         self.logged_offset: i64 = 0
@@ -108,7 +110,10 @@ class ServerShardGroup(ShardGroup):
         return node is None or not self.contains(node)
 
     def is_my_replica(self, report: Report) -> bool:
-        """A new node at the address of a lost primary must not fetch that one's data and slots."""
+        """Whether a report comes from one of this node's replicas.
+
+        Without this check, a new node at the address of a lost primary would fetch the old primary's data and slots.
+        """
         node = self.core.state.nodes.get(report.sender.cluster_node)
         return node is not None and node.primary is self.core.state.myself
 
@@ -137,7 +142,7 @@ class ServerShardGroup(ShardGroup):
             self.restore_by_ms = self.core.now_ms + self.core.state.settings.node_timeout_ms * GOSSIP_TIMEOUTS
 
     def begin_term(self) -> None:
-        """Runs before the first command of a term."""
+        """Restore the slot state from the log. A new leader runs this before its first command."""
         core = self.core
         state = core.state
         logged = self.logged()

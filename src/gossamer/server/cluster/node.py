@@ -42,7 +42,7 @@ from gossamer.server.network.acceptor import TLS_DIRECTIVES
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.listener import Listener
 
-OPEN_SLOTS: Final = b"cluster-slot-states"  # RDB aux fields; Valkey also knows this one
+OPEN_SLOTS: Final = b"cluster-slot-states"  # RDB aux fields; Valkey also knows the first
 IMPORTS: Final = b"cluster-slot-imports"
 MISSED_TICKS_MS: Final = 1000 // TICKS_A_SECOND
 PORT_MAX: Final = 65535
@@ -159,7 +159,7 @@ class SystemClusterBackend(ClusterBackend):
         group = self.node.group
         is_candidate: bool = self.node.engine.is_replica and group.service.is_on()
         if is_candidate or (group.exists() and not group.is_leading()):
-            return  # the next leader deletes what the log calls for
+            return  # the next leader deletes the keys, according to the log
         self.node.engine.keyspace.delete_slots(slots)
         self.node.router.usage.reset(slots)
 
@@ -521,7 +521,7 @@ class ClusterNode:
     # -- nodes.conf ---------------------------------------------------------------------------------------
 
     def save(self) -> None:
-        """Raises OSError."""
+        """Write nodes.conf durably; raises OSError."""
         self.group.is_changed = True
         self.file.write(file_text(self.state), True)
 

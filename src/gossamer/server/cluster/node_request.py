@@ -37,7 +37,7 @@ def login_requests(config: Config) -> list[list[bytes]]:
 
 @final
 class NodeRequest(OutgoingHandler):
-    """One command, as an operator would send it. `on_error` gets the reason if it fails."""
+    """Sends one command to another node's client port. `on_error` gets the reason if it fails."""
 
     def __init__(
         self, loop: Loop, config: Config, argv: list[bytes], on_error: Callable[[str], None]

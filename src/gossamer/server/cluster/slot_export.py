@@ -5,9 +5,9 @@ Tracks which keys were sent. cluster/migration/jobs.py decides the migration's n
 Keys are sent one by one, slot by slot, between commands. Nothing forks, and keys are read only as fast as the
 target accepts them. A write to a key that was already sent is forwarded; a write to a key not yet sent needs
 nothing. If a command touches both kinds, all its keys are resent at the end of the event loop iteration. Linked
-keys, such as those of a compaction rule, are always sent together, because a write to one can change the others. A
-link may be gone by the end of the iteration, so after a command that was not forwarded, every key that the
-iteration wrote without naming it is resent too.
+keys, such as those of a compaction rule, are always sent together, because a write to one can change the others. Such a
+link may be gone by the end of the iteration. So if any command was not forwarded, the keys that the iteration wrote
+indirectly (not as key arguments) are resent too.
 
 Invariant: at the end of each iteration, the data sent so far gives the target an exact copy of every sent key.
 """
@@ -105,7 +105,7 @@ class SystemExportLink(ExportLink):
 
 @final
 class ExportFeed(WriteFeed):
-    """Receives every write."""
+    """Passes every write to a slot export."""
 
     def __init__(self, export: SlotExport) -> None:
         self.export: SlotExport = export
@@ -135,7 +135,7 @@ class SlotExport(OutgoingHandler):
         self.not_begun: set[int] = set()
         self.pending: dict[Place, None] = {}  # unsent keys of the current slot
         self.changed: dict[Place, None] = {}  # keys to resend with their latest value
-        self.unnamed: set[Place] = set()  # keys that this iteration has written without naming them
+        self.unnamed: set[Place] = set()  # keys that this iteration wrote without naming them as keys
         self.has_left_out: bool = False  # a command of this iteration was not forwarded
 
     # -- the connection -----------------------------------------------------------------------------------
@@ -148,7 +148,7 @@ class SlotExport(OutgoingHandler):
             self.links.loop.add_timer(0, lambda: self.give_up(reason))
 
     def give_up(self, reason: str) -> int:
-        """Runs as a timer, because the job must be set up before it can fail."""
+        """Report a failed connection attempt. Runs as a timer, because the job must be set up before it can fail."""
         self.on_lost(reason)
         return -1
 
@@ -193,7 +193,7 @@ class SlotExport(OutgoingHandler):
         jobs.on_established(self.job)
 
     def on_lost(self, reason: str) -> None:
-        # After that, the outcome arrives over the bus.
+        # Once the target may claim the slots, the outcome arrives over the cluster bus.
         if not self.links.router.slot_jobs.is_granted(self.job):
             text = f"Connection lost to target ({reason}). Check CLUSTER GETSLOTMIGRATIONS on the target node for "
             self.links.router.slot_jobs.fail(self.job, text.encode() + b"more information.")
@@ -230,8 +230,10 @@ class SlotExport(OutgoingHandler):
         self.links.loop.add_timer(0, self.step)
 
     def step(self) -> int:
-        """Timer callback. An exception must fail the migration, because a key would be missing; the loop itself
-        survives it."""
+        """Timer callback that sends a batch of keys.
+
+        An exception fails the migration, because the target would lack a key.
+        """
         try:
             return self.send_some_keys()
         except Exception:
@@ -254,7 +256,7 @@ class SlotExport(OutgoingHandler):
                 self.begin_slot(self.coming.pop())
             else:
                 self.settle()
-                self.select(0)  # a Gossamer target selects it at SNAPSHOT-EOF
+                self.select(0)  # a Gossamer target selects database 0 at SNAPSHOT-EOF
                 self.links.router.slot_jobs.on_keys_sent(self.job)
                 return -1
         self.flush()
@@ -324,7 +326,7 @@ class SlotExport(OutgoingHandler):
         if command is None or name in FLUSHING:
             self.links.loop.add_timer(0, self.on_flushed)
             return
-        if self.job.record is not None:  # only expiry and eviction touch fenced slots
+        if self.job.record is not None:  # handover has begun: only expiry and eviction still write
             return
         keys = [argv[reference.position] for reference in find_keys(command, argv)]
         if not keys or not self.is_begun(keys[0]):

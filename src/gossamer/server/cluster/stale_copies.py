@@ -28,6 +28,8 @@ SILENCE_MAX_MS: Final = 3000
 
 @final
 class StaleCopies:
+    """Asks the targets of frozen slots to discard their copies, one slot at a time."""
+
     def __init__(self, router: Router, loop: Loop) -> None:
         self.router: Router = router
         self.loop: Loop = loop
@@ -58,7 +60,7 @@ class StaleCopies:
 
 @final
 class DiscardRequest(OutgoingHandler):
-    """First the fence, then the keys that the slot has at that time."""
+    """One slot's exchange with its target: a fence that ends earlier MIGRATE connections, then the keys to discard."""
 
     def __init__(self, owner: StaleCopies, slot: int) -> None:
         self.owner: StaleCopies = owner
@@ -130,7 +132,7 @@ class DiscardRequest(OutgoingHandler):
             text = b"The target of slot %d does not discard its copies of keys that are still here: %b"
             self.router.core.log(LOG_WARNING, text % (self.slot, line[1:200]))
         if line.startswith(b"-ERR") and not self.has_sent_keys and self.replies_due == 1:
-            self.finish()  # Redis and Valkey never will
+            self.finish()  # the target is Redis or Valkey, which cannot discard copies
         else:
             self.owner.cancel()
 

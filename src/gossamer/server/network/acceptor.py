@@ -218,7 +218,7 @@ def tune(sock: socket.socket, keepalive_s: int) -> None:
 
 
 def set_keepalive(sock: socket.socket, interval_s: int) -> None:
-    """First probe after interval_s, then three more at a third of it."""
+    """Enable TCP keepalive: after `interval_s` idle seconds, send three probes `interval_s` / 3 apart."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     if hasattr(socket, "TCP_KEEPIDLE"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, interval_s)

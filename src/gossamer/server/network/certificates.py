@@ -52,7 +52,7 @@ def certificates_in(path: bytes) -> list[tuple[int, bytes]]:
 
 
 def configured_certificates(config: Config) -> dict[bytes, tuple[int, bytes]]:
-    """Expiry (Unix seconds) and serial by role; of the CAs, the one that expires first."""
+    """Each role's certificate expiry (Unix seconds) and serial. Among several CAs, the first to expire is used."""
     found = {
         b"server": certificates_in(config.text("tls-cert-file")),
         b"client": certificates_in(config.text("tls-client-cert-file")),

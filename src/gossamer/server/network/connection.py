@@ -140,12 +140,12 @@ class Connection(ClientEndpoint):
         self.engine: Engine = engine
         self.socket: socket.socket = sock
         self.descriptor: int = sock.fileno()
-        # -1 for the test kit's sockets.
+        # The descriptor for direct system calls; -1 for the test kit's sockets.
         self.direct: i64 = self.descriptor if type(sock) is socket.socket else -1
         self.has_sendmsg: bool = self.direct >= 0 and hasattr(sock, "sendmsg")
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()
-        self.gathered: list[bytes] = []  # replies with long strings, sent before the writer's
+        self.gathered: list[bytes] = []  # replies with long strings; sent before the writer's buffer
         self.gathered_bytes: i64 = 0
         self.tls: Transport | None = None
         self.closed: bool = False
@@ -176,7 +176,7 @@ class Connection(ClientEndpoint):
     def read_more(self, is_first: bool) -> bool:
         """Read more input. EOF closes the connection immediately only on an iteration's first read, when no reply
         is pending."""
-        if is_closed(self):  # by on_writable() for the same event; the descriptor may have been reused
+        if is_closed(self):  # closed by on_writable() in this event; the descriptor may be reused
             return False
         asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
         try:
@@ -365,7 +365,7 @@ class Connection(ClientEndpoint):
             self.check_output_limit()
 
     def unwatch(self) -> None:
-        """The end of the input stays readable, so the loop would spin until the commit."""
+        """Stop polling for input after EOF. The socket stays readable, so the loop would spin until the commit."""
         if self.unsent.size > 0:
             self.loop.poller.set(self.descriptor, WRITE, True)
         elif not self.is_unwatched:
@@ -439,6 +439,7 @@ class Connection(ClientEndpoint):
         self.keep_rest(data, self.send_now(data))
 
     def gather(self) -> None:
+        """Move the writer's contents, including its attached (uncopied) string, to `gathered`."""
         for piece in self.client.reply.pop_pieces():
             if piece:
                 self.gathered.append(piece)
@@ -473,6 +474,7 @@ class Connection(ClientEndpoint):
         return sent
 
     def keep_rest(self, data: bytes, sent: i64) -> None:
+        """Queue the part of `data` after the first `sent` bytes, and poll for writability."""
         if sent >= len(data) or self.closed:
             return
         if self.unsent.size == 0:

@@ -99,7 +99,7 @@ class OutgoingConnection(Endpoint):
             self.watch_write(False)
 
     def complete_connect(self) -> bool:
-        """The non-blocking connect has succeeded or failed."""
+        """Finish the non-blocking connect; returns whether the connection is open."""
         sock = self.socket
         assert sock is not None
         error_number = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)

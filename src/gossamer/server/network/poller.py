@@ -30,7 +30,7 @@ class Poller:
 
 
 class EpollPoller(Poller):
-    """Linux."""
+    """The poller for Linux."""
 
     def __init__(self) -> None:
         self.epoll = vars(select)["epoll"]()  # looked up by name: the class is also compiled on other systems
@@ -57,7 +57,7 @@ class EpollPoller(Poller):
 
 
 class SelectorPoller(Poller):
-    """Any other system."""
+    """The poller for systems without epoll."""
 
     def __init__(self) -> None:
         self.selector = selectors.DefaultSelector()

@@ -56,7 +56,7 @@ def client_context(config: Config) -> ssl.SSLContext:
 
 
 def base_context(config: Config, protocol: "ssl._SSLMethod") -> ssl.SSLContext:
-    """Versions and ciphers, the same for both directions."""
+    """A context with the protocol versions and ciphers, which are the same for both directions."""
     context = ssl.SSLContext(protocol)
     context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION | ssl.OP_SINGLE_DH_USE
     set_protocols(context, config.settings.tls_protocols.lower().split() or list(_DEFAULT_PROTOCOLS))
@@ -100,7 +100,7 @@ def set_ciphersuites(context: ssl.SSLContext, suites: str) -> None:
 
 
 def load_certificate(context: ssl.SSLContext, config: Config, cert: str, key: str, password: str) -> None:
-    """The certificate and key that three directives name."""
+    """Load a certificate and its key; `cert`, `key` and `password` are directive names."""
     for name in (cert, key):
         if not config.text(name):
             raise TlsError(f"No {name} configured!")

@@ -20,11 +20,11 @@ PAUSE_FACTOR: Final = 50  # trimming takes at most 1/50 of the server's time
 PAUSE_MAX_US: Final = 5_000_000
 SLICE_MAX_US: Final = 3000  # longest defragmentation slice
 IDLE_MS: Final = 100  # between checks of resident memory
-EVICTING_CHECK_US: Final = 2000  # the same while keys are being evicted
+EVICTING_CHECK_US: Final = 2000  # between those checks while keys are being evicted
 EVICTING_US: Final = 1_000_000  # the server counts as full for this long after an eviction
 FULL_FACTOR: Final = 3  # a full server defragments this many times faster
-FULL_MOVED_SHARE: Final = 20  # and moves 1/20 of its data per pass, which is then held twice
-FULL_ATTEMPTS: Final = 4  # poor passes in a row before it stops: concurrent writes can hide a gain
+FULL_MOVED_SHARE: Final = 20  # a full server moves 1/20 of its data per pass; that part is held twice
+FULL_ATTEMPTS: Final = 4  # passes without gain before a full server stops: concurrent writes can hide a gain
 
 
 def is_worthwhile(gain: i64, used: i64) -> bool:
@@ -66,13 +66,13 @@ class Allocator:
         self.next_us: i64 = 0
         self.owns_process: bool = False  # an embedded server leaves the garbage collector alone
         self.defragmenter: Defragmenter = Defragmenter(memory.engine.keyspace)
-        self.least_excess: i64 = 0  # lowest since the last pass that gained little
-        self.trimmed_excess: i64 = 0  # after the last trim
+        self.least_excess: i64 = 0  # lowest excess since the last pass that gained little
+        self.trimmed_excess: i64 = 0  # excess after the last trim
         self.next_attempt_us: i64 = 0  # next attempt to reduce the excess, unless evicting
-        self.pass_excess: i64 = 0  # when the running pass began
+        self.pass_excess: i64 = 0  # excess when the running pass began
         self.pass_used: i64 = 0  # `used_memory` then; 0 once it has fallen far below
         self.pass_us: i64 = 0  # duration of the running pass
-        self.poor_passes: i64 = 0  # in a row
+        self.poor_passes: i64 = 0  # consecutive passes that gained little
         self.slice_ended_us: i64 = 0
         self.checked_us: i64 = 0  # when watch() last ended
         self.seen_evictions: i64 = 0
@@ -95,15 +95,17 @@ class Allocator:
             self.return_pages()
 
     def after_evictions(self) -> None:
-        """Called every iteration, because values that do not fit the holes of evicted ones can outpace the timer."""
+        """Check resident memory sooner after evictions: it grows fast if new values do not fit the freed holes."""
         engine = self.memory.engine
         if self.owns_process and engine.state.evicted_keys != self.seen_evictions:
             if engine.loop_state.now_us >= self.checked_us + EVICTING_CHECK_US:
                 self.watch()
 
     def watch(self) -> int:
-        """Timer callback; returns the ms until the next run. Idle while a child runs: moving blocks would copy
-        shared pages."""
+        """Check resident memory and reduce the excess; returns the ms until the next run.
+
+        Does nothing while a child runs, because moving blocks would copy shared pages.
+        """
         engine = self.memory.engine
         if engine.state.has_child or engine.debug.cron_paused:
             return IDLE_MS

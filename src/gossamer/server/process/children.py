@@ -22,7 +22,7 @@ PR_SET_PDEATHSIG: Final = 1  # prctl(2)
 
 @final
 class SystemProcesses(Processes):
-    """Children by fork(), one at a time. A child runs its job and nothing else: no cleanup, no handler of the parent.
+    """Forks one child at a time. A child runs only its job, without the parent's cleanup or signal handlers.
 
     Before exiting, it reports its copy-on-write size through a pipe.
     """

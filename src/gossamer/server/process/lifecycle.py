@@ -16,7 +16,7 @@ from gossamer.server.process.process import Signals, remove_file, write_pid_file
 
 @final
 class Lifecycle:
-    """`name` is the process's name in the log; `on_stop` is called with the name of a shutdown signal."""
+    """Sets up and runs a process. `name` appears in the log; `on_stop` gets the name of a shutdown signal."""
 
     def __init__(
         self, name: str, engine: Engine, loop: Loop, cron: Cron, log: Log, on_stop: Callable[[str], None]

@@ -193,7 +193,7 @@ class Signals(Endpoint):
 
 
 def run_signal_handlers() -> None:
-    """Let Python's handlers run from compiled code: they do on entry to any interpreted function, such as this one."""
+    """Run pending signal handlers from compiled code. Python runs them on entry to any interpreted function."""
     signal.getsignal(signal.SIGINT)
 
 

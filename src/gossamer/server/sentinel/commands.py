@@ -57,7 +57,7 @@ class MachineHandler:
 
 @final
 class SentinelInfo:
-    """INFO."""
+    """A Sentinel's INFO command."""
 
     def __init__(self, engine: Engine, machine: Sentinel, now_ms: Callable[[], int]) -> None:
         self.engine: Engine = engine

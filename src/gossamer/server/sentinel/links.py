@@ -65,7 +65,7 @@ class SentinelConnection(OutgoingHandler):
                 self.lose("the reply could not be taken")
 
     def handle_reply(self, reply: Reply) -> None:
-        """One reply or message."""
+        """Pass a reply or pub/sub message to the state machine."""
         links = self.links
         machine = links.machine
         assert machine is not None

@@ -124,6 +124,6 @@ def save_failure_reason(error: Exception) -> str:
 
 
 def stop_for_signal(server: SentinelServer, log: Log, name: str) -> None:
-    """SIGTERM or SIGINT arrived."""
+    """Handle SIGTERM or SIGINT."""
     log.warning(f"Received {name} scheduling shutdown...")
     server.shut_down()

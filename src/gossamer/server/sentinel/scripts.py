@@ -29,7 +29,7 @@ Announce = Callable[[int, bytes, bytes], None]
 
 
 class SentinelScripts:
-    """`add` queues a script; `step` starts, collects and kills them: call it several times a second."""
+    """The script queue. add() queues a script; step(), called several times a second, runs the queue."""
 
     def __init__(self, timings: Timings, announce: Announce, now_ms: Callable[[], int]) -> None:
         self.timings: Timings = timings

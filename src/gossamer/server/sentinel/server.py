@@ -37,7 +37,7 @@ from gossamer.server.sentinel.commands import sentinel_commands
 from gossamer.server.sentinel.links import SentinelLinks
 from gossamer.server.sentinel.scripts import SentinelScripts
 
-DATABASES: Final = 1  # which stays empty
+DATABASES: Final = 1  # the engine needs one database; it stays empty
 AFTER_BUG_MS: Final = 1000
 
 
@@ -124,7 +124,7 @@ class SentinelServer:
         return int(self.engine.loop_state.now_us) // 1000
 
     def announce(self, level: int, kind: bytes, text: bytes) -> None:
-        """Announce an event that is about no instance."""
+        """Announce an event that does not concern a particular instance."""
         self.machine.announce(level, kind, text, None)
 
     def listen(self) -> None:
