@@ -43,7 +43,7 @@ class SocketPath(str):
 
 
 def opener_of(path: str) -> Opener:
-    """A pool that was pickled for another process has a plain path, and opens the directory for itself."""
+    """The Opener for a socket path. A pool that was pickled for another process has a plain str and gets a new one."""
     if isinstance(path, SocketPath):
         return path.opener
     return Opener(os.path.dirname(os.path.dirname(path)), START_TIMEOUT_S)
@@ -111,7 +111,7 @@ class EmbeddedRedis(Redis):
     opener: Opener | None = None
     socket_path = ""
 
-    def __enter__(self) -> Self:  # redis-py leaves the type open
+    def __enter__(self) -> Self:  # redis-py does not annotate the return type
         return self
 
     def execute_command(self, *words: Any, **options: Any) -> Any:
@@ -131,7 +131,10 @@ class EmbeddedRedis(Redis):
             self.opener.leave()
 
     def __del__(self) -> None:
-        """A pipeline or subscription may still use the pool; the directory is released when the pool is freed."""
+        """Close without releasing the directory, which happens when the pool is freed.
+
+        A pipeline or subscription may still use the pool.
+        """
         with suppress(Exception):
             super().close()
 
@@ -143,7 +146,7 @@ class AsyncEmbeddedRedis(AsyncRedis):
     socket_path = ""
 
     async def initialize(self) -> Self:
-        """`await client` and `async with client` start the server, as the first command does."""
+        """Start the server on `await client` and `async with client`, as the first command would."""
         if self.opener is not None and self.opener.use is None:
             try:
                 await asyncio.to_thread(self.opener.join)
@@ -176,8 +179,10 @@ class AsyncEmbeddedRedis(AsyncRedis):
 
 
 def needs_new_server(client: Redis | AsyncRedis, error: ResponseError) -> bool:
-    """Whether the command needs a new server. Not for a single-connection client, which may have state such as a
-    WATCH."""
+    """Whether to retry the command on a new server, because the old server's installation was replaced.
+
+    Never for a single-connection client, which may have state such as a WATCH.
+    """
     return str(error).startswith(NOT_RUN) and client.connection is None
 
 

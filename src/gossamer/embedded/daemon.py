@@ -49,7 +49,7 @@ class EmbeddedHost(Host):
         HERE.return_to_owner()
         RESTART.unlink(missing_ok=True)
         self.space.measure()
-        crc64(b"")  # imports its library, so that a rewrite works without the installation
+        crc64(b"")  # import the CRC library now, so that a rewrite works after the installation is removed
         scripts = self.persistence.engine.scripts
         sys.meta_path.insert(0, ImportGuard(lambda: scripts.running is not None))
         with LOG.open("ab") as log:

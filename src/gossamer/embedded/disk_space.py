@@ -13,8 +13,8 @@ from gossamer.engine.client import Client
 from gossamer.persistence.persistence import MISCONF_AOF, Persistence
 
 NEARLY_FULL_BYTES = 256 << 20  # with more room than this, no write is checked
-RESERVE_BYTES = 64 << 10  # for deletions, and for the rewrite that frees their space
-FRAMING_BYTES = 16  # most AOF overhead per argument
+RESERVE_BYTES = 64 << 10  # kept free for deletions, and for the rewrite that reclaims their space
+FRAMING_BYTES = 16  # maximum AOF overhead per argument
 NO_SPACE = MISCONF_AOF + os.strerror(errno.ENOSPC).encode()
 
 

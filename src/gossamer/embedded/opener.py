@@ -25,7 +25,7 @@ from gossamer.server.process.file_lock import FileLock, poll
 from gossamer.server.process.system import IS_POSIX
 from gossamer.server.storage import SystemDisk
 
-STARTS_MAX = 10  # attempts, if servers are killed before they listen
+STARTS_MAX = 10  # the number of start attempts, in case servers are killed before they listen
 
 
 class Text(ConfigBackend):
@@ -48,8 +48,8 @@ class Opener:
             raise TypeError(f"start_timeout must be a number of seconds, not {timeout_s!r}")
         self.directory = EmbeddedDirectory(directory_path(path))
         self.timeout_s = timeout_s
-        self.use: FileLock | None = None
-        self.wanted: Mapping[str, object] = {}  # directives, until a server runs with them
+        self.use: FileLock | None = None  # our shared lock on users.lock, which keeps the server running
+        self.wanted: Mapping[str, object] = {}  # requested directives; cleared once a server runs with them
 
     def prepare(self, directives: Mapping[str, object]) -> None:
         """Create the directory, and record the directives for join().
@@ -174,7 +174,7 @@ class Opener:
                 errors="replace",
                 env={**os.environ, "PYTHONPATH": module_path()},
                 cwd=self.directory.path,
-                start_new_session=True,  # Ctrl-C is for the openers
+                start_new_session=True,  # Ctrl-C must not reach the server
                 timeout=self.timeout_s,
                 check=False,
             ).stdout.strip()

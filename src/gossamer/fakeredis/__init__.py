@@ -28,12 +28,12 @@ class FakeRedisConnection(FakeSyncConnection, redis.connection.Connection):
 
 class Retry(redis.retry.Retry):
     def __deepcopy__(self, memo: object) -> Retry:
-        """Each client and each connection deep-copies its Retry, which would take longer than a command."""
+        """Copy shallowly: each client and connection deep-copies its Retry, which takes longer than a command."""
         return copy.copy(self)
 
 
 class FakeRedis(FakeClient, redis.client.Redis):
-    """A redis.Redis with its own server, or with `server`, or with the one that its address shares."""
+    """An in-process redis.Redis. It uses `server`, else the server shared by its address, else a private one."""
 
     connection_class = FakeRedisConnection
     retry_class = Retry

@@ -24,7 +24,7 @@ class FakeAsyncRedisMixin(FakeClient):
 
 
 class FakeAsyncRedis(FakeAsyncRedisMixin, redis.asyncio.client.Redis):  # type: ignore[misc]
-    """A redis.asyncio.Redis with its own server, or with `server`, or with the one that its address shares."""
+    """An in-process redis.asyncio.Redis. It uses `server`, else the server of its address, else a private one."""
 
 
 FakeRedis = FakeAsyncRedis

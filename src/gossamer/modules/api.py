@@ -38,7 +38,7 @@ class Codec:
         raise NotImplementedError
 
     def memory_bytes(self, content: Any) -> int:
-        """Called after every change, so it takes constant time."""
+        """The estimated memory use. It is called after every change, so it must take constant time."""
         raise NotImplementedError
 
     def copy(self, content: Any) -> Any:
@@ -52,33 +52,33 @@ class Codec:
         return []
 
     def pairs(self, content: Any) -> list[bytes]:
-        """Name, text, name, text ... for digests and exports: equal for equal data, whichever server wrote it."""
+        """Alternating names and values, for digests and exports. Equal data gives equal pairs, whoever wrote it."""
         raise NotImplementedError
 
     def commands(self, key: bytes, content: Any) -> Iterable[list[bytes]] | None:
-        """The commands that rebuild a value; None for RESTORE."""
+        """The commands that rebuild a value; None if RESTORE has to be used."""
         return None
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class AuxCodec:
-    """The same for an AuxType. `when` is 1 before the keys and 2 after them."""
+    """The codec of an AuxType: a module's RDB data outside keys. `when` is 1 before the keys and 2 after them."""
 
     def read(self, reader: FieldReader, version: int, when: int) -> Any:
-        """None where the record holds nothing."""
+        """Decode a record; None if it is empty."""
         raise NotImplementedError
 
     def write(self, writer: FieldWriter, content: Any, when: int) -> None:
         raise NotImplementedError
 
     def check_libraries(self, content: Any) -> None:
-        """Raise MissingExtra if a server could not use it.
+        """Raise MissingExtra if the content needs a library that is not installed.
 
         The server checks this before discarding its old data.
         """
 
     def commands(self, content: Any) -> Iterable[list[bytes]]:
-        """The public commands that recreate it: equal for equal data, whichever server wrote it."""
+        """The public commands that recreate the content. Equal data gives equal commands, whoever wrote it."""
         raise NotImplementedError
 
 

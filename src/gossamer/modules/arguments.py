@@ -41,6 +41,6 @@ def finite_number(word: bytes, unreadable: bytes, infinite: bytes = b"") -> floa
 
 
 def refuse_option(session: Session, word: bytes) -> None:
-    """Refuse an unknown option, except from a primary or an AOF: Redis ignores them and propagates them."""
+    """Refuse an unknown option, except from a primary or an AOF: Redis ignores such options and propagates them."""
     if not session.state.is_replaying():
         raise CommandError(b"ERR unknown option '%b'" % quoted(word))

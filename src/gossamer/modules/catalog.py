@@ -23,7 +23,7 @@ def command_docs() -> dict[str, dict[str, Any]]:
 
 
 def _by_tag(types: list[DataType]) -> list[DataType]:
-    """The one inline type, then those with a packer, each of which gets its position as its tag."""
+    """List the inline type, then the types with a packer, and set each type's tag to its position in the list."""
     (inline,) = [each for each in types if each.inline]
     found = [inline, *[each for each in types if each.packer_class.path]]
     assert len(found) <= TAGS_END

@@ -30,7 +30,7 @@ class InstanceError(Exception):
 def resolve_address(
     state: SentinelState, backend: SentinelBackend, host: bytes, port: int, accept_unresolved: bool
 ) -> Address:
-    """The address of a host, which must be an IP address unless resolve-hostnames; InstanceError otherwise."""
+    """Resolve a host, which must be an IP address unless resolve-hostnames is on. Raises InstanceError."""
     if not 0 <= port <= 65535:
         raise InstanceError(BAD_PORT)
     ip = backend.resolve(host, state.resolve_hostnames)
@@ -87,7 +87,7 @@ def add_sentinel(
     run_id: bytes,
     now_ms: int,
 ) -> Instance:
-    """Add another Sentinel of a primary; it shares the link of its entry under another primary."""
+    """Add another Sentinel of a primary. If it is already known under another primary, the link is shared."""
     if run_id in primary.sentinels:
         raise InstanceError(DUPLICATE_SENTINEL)
     address = resolve_address(state, backend, host, port, True)

@@ -91,14 +91,14 @@ def master(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
 
 
 def replicas(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
-    """SENTINEL REPLICAS name: only those with replica-announced."""
+    """SENTINEL REPLICAS name: list the replicas that have replica-announced on."""
     primary = named_primary(core, argv[2], reply)
     if primary is not None:
         put_instances(core, [each for each in primary.replicas.values() if each.replica_announced], reply)
 
 
 def sentinels(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
-    """SENTINEL SENTINELS name: the others."""
+    """SENTINEL SENTINELS name: list the other Sentinels."""
     primary = named_primary(core, argv[2], reply)
     if primary is not None:
         put_instances(core, list(primary.sentinels.values()), reply)
@@ -115,7 +115,7 @@ def get_master_addr_by_name(core: SentinelCore, argv: list[bytes], reply: ReplyW
 
 
 def is_master_down_by_addr(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
-    """SENTINEL IS-MASTER-DOWN-BY-ADDR ip port epoch runid: another Sentinel asks, maybe for a vote."""
+    """SENTINEL IS-MASTER-DOWN-BY-ADDR ip port epoch runid: report the primary's state, and vote if asked to."""
     if not (is_int64(argv[3]) and is_int64(argv[4])):
         reply.error(NOT_INTEGER)
         return
@@ -246,7 +246,7 @@ def reset(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
 
 
 def failover_now(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
-    """SENTINEL FAILOVER name: without asking the others."""
+    """SENTINEL FAILOVER name: start a failover without the agreement of other Sentinels."""
     primary = named_primary(core, argv[2], reply)
     if primary is None:
         return

@@ -4,7 +4,7 @@ Owns: the directives, the order in which they take effect, the error messages (r
 a rewritten file. Must not know the file (config/file.py keeps the user's lines, order and comments), nor
 when it is written.
 
-    sentinel monitor <name> <host> <port> <quorum>        first: the others name a primary
+    sentinel monitor <name> <host> <port> <quorum>        applied first: other lines refer to its name
     sentinel known-replica <name> <host> <port>           state: written as it is discovered
 
 Invariants: what rows() writes, load() reads into an equal state. A row replaces the line with the same
@@ -103,7 +103,7 @@ class SentinelConfig(SentinelLines):
         now_ms: int,
         compat: Compat = REDIS_72,
     ) -> None:
-        """Read what was collected into the state; raises FileError, which names the version `compat`."""
+        """Read what was collected into the state; raises FileError, whose text names the `compat` version."""
         reader = Reader(self.state, backend, is_executable, now_ms)
         for queue in self.queues:
             for number, line, words in queue:
@@ -185,7 +185,7 @@ class Reader:
         self.now_ms: int = now_ms
 
     def read(self, name: bytes, words: list[bytes]) -> None:
-        """One directive; raises ConfigError or InstanceError."""
+        """Apply one directive; raises ConfigError or InstanceError."""
         shape = _SHAPES.get(name)
         if shape is None or len(words) not in shape[0]:
             raise ConfigError(UNKNOWN)
@@ -229,7 +229,7 @@ class Reader:
             state.my_id = word
 
     def read_directive(self, primary: Instance, name: bytes, word: bytes) -> None:
-        """A directive of a primary with one value."""
+        """Apply a per-primary directive that has one value."""
         if name == b"down-after-milliseconds":
             primary.down_after_ms = positive(word)
             for other in (*primary.replicas.values(), *primary.sentinels.values()):
@@ -260,7 +260,7 @@ class Reader:
             primary.primary_reboot_down_after_ms = period_ms
 
     def read_list(self, primary: Instance, name: bytes, words: list[bytes]) -> None:
-        """A directive that may occur many times. A replica or Sentinel that is known already is not an error."""
+        """Apply a directive that may be repeated. A replica or Sentinel that is known already is not an error."""
         if name == b"rename-command":
             old = words[1].upper()
             if old in primary.renamed_commands:
@@ -317,24 +317,24 @@ def word_of(value: bytes) -> bytes:
 
 
 class Rows:
-    """The rows that a rewritten file gets."""
+    """Collects the rows of a rewritten file, as (key, line) pairs."""
 
     def __init__(self) -> None:
         self.rows: list[tuple[bytes, bytes]] = []
 
     def put(self, name: bytes, word: bytes, is_quoted: bool = False) -> None:
-        """A setting of the Sentinel itself."""
+        """Add a row for a global setting of the Sentinel."""
         text = word if is_quoted else word_of(word)
         self.rows.append((b"sentinel " + name, b"sentinel " + name + b" " + text))
 
     def put_of(self, primary: Instance, name: bytes, *words: bytes) -> None:
-        """A directive of a primary."""
+        """Add a row for a per-primary directive."""
         texts = [word_of(word) for word in (primary.name, *words)]
         self.rows.append((key_of(name, primary.name), b" ".join([b"sentinel", name, *texts])))
 
 
 def add_primary_rows(page: Rows, state: SentinelState, primary: Instance) -> None:
-    """Everything about one primary; a default value has no row."""
+    """Add the rows of one primary, omitting default values."""
     address = current_address(primary)
     page.put_of(primary, b"monitor", state.announced(address), b"%d" % address.port, b"%d" % primary.quorum)
     if primary.down_after_ms != DEFAULT_DOWN_AFTER_MS:

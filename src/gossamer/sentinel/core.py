@@ -23,7 +23,7 @@ SAVE_FAILED: Final = b"ERR Failed to save config file. Check server logs."
 
 
 class SentinelCore:
-    """Passed to every function of this package."""
+    """The shared context that is passed to the functions of this package."""
 
     def __init__(self, state: SentinelState, backend: SentinelBackend, event_log: EventLog) -> None:
         self.state: SentinelState = state

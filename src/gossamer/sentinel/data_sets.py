@@ -43,8 +43,8 @@ def refuses_primary(core: SentinelCore, replica: Instance) -> bool:
 def has_lost_data(core: SentinelCore, primary: Instance) -> bool:
     """Whether a primary counts as down because it restarted without its data.
 
-    One with `safe-start-guard` detects that itself, and fails PING. One that has been up for long has too
-    many new writes to be replaced by a replica that shows up late.
+    A primary with `safe-start-guard` detects that itself, and fails PING. A primary that restarted long ago does
+    not count: it has too many new writes to be replaced by a replica that reconnects late.
     """
     if not primary.is_unguarded_restart or primary.role_reported != ROLE_PRIMARY:
         return False

@@ -49,7 +49,7 @@ SANE_PING_PERIODS: Final = 5
 SANE_INFO_PERIODS: Final = 3
 INFO_WAIT_MS: Final = 300  # how long to wait for newer INFO from the replicas
 FIRST_INFO_WAIT_MS: Final = 2000  # how long to wait until any replica is eligible
-LINK_DOWN_FACTOR: Final = 10  # the longest that a candidate's link may be down, in down-after periods
+LINK_DOWN_FACTOR: Final = 10  # how long a candidate's link to the primary may be down, in down-after periods
 
 # -- starting -----------------------------------------------------------------------------------------------
 
@@ -69,7 +69,7 @@ def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
 
 
 def may_retry_early(core: SentinelCore, primary: Instance) -> bool:
-    """Whether this Sentinel's last failover found no replica, and one with the lost data is now eligible."""
+    """Whether this Sentinel's last failover found no replica, but one with the primary's lost data is now eligible."""
     return (
         primary.found_no_replica
         and primary.leader_epoch == primary.failover_epoch
@@ -146,7 +146,7 @@ def is_eligible(core: SentinelCore, primary: Instance, replica: Instance) -> boo
 
 
 def preference(replica: Instance) -> tuple[bool, int, int, int, bool, bytes]:
-    """The replica with the smallest value is chosen: by priority, offset, keys, run id (an unknown one last).
+    """The sort key for promotion, smallest first: priority, offset, key count, run id (an unknown one last).
 
     A deposed primary comes last of all: it has writes of its own, but lacks those of the present primary.
     """
@@ -268,7 +268,7 @@ def reconf_slaves(core: SentinelCore, primary: Instance) -> None:
 
 
 def awaits_later_leader(core: SentinelCore, primary: Instance) -> bool:
-    """Whether this leader has just voted in a later epoch. Its REPLICAOF could demote that leader's choice."""
+    """Whether this leader has just voted in a later epoch, whose promoted replica its REPLICAOF could demote."""
     is_recent = core.now_ms - primary.voted_ms < core.state.timings.publish_period
     return is_recent and primary.leader_epoch > primary.failover_epoch
 
@@ -276,8 +276,8 @@ def awaits_later_leader(core: SentinelCore, primary: Instance) -> bool:
 def detect_end(core: SentinelCore, primary: Instance) -> None:
     """End the failover when the other replicas follow, or when it has taken too long.
 
-    If the promoted replica goes down now, it is waited for, but no longer than the timeout: only a Sentinel
-    that monitors its address can agree with others that it is down. (redis-sentinel waits for ever, and its
+    If the promoted replica goes down now, wait for it only until the timeout. This Sentinel can help to declare it
+    down only after the failover has ended and it is monitored as the primary. (redis-sentinel waits forever, so its
     vote is missing.)
     """
     promoted = primary.promoted_replica

@@ -7,8 +7,8 @@ Owns the text of a message, and what a received message changes.
 
 Invariants: one Sentinel, known by its run id, is listed once under each primary; no two share an address. A
 configuration is adopted only from a greater config epoch, so all Sentinels converge on the greatest. Any
-client that may publish can invent Sentinels. So only a limited number is remembered, none is saved before it
-has answered, and the file is written once a second at most.
+client that may publish can forge hello messages. So only a limited number of Sentinels is remembered, none is
+saved before it has answered, and the file is written once a second at most.
 """
 
 from __future__ import annotations
@@ -209,7 +209,7 @@ def forget_sentinel(core: SentinelCore, primary: Instance, run_id: bytes) -> Non
 
 
 def forget_others_at(core: SentinelCore, primary: Instance, hello: Hello) -> None:
-    """Forget another Sentinel at this address: it has a new run id, or a new address that it will announce."""
+    """Forget the Sentinel previously known at this address. It has a new run id, or will announce a new address."""
     for other in list(primary.sentinels.values()):
         if core.is_at(other, hello.ip, hello.port):
             core.event(LOG_NOTICE, b"+sentinel-invalid-addr", other)

@@ -19,7 +19,7 @@ PRIMARY: Final = 1 << 2
 REPLICA: Final = 1 << 3
 SENTINEL: Final = 1 << 4
 # "disconnected" is printed here; it is the link's state, not a flag
-PRIMARY_DOWN: Final = 1 << 5  # of a Sentinel: it reports the primary as down
+PRIMARY_DOWN: Final = 1 << 5  # set on another Sentinel that reports the primary as down
 FAILOVER_IN_PROGRESS: Final = 1 << 6
 PROMOTED: Final = 1 << 7
 RECONF_SENT: Final = 1 << 8
@@ -27,7 +27,7 @@ RECONF_IN_PROGRESS: Final = 1 << 9
 RECONF_DONE: Final = 1 << 10
 FORCE_FAILOVER: Final = 1 << 11
 SCRIPT_KILL_SENT: Final = 1 << 12
-PRIMARY_REBOOT: Final = 1 << 13  # it came back with another run id, and has not answered a PING since then
+PRIMARY_REBOOT: Final = 1 << 13  # the primary restarted (new run id) and has not answered a PING since
 
 # Instance.failover_state
 FAILOVER_NONE: Final = 0
@@ -58,10 +58,10 @@ TILT_PERIOD_MS: Final = 30_000
 MIN_LINK_RECONNECT_MS: Final = 15_000
 RECONF_TIMEOUT_MS: Final = 10_000
 ELECTION_TIMEOUT_MS: Final = 10_000
-MAX_DESYNC_MS: Final = 1000
+MAX_DESYNC_MS: Final = 1000  # maximum random delay added to a failover's start time, to avoid split votes
 MAX_PENDING_COMMANDS: Final = 100
 HELLO_CHANNEL: Final = b"__sentinel__:hello"
-MAX_SENTINELS: Final = 100  # per primary: any client that may publish can invent Sentinels
+MAX_SENTINELS: Final = 100  # per primary: any client that may publish can forge hello messages
 MAX_REPLICAS: Final = 500  # per primary
 EPOCH_MAX: Final = 1 << 62  # more failovers than can ever happen; a greater epoch is invalid
 
@@ -142,7 +142,8 @@ class Connection:
         self.purpose: int = purpose
         self.opened_ms: int = opened_ms
         self.made: bool = False  # the other side has accepted it
-        self.greetings: int = 0  # on the messages connection: replies that come before published messages
+        # Messages connection only: handshake replies still expected before any message.
+        self.greetings: int = 0
         self.handle: object | None = None
 
 
@@ -156,16 +157,15 @@ class InstanceLink:
     def __init__(self, now_ms: int) -> None:
         self.users: list[Instance] = []  # the instances that share it
         self.disconnected: bool = True
-        self.is_proven: bool = False  # to a Sentinel: it has answered, possibly before a restart
+        self.is_proven: bool = False  # the Sentinel at the other end has answered at least once, in any run
         self.commands: Connection | None = None
         self.messages: Connection | None = None
         self.pending_commands: int = 0  # sent and not answered
         self.last_reconnect_ms: int = 0
         self.timed_out_attempts: int = 0  # consecutive connection attempts that timed out
-        self.last_message_ms: int = 0  # anything that arrived on `messages`
+        self.last_message_ms: int = 0  # when anything last arrived on `messages`
         self.last_available_ms: int = now_ms  # the last good answer to a PING
-        # Since when a reply is outstanding (the oldest PING without a valid reply, or a lost link); 0: none
-        # is.
+        # The time of the oldest PING without a valid reply, or of the loss of the link; 0 if no reply is outstanding.
         self.oldest_ping_ms: int = now_ms
         self.last_ping_ms: int = 0
         self.last_pong_ms: int = now_ms  # the last answer of any kind to a PING
@@ -208,11 +208,11 @@ class Instance:
         self.replica_primary_link_up: bool = False
         self.replica_offset: int = 0
         self.keys: int = 0
-        self.refuses_primary: bool = False  # master_sync_refused
+        self.refuses_primary: bool = False  # INFO has master_sync_refused: the replica refuses to sync
         self.has_quorum_log: bool = False  # it belongs to a group of `durability quorum`
         self.is_unguarded_restart: bool = False  # it started a short while ago, without safe-start-guard
         self.primary_reboot_since_ms: int = 0
-        # of a primary: its directives
+        # primaries only: directives
         self.quorum: int = 0
         self.parallel_syncs: int = DEFAULT_PARALLEL_SYNCS
         self.failover_timeout_ms: int = DEFAULT_FAILOVER_TIMEOUT_MS
@@ -222,16 +222,16 @@ class Instance:
         self.notification_script: bytes = b""
         self.client_reconfig_script: bytes = b""
         self.renamed_commands: dict[bytes, bytes] = {}  # by upper-case name
-        # of a primary: its replicas and the other Sentinels
+        # primaries only: replicas and the other Sentinels
         self.replicas: dict[bytes, Instance] = {}
         self.sentinels: dict[bytes, Instance] = {}
         # Votes. On a primary: this Sentinel's own vote. On another Sentinel: the vote that it reported.
         self.leader: bytes = b""  # a run id; empty: no vote
         self.leader_epoch: int = 0
         self.voted_ms: int = 0  # when this Sentinel last voted about this primary
-        self.last_vote_epoch: int = 0  # of another Sentinel: the epoch of its last reported vote
+        self.last_vote_epoch: int = 0  # other Sentinels only: the epoch of the last reported vote
         self.last_vote_reported_ms: int = 0
-        # of a replica: it was the primary, and has not yet reported role:slave
+        # replicas only: a deposed primary is a former primary that has not yet reported role:slave
         self.is_deposed: bool = False
         self.votes_asked_ms: int = 0
         # the failover of a primary
@@ -277,7 +277,7 @@ class SentinelState:
         self.deny_scripts_reconfig: bool = True
         self.sentinel_user: bytes = b""
         self.sentinel_password: bytes = b""
-        # where it listens; the process fills it in
+        # the port that this Sentinel listens on; set by the server
         self.port: int = 26379
         # tilt
         self.tilt: bool = False

@@ -31,17 +31,20 @@ class ScriptJob:
         self.argv: list[bytes] = argv  # the path and the arguments
         self.running: bool = False
         self.pid: int = 0
-        self.started_ms: int = 0  # while it runs
-        self.not_before_ms: int = 0  # while it waits for a new attempt; 0: at once
+        self.started_ms: int = 0  # set while the script runs
+        self.not_before_ms: int = 0  # the earliest time of the next attempt; 0: at once
         self.attempts: int = 0
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class SentinelBackend:
-    """Only `resolve` and `save` may block for long. No method calls back into the state machine."""
+    """The state machine's access to the network, the configuration file, scripts and random numbers.
+
+    Only `resolve` and `save` may block for long. No method calls back into the state machine.
+    """
 
     def open(self, connection: Connection) -> None:
-        """Begin to connect to connection.instance.address; commands may be sent at once, and wait for it.
+        """Begin to connect to connection.instance.address; commands sent meanwhile are queued.
 
         OSError if it fails at once: the text goes into the event. If it fails later, or is lost,
         machine.on_lost is called.
@@ -69,11 +72,11 @@ class SentinelBackend:
         raise NotImplementedError
 
     def run_script(self, argv: list[bytes]) -> None:
-        """Queue a script: argv[0] is its path. It runs, is repeated or is killed by the rules for scripts."""
+        """Queue a script: argv[0] is its path. The backend runs, retries or kills it."""
         raise NotImplementedError
 
     def pending_scripts(self) -> list[ScriptJob]:
-        """The queue, running ones included, in order."""
+        """The queued and running scripts, in order."""
         raise NotImplementedError
 
     def is_executable(self, path: bytes) -> bool:
@@ -81,7 +84,7 @@ class SentinelBackend:
         raise NotImplementedError
 
     def random_below(self, limit: int) -> int:
-        """Uniform over 0 to limit - 1."""
+        """A uniformly random integer from 0 to limit - 1."""
         raise NotImplementedError
 
     def loglevel(self) -> bytes:

@@ -34,12 +34,12 @@ _HEX: Final = b"0123456789abcdef"
 
 
 class Sentinel(SentinelCore):
-    """One Sentinel."""
+    """The state machine of one Sentinel."""
 
     # -- time ---------------------------------------------------------------------------------------------
 
     def start(self, now_ms: int) -> None:
-        """Called once, before the first tick. OSError if a new id cannot be saved."""
+        """Generate an id if needed, and emit +monitor events. Called once; OSError if a new id cannot be saved."""
         self.now_ms = now_ms
         state = self.state
         state.previous_tick_ms = now_ms
@@ -112,7 +112,7 @@ class Sentinel(SentinelCore):
     # -- incoming events ----------------------------------------------------------------------------------
 
     def on_reply(self, connection: Connection, request: Request, reply: Reply, now_ms: int) -> None:
-        """The answer to a command that was sent."""
+        """Handle the reply to a command on the commands connection."""
         self.now_ms = now_ms
         link = connection.link
         if link.commands is not connection:
@@ -143,7 +143,7 @@ class Sentinel(SentinelCore):
                 self.decide(primary)  # at once, not at the next tick: clients wait
 
     def on_message(self, connection: Connection, value: Reply, now_ms: int) -> None:
-        """Something arrived on the messages connection: a reply to what was sent there, or a message."""
+        """Handle a handshake reply or a published message on the messages connection."""
         self.now_ms = now_ms
         if connection.link.messages is not connection:
             return

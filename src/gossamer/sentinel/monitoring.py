@@ -33,8 +33,8 @@ FAST_INFO_PERIOD_MS = 1000
 def info_period_ms(core: SentinelCore, instance: Instance) -> int:
     """How often an instance is sent INFO: more often to replicas while their primary fails.
 
-    Each of them may be promoted then, or follow the wrong primary. This begins with the first suspicion, so
-    that the INFO is recent when a replica has to be chosen.
+    Any of them may then be promoted, or follow the wrong primary. The faster rate begins when the primary is
+    subjectively down, so that the INFO is recent when a replica has to be chosen.
     """
     primary = instance.primary
     if primary is not None and instance.flags & REPLICA:

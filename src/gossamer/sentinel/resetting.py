@@ -59,7 +59,7 @@ def reset_primary(core: SentinelCore, primary: Instance, with_sentinels: bool, e
 
 
 def change_address(core: SentinelCore, primary: Instance, address: Address) -> None:
-    """The primary is now another server: the old one counts as its replica, the known replicas stay known."""
+    """Switch the primary to a new address. The old primary becomes a replica, and the other replicas are kept."""
     old = primary.address
     kept = [
         Address(replica.address.hostname, replica.address.ip, replica.address.port)

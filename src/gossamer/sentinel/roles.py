@@ -96,7 +96,7 @@ def is_awaited_promotion(primary: Instance, replica: Instance) -> bool:
 
 
 def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance) -> None:
-    """The chosen replica is a primary: from here on the configuration has this failover's epoch.
+    """Record that the chosen replica has become a primary: the configuration gets this failover's epoch.
 
     This is durable before it is announced. If saving fails, the next INFO tries again, until the failover
     times out.
@@ -140,7 +140,7 @@ def follows(core: SentinelCore, replica: Instance, other: Instance) -> bool:
 
 
 def fix_replica_config(core: SentinelCore, primary: Instance, replica: Instance) -> None:
-    """A replica follows another server: make it follow its primary again."""
+    """If a replica follows another server, make it follow its primary again."""
     if follows(core, replica, primary):
         return
     wait_ms = primary.failover_timeout_ms

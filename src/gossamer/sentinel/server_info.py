@@ -85,7 +85,7 @@ def apply_run_id(core: SentinelCore, instance: Instance, run_id: bytes) -> None:
 
 
 def apply_replica_field(core: SentinelCore, instance: Instance, field: bytes, value: bytes) -> None:
-    """A line below role:slave."""
+    """Apply an INFO field that follows role:slave."""
     if field == b"master_host":
         if value.lower() != instance.replica_primary_host.lower():
             instance.replica_primary_host = value
@@ -106,7 +106,7 @@ def apply_replica_field(core: SentinelCore, instance: Instance, field: bytes, va
 
 
 def apply_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes) -> None:
-    """slave0:ip=..,port=.., or as servers before 2.8 wrote it: slave0:<ip>,<port>,<state>."""
+    """Add the replica from an INFO line: `slave0:ip=..,port=..`, or `slave0:<ip>,<port>,<state>` before Redis 2.8."""
     parts = value.split(b",")
     named = dict(part.split(b"=", 1) for part in parts if b"=" in part)
     if b"ip" in named and b"port" in named:

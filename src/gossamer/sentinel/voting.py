@@ -5,8 +5,8 @@ Owns both sides of SENTINEL IS-MASTER-DOWN-BY-ADDR, "objectively down", votes an
 Invariants, on which "one leader per epoch" rests:
 
 1. A vote is for one epoch and one primary, is given once, and is durable before it is sent.
-2. Votes are asked for, and counted, in the epoch of the failover that they are for, whatever has become the
-   current epoch meanwhile. (redis-sentinel asks in its current epoch; then votes of two epochs may add up to
+2. Votes are asked for, and counted, in the epoch of the failover that they are for, even if the current
+   epoch has advanced. (redis-sentinel asks in its current epoch; then votes of two epochs may add up to
    one leader.)
 3. A leader has the votes of a majority of all known Sentinels, and of at least `quorum`.
 """
@@ -86,7 +86,7 @@ def question(core: SentinelCore, primary: Instance) -> list[bytes]:
 
 
 def on_is_down_reply(core: SentinelCore, sentinel: Instance, reply: Reply) -> None:
-    """The reply: [whether the Sentinel sees the primary down, the run id it voted for or *, the epoch]"""
+    """Record another Sentinel's reply: [whether it sees the primary down, the run id it voted for or *, the epoch]."""
     if not isinstance(reply, list) or len(reply) != 3:
         return
     down, leader, epoch = reply

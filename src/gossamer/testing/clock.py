@@ -19,7 +19,7 @@ from mypy_extensions import i64
 from gossamer.base.clock import Clock
 from gossamer.server.clock import SystemClock
 
-FOLLOWED_FROM_US = 10_000  # a smaller difference is just the delay between reading two clocks
+FOLLOWED_FROM_US = 10_000  # follow a mocked time.time() from this offset on; less is measurement noise
 
 
 def wall_us() -> int | None:
@@ -37,7 +37,7 @@ def wall_us() -> int | None:
 
 
 class TestClock(Clock):
-    """Starts at the system time."""
+    """A clock that a test can stop or advance. It starts at the system time."""
 
     __test__ = False  # keeps pytest from collecting this class
 
@@ -47,11 +47,12 @@ class TestClock(Clock):
         self.start_us = start_us
         self.shifted_us: i64 = 0
         self.skipped_us: i64 = 0  # applied to the wall clock only
-        self.lagged = False  # `lags` before stop()
-        self.travelled_us: i64 = 0  # by freezegun or time-machine
+        self.lagged = False  # the value of `lags` before stop()
+        self.travelled_us: i64 = 0  # the offset that freezegun or time-machine has applied
         self.stopped_at_us: i64 | None = start_us
-        self.leaps = start_us is not None  # waiting advances the clock instantly
-        self.lags = False  # stopped; its owner advances it towards system time, timer by timer
+        self.leaps = start_us is not None  # simulated time: waiting advances the clock instantly
+        # The clock is stopped, and the World advances it towards system time, timer by timer.
+        self.lags = False
         self.on_shift: Callable[[int], None] = self.leap
 
     # -- the Clock interface ------------------------------------------------------------------------------

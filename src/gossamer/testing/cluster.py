@@ -41,7 +41,7 @@ class ClusterNode(Node):
     bus_port = 0
 
     def keep_only(self, slots: range) -> None:
-        """Every node has loaded all of `data`: drop the keys of the other shards."""
+        """Delete the keys outside `slots`. Needed because every node has loaded all of `data`."""
         member = self.running()
         for key in member.execute([b"KEYS", b"*"]):
             if key_slot(key) not in slots:
@@ -59,7 +59,7 @@ class ClusterNode(Node):
 
 
 class Cluster(Topology):
-    """`with Cluster(shards=3, replicas=1) as cluster: ...`"""
+    """A cluster in this process: `with Cluster(shards=3, replicas=1) as cluster: ...`"""
 
     nodes: list[ClusterNode]  # type: ignore[assignment]
 
@@ -180,7 +180,7 @@ class Cluster(Topology):
         startup = [make(LOCAL, node.port) for node in self.nodes if node.is_running]
         base = options.pop("connection_class", redis.connection.Connection)
         return redis.cluster.RedisCluster(
-            # Before 8.0 the class is honored only with a URL.
+            # Before 8.0, redis-py honors connection_class only if it is given a URL.
             url=f"redis://{LOCAL}:{(startup or self.nodes)[0].port}",
             startup_nodes=startup,
             connection_class=bound_class(SyncInProcess, base, self.connect),

@@ -89,7 +89,7 @@ class Options:
                 raise ValueError(f"{name}= {why}")
 
     def login(self) -> tuple[str, str]:
-        """Credentials with all permissions, for the kit itself. Adds a user if the default one is restricted."""
+        """Credentials with all permissions, for the test kit. Adds a user if the default one is restricted."""
         if "default" not in self.users:
             return "", self.text("requirepass")
         rules = self.users.setdefault(INTERNAL_USER, f"on ~* &* +@all >{os.urandom(16).hex()}")

@@ -36,8 +36,10 @@ CLOSE = "CLOSE"  # instead of an error, the connection is closed
 
 
 class Fault:
-    """Returned by `server.fail()`; leaving a `with` block ends it. `call_count`: all calls; `fail_count`: failed
-    ones."""
+    """An injected fault, as `server.fail()` returns it. As a context manager, it ends on exit.
+
+    `call_count` counts all calls of its commands, `fail_count` the failed ones.
+    """
 
     def __init__(
         self,
@@ -63,7 +65,7 @@ class Fault:
 
     def inject(self, client: Client) -> bool:
         """Count a call and return whether its connection was closed. Raises CommandError if it should fail."""
-        # A blocked command's retry is no new call.
+        # The retry of a blocked command does not count as a new call.
         if not self.commands or client.blocked_command is not None:
             return False
         self.call_count += 1
@@ -84,7 +86,7 @@ class Fault:
     def end(self) -> None:
         """Restore the commands' normal behavior."""
         commands, self.commands = self.commands, []
-        for command in commands:  # faults may end in any order: an ended one under an active one is a no-op
+        for command in commands:  # an ended fault that an active one wraps stays in place, as a no-op
             while isinstance(command.function, Faulty) and not command.function.fault.commands:
                 command.function = command.function.function
 

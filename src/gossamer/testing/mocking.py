@@ -29,10 +29,12 @@ replaced: list[tuple[type, str, Any]] = []  # class, name and original of each p
 
 
 class Mock:
+    """One active `mocked()` block, and the connections that it has redirected."""
+
     def __init__(self, connect: Connect) -> None:
         self.connect = connect
         self.opened: dict[Any, object] = {}  # the socket or writer of each connection
-        self.borrowed: set[tuple[str, int]] = set()  # addresses of previously open connections
+        self.borrowed: set[tuple[str, int]] = set()  # addresses of connections opened before the mock began
 
     def has(self, connection: Any) -> bool:
         """Whether the connection is open to this mock. If it is open to another server, close it."""

@@ -134,7 +134,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None]:
-    """Set the variables now, before Django's settings or a Celery app are imported."""
+    """Set the `gossamer_env` variables before Django's settings or a Celery app are imported."""
     names = early_config.getini("gossamer_env")
     if names:
         session_of(early_config, early_config.known_args_namespace).set_variables(names)
@@ -153,7 +153,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None]:
-    """With pytest-forked the server runs in the test's process, which starts it at the same port."""
+    """With pytest-forked, stop the shared server, so that the test's process can start it on the same port."""
     session = session_of(item.config)
     if session.server is not None and (
         item.config.getoption("forked", False) or item.get_closest_marker("forked")
@@ -166,13 +166,13 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     session = session_of(item.config)
-    session.clean()  # if the last teardown has failed
+    session.clean()  # in case the last teardown failed
     session.is_used = bool(session.variables and item.config.getini("gossamer_env_reset"))
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown(item: pytest.Item) -> None:
-    """After all fixtures, so that their patches are undone and their last writes are gone too."""
+    """Reset the server. This runs after all fixtures have undone their patches and made their last writes."""
     session_of(item.config).clean()
 
 

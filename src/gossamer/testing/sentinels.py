@@ -54,7 +54,7 @@ class SentinelNode(Node):
 
 
 class SentinelGroup(Topology):
-    """`with SentinelGroup(sentinels=3, replicas=1) as group: ...`"""
+    """A primary, its replicas and Sentinels: `with SentinelGroup(sentinels=3, replicas=1) as group: ...`"""
 
     def __init__(
         self,
@@ -97,7 +97,7 @@ class SentinelGroup(Topology):
         return self
 
     def login_lines(self) -> list[str]:
-        """How the Sentinels log in to the servers: as the replicas do."""
+        """The sentinel.conf lines that make a Sentinel log in with the replicas' credentials."""
         login = {"auth-user": self.options.get("masteruser"), "auth-pass": self.options.get("masterauth")}
         return [
             lines_of({"sentinel": (name, self.service, value)}).decode()
@@ -160,7 +160,7 @@ class SentinelGroup(Topology):
         self.wait_for(self.has_failed_over, "a failover")
 
     def has_failed_over(self) -> bool:
-        """Whether the nodes agree on the side of a partition that has the majority of Sentinels."""
+        """Whether the nodes agree on a primary. In a partition, only the side with most Sentinels counts."""
         answering = self.answering(self.nodes)
         cut_off = [node for node in answering if self.is_cut_off(node)]
         if 2 * sum(node in self.sentinels for node in cut_off) > len(self.sentinels):
@@ -173,7 +173,7 @@ class SentinelGroup(Topology):
         return client
 
     def async_client(self, **options: Any) -> redis.asyncio.Redis:
-        """The same for asyncio."""
+        """Like client(), for asyncio."""
         client: redis.asyncio.Redis = self.primary_client(self.async_manager, options)
         return client
 
@@ -196,7 +196,7 @@ class SentinelGroup(Topology):
         return manager
 
     def async_manager(self, **options: Any) -> redis.asyncio.sentinel.Sentinel:
-        """The same for asyncio."""
+        """Like manager(), for asyncio."""
         import redis.asyncio.sentinel as library
 
         from gossamer.testing.transport.connections import AsyncInProcess

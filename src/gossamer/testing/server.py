@@ -67,7 +67,7 @@ class Server(Startable):
         """`data`: an RDB file or a directory with an AOF to start from. It is copied, never modified.
 
         `users`: ACL SETUSER rules by user name. `tls`: a trustme.CA, or a certificate with its key. `replicas`: the
-        number of replicas. `seed`: for all random choices of the server and of fail(). All other options are
+        number of replicas. `seed`: seeds all random choices of the server and of fail(). All other options are
         redis.conf directives, with `_` for `-`. The files in `dir` outlive the server.
         """
         self.options = self.own_options = Options(compat, data, users, tls, replicas, seed, **directives)
@@ -133,7 +133,7 @@ class Server(Startable):
         )
 
     def is_in_quorum(self) -> bool:
-        """With `durability quorum`: whether it serves, or is a member that follows its primary. Else True."""
+        """Whether the server is a quorum's serving primary, or a member that follows it. True without a quorum."""
         quorum = self.running().server.replication.quorum
         machine = quorum.machine
         if machine.state != FOLLOWER:
@@ -156,7 +156,7 @@ class Server(Startable):
             self.record()
 
     def join_world(self, directory: Directory) -> DataMember:
-        """Start as a member of the World, with substitutes for what needs its own process (MIGRATE, the debugger)."""
+        """Start the server as a member of the World, with in-process substitutes for MIGRATE and the Lua debugger."""
         member = self.world.add(self.options.lines(directory), self.options.compat, directory)
         backends = member.server.engine.backends
         backends.migration_targets = InProcessMigrationTargets(self.world, backends.migration_targets)
@@ -373,7 +373,7 @@ class Server(Startable):
             return reply
 
     def wait_for_commit(self, member: DataMember, before: int) -> None:
-        """With `durability quorum`, a write returns only once it is committed, as it does for a client."""
+        """With `durability quorum`, wait until the write is committed, as a client would."""
         offset = member.server.engine.backends.replication.offset()
         if offset == before or not member.server.engine.reply_hold.is_serving:
             return

@@ -66,7 +66,7 @@ class Topology(Startable):
         return self.world.seed
 
     def wait_for(self, condition: Callable[[], bool], what: str = "the condition") -> None:
-        """Step the clock until the condition holds: seconds for the servers, milliseconds for the test.
+        """Step the clock until the condition holds. Seconds of server time take only milliseconds of real time.
 
         Raises TimeoutError.
         """

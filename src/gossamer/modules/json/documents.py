@@ -26,9 +26,9 @@ def document(session: Session, key: bytes, for_write: bool) -> ModuleValue | Non
 
 
 def entered(session: Session, key: bytes, value: ModuleValue) -> Node:
-    """The root of a document that a path is about to enter.
+    """The root node of a document, prepared for path evaluation: a large text is split into branches.
 
-    Splitting it into branches does not count as a change.
+    The split is stored, but does not count as a change.
     """
     stored: Node = value.content
     root = divided(stored)
@@ -50,7 +50,7 @@ def integer(word: bytes) -> i64:
 
 
 def new_value(session: Session, text: bytes) -> bytes:
-    """Redis Stack ignores what follows a value, so a write that it has accepted is replayed without that."""
+    """The canonical form of a value argument. A replayed write may have trailing text, which Redis Stack ignores."""
     try:
         return canonical(text)
     except CommandError:
@@ -87,7 +87,7 @@ def check_size(size: i64) -> None:
 
 
 def propagate_documents(session: Session, keys: list[bytes]) -> None:
-    """Replicate a write by its result where Redis Stack may compute another one, as with filters and wildcards."""
+    """Replicate whole documents, for writes that a Redis replica may evaluate differently (filters, wildcards)."""
     if has_foreign_replica(session):
         for key in dict.fromkeys(keys):
             value = document(session, key, True)
@@ -105,12 +105,12 @@ class Edit:
         self.key: bytes = key
         self.value: ModuleValue = value
         self.path: Path = path
-        # A replica holds the document in another form than its primary, and so counts other visits and sizes.
+        # No limits on replay: a replica may store the document in another form, so its visit counts and sizes differ.
         self.limited: bool = not session.state.is_replaying()
         self.selection: Selection = Selection(entered(session, key, value), self.limited)
         self.changed: bool = False
         self.matches: list[Match] = []
-        # Which matches are of the wanted kind. The deepest come first, so that no change moves a later one.
+        # Indexes of the matches of the wanted kind. The deepest come first, so that no change moves a later one.
         self.targets: list[int] = []
         self.select(path.steps, kind)
 
@@ -151,7 +151,7 @@ class Edit:
         return match.node
 
     def put(self, match: Match, node: Node) -> None:
-        """Call current() first."""
+        """Replace the value of a match. Call current() first."""
         match.replace(node)
         self.changed = True
 
@@ -175,7 +175,7 @@ class Edit:
         return [None for _ in self.matches]
 
     def reply(self, results: list[bytes | None], as_integers: bool) -> None:
-        """All results; for a legacy path that of the last target."""
+        """Reply with all results or, for a legacy path, with the result of the last target."""
         reply = self.session.reply
         if self.path.legacy:
             results = [results[max(self.targets)]]

@@ -44,7 +44,7 @@ def minify(text: bytes) -> bytes:
 
 
 def rewrite(text: bytes, round_integers: bool) -> bytes:
-    """Parse and serialize. With `round_integers`, those that 64 bits cannot hold become doubles."""
+    """Parse and serialize. With `round_integers`, integers that do not fit in 64 bits become doubles."""
     try:
         value = loads(text)
         return dumps(loads(_STRING_OR_NUMBER.sub(_rounded, text)) if round_integers else value)
@@ -126,7 +126,7 @@ def _misspelled_word(text: bytes, offset: int) -> int:
 
 
 def _unfinished(text: bytes) -> str:
-    """What a truncated text lacks: only inside an array can a bracket follow."""
+    """What is unfinished in a truncated text: a list if a closing bracket could follow, else an object or a value."""
     if (
         text.rstrip().endswith((b"[", b"{", b"]", b"}", b'"', b"true", b"false", b"null"))
         or text.rstrip()[-1:].isdigit()

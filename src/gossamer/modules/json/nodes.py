@@ -30,7 +30,8 @@ from gossamer.modules.json.scanning import (
 )
 
 LEAF_BYTES: Final = 2048
-_PAGE_BYTES: Final = 640  # above Python's small objects, so that pages reuse the memory of divided texts
+# Above Python's small-object size, so that pages reuse the memory of texts that were split.
+_PAGE_BYTES: Final = 640
 _PAGE_ELEMENTS: Final = 32
 
 # Resident bytes: of an empty branch, and of the list slots, dictionary entry and integer that each item needs.
@@ -38,7 +39,7 @@ _BRANCH_BYTES: Final = 400
 _MEMBER_BYTES: Final = 84
 _PAGE_SLOT_BYTES: Final = 48
 
-# A kind is the first byte of such a value.
+# Kinds of value. Each constant is the first byte of a typical value of that kind.
 OBJECT: Final = OPEN_OBJECT
 ARRAY: Final = OPEN_ARRAY
 STRING: Final = QUOTE
@@ -49,6 +50,8 @@ NULL: Final = 110
 
 @mypyc_attr(acyclic=True)
 class Branch:
+    """A large array or object, stored as separate children instead of one text."""
+
     def __init__(self) -> None:
         self.size: i64 = _BRANCH_BYTES  # resident bytes, with all descendants
         self.charged: i64 = 0  # the size that its parent has counted
@@ -108,12 +111,12 @@ class ObjectBranch(Branch):
 @final
 @mypyc_attr(acyclic=True)
 class ArrayBranch(Branch):
-    """A page is a short run of elements as the text of an array, or one element that is a branch."""
+    """A large array, in pages. A page is either a short run of elements as array text, or one branch element."""
 
     def __init__(self) -> None:
         super().__init__()
         self.pages: list[Node] = []
-        # The index of each page's first element, and then the length, all plus starts[0].
+        # The index of each page's first element, followed by the length. All are offset by starts[0].
         self.starts: list[int] = [0]
 
     def start(self, page: i64) -> i64:
@@ -246,6 +249,7 @@ def _charge(node: Node) -> i64:
 
 
 def divided(node: Node) -> Node:
+    """Split a container whose text is longer than LEAF_BYTES into a branch. Other nodes are returned unchanged."""
     if isinstance(node, bytes) and len(node) > LEAF_BYTES and is_container(node):
         return _read_branch(node, 0)[0]
     return node
@@ -359,7 +363,7 @@ def elements(array: Node) -> list[Node]:
 
 
 def members(node: Node) -> tuple[list[bytes], list[Node]]:
-    """The names and the values of an object. Those of a branch are its own lists."""
+    """The names and the values of an object. For a branch, these are its own lists, not copies."""
     if isinstance(node, ObjectBranch):
         return node.names, node.values
     text = text_of(node)
@@ -442,7 +446,7 @@ def with_range(array: Node, start: i64, stop: i64, texts: list[bytes]) -> Node:
 
 
 def without_elements(array: Node, descending: list[int]) -> Node:
-    """Remove elements. If many of a long array go, its pages are packed and numbered only once."""
+    """Remove elements. If many are removed from a long array, its pages are repacked only once."""
     if isinstance(array, ArrayBranch) and len(descending) > min(len(array.pages), 256):
         gone = set(descending)
         array.splice(

@@ -1,7 +1,7 @@
 """Turns JSON from clients and files into canonical text, and scalars in canonical text into Python values.
 
-msgspec validates and rewrites. One pass ahead of it enforces the depth limit and finds out whether removing the white
-space is enough, which builds no objects.
+msgspec validates and rewrites. A preliminary scan enforces the depth limit and finds out whether removing the white
+space is enough; that case builds no Python objects.
 """
 
 from typing import Final
@@ -44,7 +44,10 @@ def canonical(text: bytes, depth: i64 = 0) -> bytes:
 
 
 def survey(text: bytes, depth: i64) -> i64:
-    """What the text, which may be invalid, needs. Raises CommandError if it is nested too deeply."""
+    """Scan possibly invalid text for the processing that makes it canonical: _MINIFY, _REWRITE or _ROUND_INTEGERS.
+
+    Raises CommandError if it is nested too deeply.
+    """
     size: i64 = len(text)
     # Fingerprints of the names in the open containers, with a zero where each container begins.
     names = bytearray(_NAME_STACK_BYTES)
@@ -93,7 +96,7 @@ def _fingerprint(text: bytes, start: i64, end: i64) -> i64:
 
 
 def _push(names: bytearray, top: i64, mark: i64) -> i64:
-    """A name that may be a duplicate, or that cannot be remembered, needs a rewrite."""
+    """Push a name's fingerprint. Returns _REWRITE if it may be a duplicate or the stack is full, else _MINIFY."""
     if top >= _NAME_STACK_BYTES:
         return _REWRITE
     store(names, top, 4, mark)
@@ -107,7 +110,7 @@ def _push(names: bytearray, top: i64, mark: i64) -> i64:
 
 
 def _survey_number(text: bytes, start: i64) -> tuple[i64, i64]:
-    """The end of the number whose first digit is at `start`, and what it needs."""
+    """The end of the number whose first digit is at `start`, and the processing that it needs."""
     size: i64 = len(text)
     point: i64 = -1
     exponent = False

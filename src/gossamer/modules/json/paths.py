@@ -87,7 +87,7 @@ _CACHED_PATH_BYTES: Final = 128
 
 
 def compile_path(text: bytes) -> Path:
-    """Raises CommandError."""
+    """Parse a path, or take it from the cache. Raises CommandError."""
     known = _CACHE.get(text)
     if known is not None:
         return known
@@ -221,7 +221,7 @@ class _Parser:
         return -value if negative else value
 
     def string(self, expected: bytes) -> bytes:
-        """A backslash escapes a backslash or the string's own quote, and nothing else."""
+        """Parse a quoted string. A backslash escapes only a backslash or the string's own quote."""
         if not self.at_string():
             raise self.fail(expected)
         text = self.text

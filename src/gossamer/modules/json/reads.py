@@ -80,7 +80,7 @@ def _find(session: Session, key: bytes, value: ModuleValue, path: Path) -> list[
 
 
 def _matches(session: Session, key: bytes, path: Path) -> list[Node] | None:
-    """None if the key does not exist."""
+    """The nodes that a path matches; None if the key does not exist."""
     value = document(session, key, False)
     return None if value is None else _find(session, key, value, path)
 

@@ -88,7 +88,7 @@ def clamped(index: i64, length: i64) -> i64:
 
 
 def follow(node: Node, steps: list[Term]) -> Node | None:
-    """The value at the end of definite steps."""
+    """The value reached by steps that each select at most one child, or None."""
     for step in steps:
         child = (
             member(node, step.texts[0])
@@ -198,7 +198,7 @@ class Selection:
         return current
 
     def descend(self, match: Match, following: Term, found: list[Match]) -> None:
-        """The value and its descendants, without some of those in which the following step finds nothing."""
+        """Collect the value and its descendants (`..`). Those in which `following` cannot match may be skipped."""
         node = match.node
         if not is_container(node):
             if following.kind == paths.FILTER:
@@ -295,7 +295,7 @@ class Selection:
         return self.search(text_of(right), text_of(left), condition.parts[1].kind == paths.LITERAL)
 
     def operand(self, term: Term, match: Match) -> Node | None:
-        """A path has a value only if it matches exactly once."""
+        """The value of a filter operand. A path has a value only if it matches exactly once."""
         if term.kind == paths.LITERAL:
             return term.texts[0]
         start = match if term.kind == paths.CURRENT else self.root
@@ -307,7 +307,7 @@ class Selection:
         return found[0].node if len(found) == 1 else None
 
     def search(self, pattern: bytes, subject: bytes, literal: bool) -> bool:
-        """An invalid pattern is an error in the path, and matches nothing if it comes from the document."""
+        """Evaluate `=~`. An invalid pattern is an error if it is a literal in the path; else it matches nothing."""
         if pattern not in self.patterns:
             self.spend(_PATTERN_VISITS)
             if len(self.patterns) >= _KEPT_PATTERNS:

@@ -44,7 +44,7 @@ from gossamer.modules.json.selection import Match
 
 
 def _merged(target: Node | None, patch: Node) -> Node:
-    """RFC 7396. The result may share branches with the patch."""
+    """Apply a JSON merge patch (RFC 7396). The result may share branches with the patch."""
     if kind_of(patch) != OBJECT:
         return patch
     result: Node = b"{}" if target is None or kind_of(target) != OBJECT else target
@@ -157,7 +157,7 @@ def json_merge(session: Session, argv: list[bytes]) -> None:
 
 
 def json_mset(session: Session, argv: list[bytes]) -> None:
-    """Every path is evaluated on the documents as they were before the command."""
+    """JSON.MSET. Every path is evaluated on the documents as they were before the command."""
     if len(argv) % 3 != 1:
         raise wrong_arity(argv)
     plans: list[bytes | _Assignment] = []
@@ -183,9 +183,7 @@ def json_mset(session: Session, argv: list[bytes]) -> None:
 
 
 def _place(match: Match) -> bytes:
-    """A sort key that begins with each ancestor's location, and orders members by name and elements last to
-    first.
-    """
+    """A sort key for a match's location, prefixed by its parent's key. Members sort by name, elements last to first."""
     parent = match.parent
     if parent is None:
         return b""
@@ -195,7 +193,7 @@ def _place(match: Match) -> bytes:
 
 
 def _outermost(edit: Edit) -> list[Match]:
-    """Each match that lies in no other, once, in an order in which a removal moves no later one."""
+    """The distinct matches that are not nested in another, ordered so that removing one does not move a later one."""
     if len(edit.matches) < 2:
         return edit.matches
     by_place: dict[bytes, Match] = {}

@@ -96,7 +96,7 @@ class BloomFilter:
         return self._contains(hashed, murmur64(item, hashed))
 
     def add(self, item: bytes) -> i64:
-        """ADDED, PRESENT, or FULL if the item needs another layer."""
+        """Add an item. Returns ADDED, PRESENT, or FULL if the item needs another layer."""
         hashed = murmur64(item, MULTIPLIER_64)
         step = murmur64(item, hashed)
         if self._contains(hashed, step):

@@ -76,7 +76,7 @@ def _add(session: Session, bloom: BloomFilter, item: bytes) -> bool:
 
 
 def _add_all(session: Session, argv: list[bytes], first: int, value: ModuleValue) -> None:
-    """The reply ends with the first item that fails."""
+    """Add the items from argv[first] on, and reply. Stops at the first item that fails."""
     added: list[bool] = []
     failure = b""
     try:

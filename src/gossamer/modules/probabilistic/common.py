@@ -22,7 +22,7 @@ def required(session: Session, key: bytes, kind: DataType, for_write: bool, miss
 
 
 def content_or_none(session: Session, key: bytes, kind: DataType) -> Any:
-    """For the membership tests, which treat a key of another type as missing."""
+    """A key's content, or None. For the membership tests, which treat a key of another type as missing."""
     try:
         value = lookup(session, key, kind, False)
     except CommandError:

@@ -43,7 +43,7 @@ class CountMinSketch:
         return least
 
     def merge(self, sources: list["CountMinSketch"], weights: list[int]) -> bool:
-        """Become the weighted sum of sketches of this shape. False, and no change, if a counter cannot hold it."""
+        """Set the counters to the weighted sum of equally sized sketches. On overflow, return False unchanged."""
         total = 0
         for index, source in enumerate(sources):
             total += source.total * weights[index]

@@ -1,6 +1,6 @@
 """A Cuckoo filter: a chain of tables of one-byte fingerprints, in which 0 marks a free slot.
 
-Every table has a power of two of buckets, and at least as many as the table before it.
+A table's bucket count is a power of two, and at least that of the table before it.
 """
 
 from typing import Final, final
@@ -121,7 +121,7 @@ class CuckooFilter:
         return index >= 0
 
     def add(self, item: bytes) -> bool:
-        """False if the item needs another table."""
+        """Add an item. Returns False if that needs another table."""
         hashed = murmur64(item, 0)
         fingerprint = _fingerprint(hashed)
         placed = self._replace(hashed, fingerprint, 0, fingerprint)

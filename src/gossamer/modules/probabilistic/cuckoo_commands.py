@@ -74,7 +74,8 @@ def _add(session: Session, cuckoo: CuckooFilter, item: bytes, if_new: bool) -> b
         if cuckoo.expansion == 0 or len(cuckoo.tables) == MAX_TABLES:
             raise CommandError(_FULL)
         size = len(cuckoo.tables[-1].data) * cuckoo.expansion
-        if len(cuckoo.tables) >= _TABLE_LIMIT:  # within one command, which must not multiply the size limit
+        # One command must not exceed the size limit through many tables.
+        if len(cuckoo.tables) >= _TABLE_LIMIT:
             check_size(session, cuckoo.data_bytes + size)
         cuckoo.extend(allocate(session, size))
     return True

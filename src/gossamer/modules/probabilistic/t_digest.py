@@ -1,7 +1,7 @@
 """Dunning's merging t-digest. Nodes are pairs of doubles (mean, weight) in a bytes object, in ascending order.
 
 Only writes compress the nodes; reads use a compressed copy. Every answer therefore depends on the set of nodes
-alone, which a snapshot holds in full, and a replica stays equal to its primary whatever either has been asked.
+alone, which a snapshot holds in full, and reads cannot make a replica differ from its primary.
 """
 
 import math
@@ -16,7 +16,8 @@ NODE_BYTES: Final = 16
 MAX_COMPRESSION: Final = 1_000_000
 MAX_WEIGHT: Final = 9007199254740992.0  # doubles count exactly up to here
 _VALUE_BYTES: Final = 8
-_PENDING_SHARE: Final = 16  # of the nodes, at most: each read after a write sorts them
+# At most about 1/16 of the nodes stay unsorted: each read after a write sorts them.
+_PENDING_SHARE: Final = 16
 _LARGEST: Final = 1.7976931348623157e308
 
 
@@ -38,7 +39,7 @@ def _weight(nodes: bytes, index: i64) -> float:
 
 
 def _interleaved(old: bytes, new: bytes) -> bytes:
-    """Both runs in order; among equal means the old nodes come first."""
+    """Merge two sorted runs of nodes; among equal means the old nodes come first."""
     out = BytesWriter()
     taken: i64 = 0
     for index in range(_size(new)):
@@ -57,7 +58,7 @@ def _interleaved(old: bytes, new: bytes) -> bytes:
 
 
 def _bounded(mean: float, low: float, high: float, share: float) -> float:
-    """A weighted mean of two values, corrected for rounding and overflow. `share` is that of the higher one."""
+    """A weighted mean of two values, corrected for rounding and overflow. `share` is the weight of `high`."""
     if mean - mean != 0.0:
         mean = low * (1.0 - share) + high * share
     return max(low, min(mean, high))
@@ -119,11 +120,11 @@ class TDigest:
         self._centroids = b""  # empty until they are asked for
 
     def memory_bytes(self) -> int:
-        """With half an allowance for the centroids, which a read adds and the next write drops."""
+        """The memory estimate. It counts half the size of the centroids, which a read caches and a write drops."""
         return len(lent(self.sorted_nodes)) * 13 // 12 + len(self.pending)
 
     def for_reading(self) -> "TDigest":
-        """A copy, so that a read leaves no centroids here."""
+        """A copy to read from, so that no centroids are cached in this object."""
         twin = TDigest(self.compression)
         twin.sorted_nodes = self.nodes()
         twin._centroids = detached(self._centroids)

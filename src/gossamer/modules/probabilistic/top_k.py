@@ -77,7 +77,7 @@ class TopK:
         return amount + 1 if count == 0 else 0
 
     def add(self, item: bytes, amount: i64) -> bytes | None:
-        """Returns the item that this one pushed out of the list."""
+        """Count an item. Returns the item that it pushed out of the list, if any."""
         fingerprint = fingerprint_of(item)
         highest: i64 = 0
         for row in range(self.depth):
@@ -129,7 +129,7 @@ class TopK:
             child = position * 2 + 1
             if child + 1 < len(counts) and counts[child + 1] < counts[child]:
                 child += 1
-            # Passing an equal count on the first level only gives Redis's order of expulsion.
+            # To expel items in Redis's order, move past an equal count only in the first step.
             if counts[child] > count or (counts[child] == count and position != start):
                 break
             self._place(position, self.items[child], counts[child])

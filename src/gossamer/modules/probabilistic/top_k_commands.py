@@ -59,7 +59,7 @@ def add(session: Session, argv: list[bytes]) -> None:
 
 
 def incrby(session: Session, argv: list[bytes]) -> None:
-    """The reply ends with the first invalid increment."""
+    """TOPK.INCRBY. Stops at the first invalid increment, whose error ends the reply."""
     if len(argv) % 2:
         raise arity_error(argv)
     value = required(session, argv[1], TOP_K, True, _MISSING)

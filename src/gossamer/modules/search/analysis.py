@@ -57,7 +57,10 @@ def _add_words(
     localized: list[bytes],
     language: bytes,
 ) -> None:
-    """A word whose localized form differs is indexed under both, so that a query in any language finds it."""
+    """Index words with their stems, synonyms and phonetic codes.
+
+    A word whose localized form differs is indexed under both forms, so that a query in any language finds it.
+    """
     index = writer.index
     is_localized = localized is not words
     at: i64 = -1
@@ -95,7 +98,7 @@ def _add_words(
 
 
 def _add_stem(writer: DocumentWriter, postings: Postings, language: bytes) -> None:
-    """A term remembers its stem, so the stemmer runs once for each distinct word."""
+    """Index the stem of a word. The term caches its stem, so the stemmer runs once for each distinct word."""
     known = postings.stem
     if postings.stem_language is not language or (known is not None and known.live == 0):
         root = stem(postings.word, language)

@@ -23,7 +23,7 @@ def bad_argument(option: bytes, reason: bytes) -> CommandError:
 
 @final
 class Arguments:
-    """Methods that take a value name its `option` in their errors."""
+    """Reads a command's arguments one by one. The `option` parameter of a method is used in its error messages."""
 
     def __init__(self, argv: list[bytes], at: i64) -> None:
         self.argv: list[bytes] = argv
@@ -65,7 +65,7 @@ class Arguments:
         return value
 
     def counted(self, option: bytes) -> list[bytes]:
-        """A count, and that many arguments."""
+        """Read a count, and return that many following arguments."""
         count: i64 = self.integer(option)
         if count > len(self.argv) - self.at:
             raise bad_argument(option, b"Expected an argument, but none provided")

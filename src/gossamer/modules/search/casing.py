@@ -12,7 +12,7 @@ _FINAL_SIGMA = re.compile(r"(?<=\w)σ\b")
 
 
 def lowered(text: str, language: bytes) -> str:
-    """An ASCII word in Turkish text may be foreign, so its I is not taken for a dotless one."""
+    """Lower case for display. An ASCII word in Turkish text may be foreign, so its I does not become a dotless ı."""
     if language == b"turkish" and not text.isascii():
         text = normalize("NFC", text).replace("I", "ı")
     return text.replace("İ", "i").lower()
@@ -33,7 +33,7 @@ def localized(text: str, language: bytes) -> str:
 
 
 def caseless(text: str) -> str:
-    """One form for the spellings of all languages, for suggestions, which have no language."""
+    """A folded form that combines the rules of all languages. Used for suggestions, which have no language."""
     return localized(text, b"armenian").translate(_GREEK_ACCENTS).replace("ı", "i").casefold()
 
 

@@ -15,7 +15,7 @@ from gossamer.modules.search.index import Index
 from gossamer.modules.search.schema import VECTOR, Schema, load_part
 
 SLICE_WORK: Final = 20_000  # about a millisecond
-COMMAND_WORK: Final = 600_000  # what a command builds itself, so that a small index is ready at once
+COMMAND_WORK: Final = 600_000  # indexing work done inside a command, so that a small index is ready at once
 _RELEASE_SLICE: Final = 4000
 
 
@@ -25,7 +25,7 @@ class Catalog(ModuleState):
         super().__init__(keyspace)
         self.indexes: dict[bytes, Index] = {}
         self.aliases: dict[bytes, bytes] = {}
-        self.unsettled: dict[Index, None] = {}  # those that may have background work, served round-robin
+        self.unsettled: dict[Index, None] = {}  # indexes that may have background work, served round-robin
         self.checked_tick: i64 = 0  # TEMPORARY indexes are checked every 100 ms
         self.discarded: list[Any] = []  # containers of dropped indexes, which are emptied in slices
         self.discarded_bytes: i64 = 0
@@ -195,7 +195,7 @@ class Catalog(ModuleState):
 
 
 def drop_command(index: Index) -> list[bytes]:
-    """For replicas and the AOF. Documents that go with an index are deleted by name."""
+    """The command that drops an index on replicas and in the AOF. Deletions of documents are propagated separately."""
     return [b"FT._DROPINDEXIFX", index.schema.name, b"_FORCEKEEPDOCS"]
 
 
@@ -225,10 +225,10 @@ def find_index(session: Session, name: bytes, unknown: bytes) -> Index:
 
 
 def waits_for_index(session: Session, name: bytes, words: list[bytes] | None = None) -> bool:
-    """Block the client while a scan has yet to supply what it asks for. If True, the command must return.
+    """Block the client until the background scan has indexed what it needs. If True, the command must return.
 
-    It is run again later. `words` are a query and its options. Raises CommandError if they need a new field and the
-    client cannot wait.
+    The command is run again later. `words` are a query and its options. Raises CommandError if they need a new field
+    and the client cannot wait.
     """
     index = catalog_of(session).find(name)
     if index is None or not index.building:

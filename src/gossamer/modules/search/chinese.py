@@ -32,7 +32,7 @@ def sequences(node: QueryNode) -> Iterator[tuple[list[bytes], int]]:
 
 
 def _within_edits(pieces: list[bytes], edits: int) -> Iterator[tuple[list[bytes], int]]:
-    """A character that is left out may have been replaced; each edit that remains may be an insertion."""
+    """The sequences of a fuzzy term. An omitted character may be replaced; each unused edit allows an insertion."""
     for omitted in range(min(edits, len(pieces) - 1) + 1):
         for kept in combinations(range(len(pieces)), len(pieces) - omitted):
             replaced = kept[-1] - kept[0] + 1 - len(kept)

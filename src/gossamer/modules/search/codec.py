@@ -40,7 +40,7 @@ _NO_TIMEOUT_MS = -1000
 
 
 class IndexCodec(AuxCodec):
-    """The content is a list of schemas."""
+    """Reads and writes the index definitions. The content is a list of schemas."""
 
     def read(self, reader: FieldReader, version: int, when: int) -> Any:
         try:
@@ -76,7 +76,7 @@ def _read_names(reader: FieldReader) -> list[bytes]:
 
 
 def _write_names(writer: FieldWriter, names: list[bytes]) -> None:
-    """Also the form of an optional name."""
+    """Write a count and the names. An optional name is stored as a list of zero or one."""
     writer.unsigned(len(names))
     for name in names:
         writer.string(name + b"\0")

@@ -1,4 +1,4 @@
-"""The arguments of FT.CREATE to a schema, and back."""
+"""Converts the arguments of FT.CREATE to a schema, and a schema back to commands."""
 
 import math
 
@@ -25,7 +25,7 @@ INDEX_FLAGS = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS")
 SPECIAL_FIELDS = ("language_field", "score_field", "payload_field")
 _SCALARS = (TEXT, TAG, NUMERIC, GEO)
 _KINDS = (*_SCALARS, VECTOR, GEOSHAPE)
-# The attribute that each sets and the kinds that take it, in an order that Redis accepts.
+# Flag -> the Field attribute that it sets, and the field kinds that allow it. The order is one that Redis accepts.
 FIELD_FLAGS = {
     b"NOSTEM": ("nostem", (TEXT,)),
     b"CASESENSITIVE": ("case_sensitive", (TAG,)),
@@ -143,7 +143,7 @@ def _parse_field_option(field: Field, args: Arguments) -> bool:
 
 
 def create_command(schema: Schema) -> list[bytes]:
-    """Without SKIPINITIALSCAN: an index that is recreated covers all its keys."""
+    """FT.CREATE up to SCHEMA. SKIPINITIALSCAN is omitted, so that a recreated index covers all its keys."""
     argv = [b"FT.CREATE", schema.name, b"ON", b"JSON" if schema.on_json else b"HASH"]
     argv += [b"PREFIX", b"%d" % len(schema.prefixes), *schema.prefixes]
     argv += [b"LANGUAGE", schema.language, b"SCORE", b"%r" % schema.score]

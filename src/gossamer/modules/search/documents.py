@@ -1,7 +1,8 @@
 """The documents of an index, and sets of them.
 
-A document's id is a row of the table's columns, and is reused. Its stamp is a serial number above the id, and is not:
-postings hold stamps, so they stay sorted, and one whose stamp is no longer in the table is dead.
+A document's id is its row in the columns of `Documents`, and is reused. Its stamp is `serial << ID_BITS | id`, and is
+never reused. Postings hold stamps, so appending keeps them sorted; a posting whose stamp is gone from the table is
+dead.
 """
 
 from sys import getsizeof
@@ -49,10 +50,10 @@ class Documents:
         self.stamps: vec[i64] = vec[i64]()  # 0 in a free row
         self.fingerprints: vec[i64] = vec[i64]()  # hashes of the values that were indexed
         self.deadlines: vec[i64] = vec[i64]()  # the key's expire time, or 0
-        self.lengths: vec[float] = vec[float]()  # words, weighted
+        self.lengths: vec[float] = vec[float]()  # the weighted word count
         self.peaks: vec[float] = vec[float]()  # the highest frequency of a term
         self.scores: vec[float] = vec[float]()
-        self.places: vec[i64] = vec[i64]()  # see mark()
+        self.places: vec[i64] = vec[i64]()  # each document's position in the hits last given to mark()
         self.free: vec[i64] = vec[i64]()
         self.count: i64 = 0
         self.expiring: i64 = 0
@@ -148,7 +149,7 @@ class Documents:
         return at if at < hits.count and hits.docs[at] == doc else -1
 
     def merge(self, target: Hits, source: Hits, best_only: bool) -> None:
-        """Add hits to others. A document in both gets the sum of its scores, or the best."""
+        """Add the hits of `source` to `target`. A document in both gets the sum of its scores, or the best."""
         self.mark(target)
         for at in range(source.count):
             doc: i64 = source.docs[at]

@@ -7,7 +7,7 @@ from gossamer.modules.search.tokenizer import unescape
 
 
 def names_any(words: list[bytes], fields: list[Field]) -> bool:
-    """`words` begin with the query. Returns True if unsure."""
+    """Whether a query and its options (`words`) name one of the fields. Returns True if unsure."""
     names = {field.name for field in fields}
     choice = b"|".join(map(re.escape, names))
     reference = re.compile(rb"@(%b)(?!\w)|\|\s*(%b)\s*[:|]" % (choice, choice))

@@ -45,7 +45,7 @@ class Prepared:
 
 @final
 class FieldIndex:
-    """The words of a TEXT field are not here, but in the index that all TEXT fields share."""
+    """The index data of one field, except for the words of TEXT fields, which share one InvertedIndex."""
 
     def __init__(self, field: Field, documents: Documents, language: bytes) -> None:
         self.field: Field = field
@@ -56,14 +56,14 @@ class FieldIndex:
         self.sort_bytes: i64 = 0
         self.tags: InvertedIndex | None = InvertedIndex(documents) if field.kind == TAG else None
         self.numbers: NumericIndex | None = NumericIndex() if field.kind in (NUMERIC, GEO) else None
-        if field.phonetic:  # a missing library must show before the first document
+        if field.phonetic:  # report a missing library before the first document arrives
             load_part("phonetics").check_matcher(field.phonetic)
         self.plugin: Any = (
             plugin_of(field.kind).new_index(field) if field.kind in (VECTOR, GEOSHAPE) else None
         )
 
     def prepare(self, matches: list[bytes], from_json: bool) -> Prepared:
-        """Raises CommandError for a value that keeps its document out of the index."""
+        """Convert a field's values. Raises CommandError for one that keeps its document out of the index."""
         field = self.field
         prepared = Prepared(len(matches) == 0)
         if not matches or (field.noindex and not field.sortable and field.kind != NUMERIC):
@@ -106,7 +106,7 @@ class FieldIndex:
             self.plugin.add(doc, prepared.content)
 
     def add_tags(self, index: InvertedIndex, doc: i64, tags: list[bytes]) -> None:
-        """Where a tag's spellings differ from its lower case, derived terms tell tag_values() what to list."""
+        """Index tags. If a tag's terms differ from its lower case, marker terms record what tag_values() lists."""
         writer = DocumentWriter(index, doc)
         shown: list[bytes] = []
         hidden: list[bytes] = []

@@ -170,7 +170,7 @@ def _fragments(words: list[Match], terms: set[bytes], stopwords: set[bytes]) -> 
 
 
 def _word_start(text: bytes, at: int, limit: int) -> int:
-    """Where the first word after the one at `at` starts."""
+    """The start of the word that follows the word at offset `at`."""
     for in_separators in (False, True):
         while at < limit and (CLASSES[text[at]] == SEPARATOR) == in_separators:
             at += 1
@@ -178,7 +178,7 @@ def _word_start(text: bytes, at: int, limit: int) -> int:
 
 
 def _word_end(text: bytes, limit: int, at: int) -> int:
-    """Where the last word before the one at `at` ends."""
+    """The end of the word that precedes the word at offset `at`."""
     for in_separators in (False, True):
         while at >= limit and (CLASSES[text[at]] == SEPARATOR) == in_separators:
             at -= 1

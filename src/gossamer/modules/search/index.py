@@ -1,4 +1,4 @@
-"""One index, and how it follows the keys."""
+"""One index, and how it is kept up to date with the keys."""
 
 import math
 from typing import Any, Final, final
@@ -37,10 +37,10 @@ class Index:
         self.failures: Failures = Failures()
         self.revision: i64 = 0  # revision of the schema; part of each fingerprint
         self.building: bool = False
-        # What the running scan has yet to supply. Other queries need not wait for it.
+        # What the running scan has not indexed yet. Queries that need none of it do not wait.
         self.lacks_documents: bool = False
         self.pending_fields: list[Field] = []
-        self.pending_groups: set[bytes] = set()  # of synonyms
+        self.pending_groups: set[bytes] = set()  # synonym groups
         self.splits_lines: bool = False
         self.cursor: i64 = 0
         self.scanned: i64 = 0
@@ -57,7 +57,7 @@ class Index:
         self.schema.add_fields(fields)
 
     def revise(self, rescan: bool) -> None:
-        """The definition is new or has changed."""
+        """Record that the definition is new or has changed. With `rescan`, restart the scan of the keys."""
         self.revision += 1
         self.measured_bytes = -1
         if rescan:
@@ -83,7 +83,7 @@ class Index:
             self.pending_groups = set()
 
     def update(self, key: bytes, value: object, deadline: i64) -> None:
-        """A key with one of the prefixes has this value now; None if it is gone."""
+        """Index the new value of a key that matches a prefix. `value` is None if the key is gone."""
         self.measured_bytes = -1
         try:
             if is_document(value, self.schema.on_json):

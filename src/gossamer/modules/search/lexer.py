@@ -152,7 +152,7 @@ class Lexer:
         return at
 
     def enclosed(self, closer: bytes) -> bytes:
-        """The text between this opening bracket and its end, which has a syntax of its own. Call advance() next."""
+        """The raw text from the current opening bracket to `closer`, for separate parsing. Call advance() next."""
         end: i64 = self.text.find(closer, self.end)
         if end < 0:
             raise self.error(b"missing `" + closer + b"`")
@@ -161,7 +161,7 @@ class Lexer:
         return self.value
 
     def run_of(self, allowed: bytes, letters: bool) -> bytes:
-        """Consume blanks and then some characters, directly after this token."""
+        """Skip blanks after this token, then consume a run of `allowed` characters and, with `letters`, letters."""
         while self.code(self.end) == ord(" "):
             self.end += 1
         start: i64 = self.end

@@ -11,7 +11,7 @@ from gossamer.modules.search.sources import Source, is_document, json_reader, pl
 
 
 def load_document(session: Session, schema: Schema, key: bytes) -> object:
-    """The value of a key, or None. Nothing expires by this, so the hits of a running query stay valid."""
+    """The value of a key, or None. This never deletes an expired key, so the hits of a running query stay valid."""
     db = session.keyspace.databases[0]
     if not db.locate(key) or 0 < db.found_expire(key) < db.state.now_ms:
         return None

@@ -84,7 +84,7 @@ def _delete(session: Session, key: bytes) -> int:
 
 
 def delete_document(session: Session, argv: list[bytes]) -> None:
-    """As in Redis, the key is deleted with or without DD."""
+    """FT.DEL. As in Redis, the key is deleted with or without DD."""
     find_index(session, argv[1], b"Unknown Index name")
     if b" ".join(argv[3:]).upper() not in (b"", b"DD"):
         raise CommandError(b"Unknown argument `%b`" % argv[-1][:128])

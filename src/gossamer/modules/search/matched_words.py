@@ -11,7 +11,10 @@ from gossamer.modules.search.tokenizer import spellings, written_words
 
 
 def matched_terms(planner: Planner, operator: Operator, doc: int) -> set[bytes]:
-    """The characters of a Chinese word are joined by NUL, so that they are marked only together."""
+    """The query terms that a document matches.
+
+    The characters of a Chinese word are joined by NUL, so that they are highlighted only together.
+    """
     if operator.kind in (b"NOT", b"TAG") or not operator.probe(doc, True, []):
         return set()
     if operator in planner.chinese_words:

@@ -14,7 +14,7 @@ _CHUNK_BYTES: Final = _CHUNK_ENTRIES * 16 + 200
 
 @final
 class _Chunk:
-    """Entries in the order of (value, document). None is below the pair that the chunk was created with."""
+    """Entries sorted by (value, document). No entry is below (`low`, `low_doc`)."""
 
     def __init__(self, low: float, low_doc: i64) -> None:
         self.low: float = low
@@ -69,7 +69,7 @@ class _Chunk:
 class NumericIndex:
     def __init__(self) -> None:
         self.column: vec[float] = vec[float]()  # a document's first value, or NaN
-        self.several: dict[int, list[float]] = {}  # all values of those that have more than one
+        self.several: dict[int, list[float]] = {}  # all values of documents that have more than one
         self.several_bytes: i64 = 0
         self.chunks: list[_Chunk] = [_Chunk(-math.inf, -1)]
         self.count: i64 = 0

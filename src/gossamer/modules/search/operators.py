@@ -40,7 +40,7 @@ class Scope:
 
 
 class Operator:
-    """The base class matches nothing."""
+    """A node of a query plan. This base class matches nothing."""
 
     def __init__(self, scorer: Scorer, budget: Budget, kind: bytes, estimate: i64) -> None:
         self.scorer: Scorer = scorer
@@ -177,7 +177,7 @@ class Term(Operator):
         )
 
     def details_of(self, doc: i64) -> i64:
-        """0 if the document does not match."""
+        """The `details` word of the document's posting (see postings.py); 0 if the document does not match."""
         stamp: i64 = self.documents.stamps[doc]
         self.hint = self.postings.seek(stamp, self.hint)
         if self.postings.entries[2 * self.hint] != stamp:
@@ -328,7 +328,7 @@ class Union(Operator):
                 self.others.append(at)
 
     def children_for(self, doc: i64) -> list[Operator]:
-        """With many children, reading the document's own terms is cheaper than searching the postings of each."""
+        """The children that may match. With many, read the document's terms instead of each child's postings."""
         if len(self.children) > _FEW_CHILDREN and not (self.by_number or self.others):
             self.group_children()
         inverted = self.inverted
@@ -373,7 +373,7 @@ def _estimate_of(operator: Operator) -> int:
 
 @final
 class Intersection(Operator):
-    """`slop` is the number of other words allowed among the terms, or -1 for any."""
+    """AND. `slop` is the number of other words allowed among the terms, or -1 for any."""
 
     def __init__(
         self, scorer: Scorer, budget: Budget, children: list[Operator], slop: i64, in_order: bool

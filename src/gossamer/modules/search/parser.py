@@ -86,7 +86,7 @@ class Parser:
         return WORD <= self.lexer.kind <= PARAMETER and not self.lexer.has_star()
 
     def at_attached(self) -> bool:
-        """As in Redis, a pattern, number or parameter belongs to the operand of a sign or field before it."""
+        """Whether the token is a pattern, number or parameter. As in Redis, these join a preceding sign or field."""
         kind: i64 = self.lexer.kind
         return (
             self.lexer.has_star()
@@ -107,7 +107,7 @@ class Parser:
                 return node
 
     def intersection(self, sign: i64) -> QueryNode:
-        """`sign` is the `-` or `~` of dialect 1 that it is the operand of, or END."""
+        """Parse an intersection. In dialect 1, `sign` is the `-` or `~` that applies to it; otherwise it is END."""
         node = QueryNode(syntax.EMPTY, b"")
         while True:
             node = joined(syntax.AND, node, self.union() if self.legacy else self.operand())
@@ -213,7 +213,7 @@ class Parser:
         return node.text in self.stopwords or node.localized in self.stopwords
 
     def word(self) -> QueryNode:
-        """A stop word is left out, unless it is a parameter: then `@user:$name` would stop filtering."""
+        """Parse a word. A stop word is dropped unless it is a parameter, since `@user:$name` must still filter."""
         is_literal = self.lexer.kind != PARAMETER
         node = self.folded(self.term())
         node.negated = self.negated

@@ -19,6 +19,6 @@ def check_matcher(name: bytes) -> None:
 
 
 def phonetic_code(word: bytes) -> bytes:
-    """Empty for a word without Latin letters."""
+    """The primary Double Metaphone code; empty for a word without Latin letters."""
     primary: str = ENCODER.get()(word[:WORD_BYTES].decode(errors="replace"))[0]
     return primary[:CODE_LENGTH].encode()

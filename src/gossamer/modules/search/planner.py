@@ -49,7 +49,7 @@ def _spellings_of(node: QueryNode) -> list[bytes]:
 
 @final
 class Planner:
-    """Has a method for each kind of node."""
+    """Builds the operators of one query, with a method for each kind of node."""
 
     def __init__(self, index: Index, options: QueryOptions, scorer_kind: i64) -> None:
         self.index: Index = index
@@ -58,13 +58,17 @@ class Planner:
         self.budget: Budget = Budget(options.timeout_ms)
         self.language: bytes = options.language or index.schema.language
         self.distances: dict[bytes, dict[int, float]] = {}
-        self.chinese_words: dict[Operator, list[bytes]] = {}  # the characters of each, for highlighting
+        # Each Chinese word's characters, for highlighting.
+        self.chinese_words: dict[Operator, list[bytes]] = {}
 
     def nothing(self) -> Operator:
         return Operator(self.scorer, self.budget, b"EMPTY", 0)
 
     def part(self, name: bytes, kind: bytes) -> FieldIndex | None:
-        """A searchable field of a kind, or of any if that is empty. Before Redis 8, others match nothing."""
+        """The index of a searchable field of this kind (empty: any kind), or None.
+
+        An unknown field or another kind is an error in Redis 8 from dialect 2 on; otherwise it matches nothing.
+        """
         field = self.index.schema.by_name.get(name)
         if field is not None and (field.kind == kind or not kind):
             return None if field.noindex else self.index.fields[field.number]
@@ -203,7 +207,7 @@ class Planner:
         return self.union(terms)
 
     def synonyms(self, group: bytes, scope: Scope, weight: float) -> Operator:
-        """The words of a group, where its own term is incomplete: during a scan, and for Chinese words."""
+        """Match any word of a synonym group. The group's own term is incomplete during a scan, and for Chinese."""
         words = self.index.schema.members[group]
         if self.language != b"chinese":
             return self.any_term(self.index.text, words, scope, weight)
@@ -219,7 +223,7 @@ class Planner:
         )
 
     def chinese_word(self, pieces: list[bytes], slop: i64, scope: Scope, weight: float) -> Operator:
-        """Characters in order. A piece with `*` or `?` is a pattern for a word of another script."""
+        """Match characters in order. A piece with `*` or `?` is a pattern for a word of another script."""
         text = self.index.text
         pieces = [piece for piece in pieces if piece not in self.index.schema.stop_terms]
         terms: list[Operator] = []
@@ -268,7 +272,7 @@ class Planner:
     def pattern(
         self, node: QueryNode, texts: list[bytes], inverted: InvertedIndex, scope: Scope, weight: float
     ) -> Operator:
-        """`texts` are the spellings of the pattern."""
+        """The union of the terms that a pattern expands to. `texts` are the spellings of the pattern."""
         if scope.bits == 0:
             return self.nothing()
         text = texts[0]

@@ -4,8 +4,9 @@ posting:     stamp, details
 details:     last occurrence (27 bits) | fields (16) | frequency (20)
 occurrence:  link (31 bits) | position (25) | field (7)
 
-A document has a record of occurrences. A link is twice the index of the term's previous occurrence; in the first, it is
-twice the term's number plus one. So one pass builds the record, and it gives both positions and the terms to remove.
+A document has a record of occurrences. A link is twice the index of the term's previous occurrence. For a term's first
+occurrence, it is twice the term's number plus one. So one pass builds the record, which gives both the positions and
+the terms to remove with the document.
 """
 
 from sys import getsizeof
@@ -21,7 +22,7 @@ from gossamer.modules.search.vocabulary import Vocabulary
 MAX_FREQUENCY: Final = 0xFFFFF
 MAX_POSITION: Final = 0x1FFFFFF
 MAX_OCCURRENCES: Final = 0x7FFFFFF
-SHARED_FIELD: Final = 15  # later fields have this one's bit, and are distinguished by their occurrences
+SHARED_FIELD: Final = 15  # later fields share this field's bit, and are distinguished by their occurrences
 _OCCURRENCE_SHIFT: Final = 36
 _TERM_BYTES: Final = 210
 _INLINE_COMPACTION: Final = 1024
@@ -43,7 +44,7 @@ class Postings:
         self.live: i64 = 0
         self.last_stamp: i64 = 0
         self.number: i64 = number
-        self.stem_language: bytes | None = None  # for which `stem` is known
+        self.stem_language: bytes | None = None  # the language for which `stem` was computed
         self.stem: Postings | None = None
         self.word: bytes = word
         self.is_derived: bool = is_derived
@@ -208,7 +209,7 @@ class DocumentWriter:
         self.peak: i64 = 0
 
     def add(self, postings: Postings, frequency: i64) -> None:
-        """An occurrence at the current position."""
+        """Add an occurrence of a term at the current position."""
         occurrence: i64 = len(self.record) >> 3
         bits: i64 = self.bit
         link: i64 = postings.number * 2 + 1

@@ -42,7 +42,7 @@ def within_any_order(terms: list[list[int]], slop: i64) -> bool:
 
 
 def gap(left: list[int], right: list[int]) -> i64:
-    """The least distance between two terms; the first of 0 or 1 counts."""
+    """The least distance between two terms. The search stops at the first distance of 0 or 1."""
     i: i64 = len(left) - 1
     j: i64 = len(right) - 1
     least: i64 = 0x7FFFFFFF

@@ -24,7 +24,7 @@ __all__: Final = ["QueryOptions", "Result", "parse_query", "run_query"]
 class Result:
     def __init__(self, planner: Planner, root: Operator, hits: Hits, is_knn: bool) -> None:
         self.planner: Planner = planner
-        self.root: Operator = root  # of a KNN query: its filter
+        self.root: Operator = root  # for a KNN query, this is its filter
         self.hits: Hits = hits
         self.count: i64 = hits.count
         self.is_knn: bool = is_knn

@@ -1,4 +1,4 @@
-"""Selecting the first hits of an order, with a heap."""
+"""Selects the top-ranked hits with a heap."""
 
 import math
 from typing import final
@@ -12,7 +12,7 @@ from gossamer.modules.search.operators import Operator
 
 @final
 class Ranking:
-    """Orders hits by a number each, then by a text if there are any, then by age. NaN is a missing value: last."""
+    """Orders hits by `numbers`, then by `texts` if given, then by age. NaN is a missing value and sorts last."""
 
     def __init__(self, documents: Documents, hits: Hits, numbers: vec[float], descending: bool) -> None:
         self.stamps: vec[i64] = documents.stamps
@@ -53,7 +53,7 @@ class Ranking:
             self.numbers[at] = self.numbers[at] / float(divisor.distance(self.hits.docs[at]))
 
     def first(self, count: i64, divisor: Operator | None) -> vec[i64]:
-        """Positions in the hits.
+        """The positions of the first `count` hits, in rank order.
 
         A divisor's distance only lowers a score, so it is computed only for hits that could still rank.
         """

@@ -7,7 +7,7 @@ from gossamer.resp.writer import ReplyWriter
 
 
 def write_tree(reply: ReplyWriter, value: Any) -> None:
-    """Texts are simple strings where they can be."""
+    """Write nested Python values as a reply. Texts become simple strings where possible."""
     if isinstance(value, dict):
         reply.map(len(value))
         for item in flattened(value):

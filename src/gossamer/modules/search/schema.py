@@ -49,7 +49,7 @@ class Field:
         self.name: bytes = name
         self.kind: bytes = kind
         self.number: i64 = 0  # its position in the schema
-        self.text_number: i64 = 0  # among the TEXT fields
+        self.text_number: i64 = 0  # its position among the TEXT fields
         self.sortable: bool = False
         self.unf: bool = False
         self.noindex: bool = False
@@ -61,7 +61,7 @@ class Field:
         self.weight: float = 1.0
         self.separator: bytes = b""  # empty: a value is one tag
         self.phonetic: bytes = b""
-        self.options: Any = None  # of a VECTOR or GEOSHAPE field
+        self.options: Any = None  # the settings of a VECTOR or GEOSHAPE field
 
 
 @final
@@ -79,19 +79,19 @@ class Schema:
         self.flags: set[bytes] = set()  # options without a value, such as NOFREQS
         self.temporary_s: i64 = 0
         self.stopwords: set[bytes] = set(_STOPWORDS.split())
-        self.stop_terms: set[bytes] = self.stopwords  # their spellings
+        self.stop_terms: set[bytes] = self.stopwords  # all spellings of the stop words
         self.custom_stopwords: bool = False
         self.fields: list[Field] = []
         self.text_fields: list[Field] = []
         self.by_name: dict[bytes, Field] = {}
         self.synonyms: dict[bytes, list[bytes]] = {}  # word -> its groups
-        self.groups_of: dict[bytes, list[bytes]] = {}  # the same for each spelling
+        self.groups_of: dict[bytes, list[bytes]] = {}  # each spelling of a word -> its groups
         self.members: dict[bytes, list[bytes]] = {}  # group -> the spellings of its words
-        self.most_groups: i64 = 0  # of one word
+        self.most_groups: i64 = 0  # the largest number of groups that one word is in
         self.aliases: list[bytes] = []
 
     def check_fields(self, fields: list[Field]) -> None:
-        """Raise unless all of them can be added."""
+        """Raise CommandError unless all these fields can be added."""
         names = set(self.by_name)
         for field in fields:
             if field.name in names:
@@ -115,7 +115,7 @@ class Schema:
             self.flags.add(b"MAXTEXTFIELDS")  # Redis needs it to load the index
 
     def set_stopwords(self, words: list[bytes]) -> None:
-        """The language must be known."""
+        """Set custom stop words. `language` must be set first."""
         self.custom_stopwords = True
         self.stopwords = {lower(word, self.language) for word in words}
         self.stop_terms = {term for word in self.stopwords for term in spellings(word, self.language)}

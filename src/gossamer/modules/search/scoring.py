@@ -60,7 +60,7 @@ class Scorer:
         return logarithm
 
     def term(self, factor: float, frequency: float, doc: i64) -> float:
-        """`factor` is the term's weight times its IDF."""
+        """One term's contribution to a score. `factor` is the term's weight times its IDF."""
         if self.is_standard:
             divisor = frequency + self.base + self.slope * self.documents.lengths[doc]
             return factor * frequency * _K1_PLUS_ONE / divisor
@@ -69,7 +69,7 @@ class Scorer:
         return factor * frequency
 
     def of_filter(self, weight: float) -> float:
-        """What a numeric or geographic match adds."""
+        """What a numeric or geographic match adds to a score."""
         return 0.0 if self.is_standard else self.term(weight, 1.0, 0)
 
     def finish(self, hits: Hits, tanh_factor: float) -> None:

@@ -33,7 +33,7 @@ def search(session: Session, argv: list[bytes]) -> None:
 
 
 def _leading_number(text: bytes) -> float:
-    """A number in the order of the first six bytes, which decide most comparisons."""
+    """A number that sorts like the text's first six bytes, which decide most comparisons."""
     number: i64 = 0
     for at in range(i64(6)):
         number <<= 8
@@ -52,7 +52,7 @@ class Page:
         self.request: Request = request
         self.result: Result = result
         self.ranking: Ranking = Ranking(index.documents, result.hits, result.hits.scores, True)
-        self.only_distance: dict[int, float] | None = None  # if RETURN names nothing else
+        self.only_distance: dict[int, float] | None = None  # set if RETURN names only a vector distance
         if len(request.returned) == 1:
             for path in request.returned.values():
                 self.only_distance = result.distances.get(path)

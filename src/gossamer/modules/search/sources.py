@@ -30,7 +30,7 @@ def is_document(value: object, on_json: bool) -> bool:
 
 @final
 class Source:
-    """A value for which is_document() holds."""
+    """Reads the fields of a hash or a JSON document: a value for which is_document() holds."""
 
     def __init__(self, value: object) -> None:
         self.hash: Hash | None = value if isinstance(value, Hash) else None

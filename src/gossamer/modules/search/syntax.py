@@ -39,7 +39,7 @@ class QueryNode:
     def __init__(self, kind: i64, text: bytes) -> None:
         self.kind: i64 = kind
         self.text: bytes = text  # a word or pattern; from TAGS on, the name of a field
-        self.localized: bytes = text  # of a word or pattern: its spelling in the query's language
+        self.localized: bytes = text  # the spelling of a word or pattern in the query's language
         self.children: list[QueryNode] = []
         self.scope: list[bytes] | None = None  # the TEXT fields that it is restricted to
         self.numbers: list[
@@ -50,7 +50,7 @@ class QueryNode:
         ] = []  # RANGE: bounds as given; CIRCLE: unit; else an operator or name, and the operand
         self.count: i64 = 0  # FUZZY: distance; KNN: neighbours
         self.attributes: dict[bytes, bytes] = {}  # for the vector index
-        self.alias: bytes = b""  # of the vector distance
+        self.alias: bytes = b""  # the name under which the vector distance is returned
         self.negated: bool = False  # a word under NOT is not expanded
         self.weight: float = 1.0
         self.slop: i64 = -1
@@ -140,7 +140,7 @@ def is_place(longitude: float, latitude: float) -> bool:
 
 
 def circle_node(field: bytes, words: list[bytes]) -> QueryNode:
-    """From longitude, latitude, radius and unit."""
+    """A GEO filter from longitude, latitude, radius and unit."""
     node = QueryNode(CIRCLE, field)
     node.numbers = [number_or_nan(word) for word in words[:3]]
     node.words = [words[3].lower()]

@@ -1,4 +1,4 @@
-"""Text to words. Space, tab and ASCII punctuation except `_` divide words; a backslash escapes them."""
+"""Splits text into words. Space, tab and ASCII punctuation except `_` divide words; a backslash escapes them."""
 
 from typing import Final
 
@@ -140,7 +140,7 @@ def stands_alone(letter: str) -> bool:
 
 
 def split_ideographs(words: list[bytes]) -> list[bytes]:
-    """Chinese has no spaces, so each character is indexed as a word, and a word is sought as a phrase."""
+    """Split out each ideograph. Chinese has no spaces, so characters are indexed, and a word is sought as a phrase."""
     pieces: list[str] = []
     for letter in characters(b"\0".join(words)):
         if not stands_alone(letter):

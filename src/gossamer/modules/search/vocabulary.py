@@ -131,7 +131,7 @@ class _EditTable:
             self.cells[column] = column
 
     def compare(self, word: bytes) -> i64:
-        """0 for a match; else the size of a prefix with which no word matches, or -1."""
+        """Compare a candidate: 0 if it matches, else the byte length of a prefix that rules out a match, or -1."""
         at: i64 = 0
         row: i64 = 0
         while at < len(word):

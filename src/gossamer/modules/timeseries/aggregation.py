@@ -134,7 +134,7 @@ class Accumulator:
 
 @final
 class Buckets:
-    """A division of time."""
+    """The division of time into buckets of one duration and alignment."""
 
     def __init__(self, duration: int, alignment: int) -> None:
         self.duration = duration
@@ -143,7 +143,7 @@ class Buckets:
         self.with_empty = False
 
     def start_of(self, time: int) -> int:
-        """The first bucket can start before 0. It is reported as 0."""
+        """The start of the bucket that contains `time`. A start before 0 is possible; replies report it as 0."""
         return time - (time - self.alignment) % self.duration
 
     def occupied(self, samples: bytes) -> list[int]:

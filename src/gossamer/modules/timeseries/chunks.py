@@ -19,7 +19,7 @@ from gossamer.modules.timeseries.samples import SAMPLE_BYTES, time_at
 
 MIN_CHUNK_BYTES: Final = 48
 MAX_CHUNK_BYTES: Final = 1048576
-SLACK_BYTES: Final = 8  # follow the content, so that loads and stores can be wider than what they need
+SLACK_BYTES: Final = 8  # padding after the content, so that 8-byte loads and stores stay within the buffer
 _TIME_WIDTHS: Final = b"\x00\x05\x08\x0b\x0f\x20\x40"
 _WINDOW_BITS: Final = 11
 _SAMPLE_MAX_BYTES: Final = 20
@@ -61,7 +61,7 @@ class Chunk:
         self.capacity: i64 = capacity
         self.data = _NO_DATA
         self.allocated: i64 = 0
-        # The content of a chunk of a packed series stays there until it is needed.
+        # In a packed series, the chunk's content stays in the packed bytes until it is needed.
         self.packed: bytes | None = None
         self.packed_at: i64 = 0
         self.bits: i64 = 0
@@ -83,7 +83,7 @@ class Chunk:
         self.allocated = self.used_bytes() + _SAMPLE_MAX_BYTES + SLACK_BYTES
 
     def fetch(self) -> None:
-        """Make `data` valid."""
+        """Copy the content into `data` if it is still in the packed bytes."""
         packed = self.packed
         if packed is not None:
             self.data = bytearray(self.allocated)
@@ -126,7 +126,7 @@ class Chunk:
         return _low_bits(load(self.data, at >> 3, 7) >> (at & 7), width)
 
     def append(self, samples: bytes, index: i64) -> bool:
-        """Add one sample of a run, which is later than all others here. False if it does not fit."""
+        """Add the sample at `index`, which must be later than all samples of this chunk. False if it does not fit."""
         at: i64 = index * SAMPLE_BYTES
         time = time_at(samples, index)
         value = read_i64_le(samples, at + 8)

@@ -27,7 +27,7 @@ def feeding_rule(db: Database, key: bytes, series: Series) -> Rule | None:
 
 
 def expire_partners(db: Database, series: Series) -> None:
-    """Before a write that depends on the rules: replicas must first learn which keys have expired."""
+    """Delete a series' expired source and destination keys, so that replicas learn of it before the next write."""
     if series.source is not None:
         db.find_write(series.source)
     for rule in series.rules:
@@ -123,7 +123,7 @@ def resume_rule(series: Series, rule: Rule) -> bool:
 def after_append(
     session: Session, key: bytes, series: Series, previous: bytes, time: int, value: float
 ) -> None:
-    """`previous` is the sample that was the last one."""
+    """Update the rules for an appended sample. `previous` is the sample before it."""
     for rule in series.rules:
         start = rule.buckets.start_of(time)
         if max(start, 0) > rule.start:
@@ -154,7 +154,7 @@ def after_append(
 def after_change(
     session: Session, key: bytes, series: Series, since: int, until: int, last_time: int
 ) -> None:
-    """Update the buckets of an inserted sample or a deleted span. `last_time` is that of the series before."""
+    """Update the buckets of an inserted sample or a deleted span. `last_time`: the series' end before that."""
     for rule in series.rules:
         _refresh(session, key, series, rule, since, until, last_time)
 

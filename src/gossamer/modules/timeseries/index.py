@@ -37,7 +37,7 @@ class DatabaseIndex:
         self.labels: dict[bytes, bytes] = {}
         self.keys: dict[bytes, set[bytes]] = {}  # by single label
         self.entry_bytes = 0
-        self.most_keys = 0  # since the tables were made
+        self.most_keys = 0  # the peak number of keys since the tables were last rebuilt
         self.cursor: int | None = None  # cursor of the scan that follows a load
 
     def update(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
@@ -70,7 +70,7 @@ class DatabaseIndex:
             self.shrink()
 
     def shrink(self) -> None:
-        """Python's dictionaries and sets keep their size when items are removed."""
+        """Rebuild the tables, because Python's dictionaries and sets keep their size when items are removed."""
         self.labels = dict(self.labels)
         self.keys = {label: set(keys) for label, keys in self.keys.items()}
         self.most_keys = len(self.labels)
@@ -184,7 +184,7 @@ def select(
 ) -> dict[bytes, bytes]:
     """The labels of the series that match (None: all with labels), in order of their keys.
 
-    One that the user may not read is left out, or is an error if `strict`.
+    A series that the user may not read is left out, or is an error if `strict`.
     """
     require_all_slots(session, command.upper())
     index = module_state(session, LabelIndex).complete(session.db)

@@ -23,7 +23,7 @@ def label_pairs(labels: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def single_labels(labels: bytes) -> list[bytes]:
-    """Each label as pack_labels() gives it alone."""
+    """Split packed labels into one byte string per name-value pair."""
     fields = Fields(labels, 0)
     found: list[bytes] = []
     while fields.has_more():

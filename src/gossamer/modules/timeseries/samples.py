@@ -1,4 +1,4 @@
-"""Runs of samples: bytes with 16 for each sample (timestamp, then value), in ascending order of time."""
+"""Runs of samples. A run is a byte string of 16 bytes per sample (timestamp, value), in ascending order of time."""
 
 import math
 from typing import Final
@@ -54,7 +54,7 @@ def count_before(samples: bytes, time: int) -> i64:
 
 
 def between(samples: bytes, start: int, end: int) -> bytes:
-    """Both ends are included."""
+    """The samples from `start` to `end`, both included."""
     return part(samples, count_before(samples, start), count_before(samples, end + 1))
 
 

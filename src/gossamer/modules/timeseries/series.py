@@ -97,7 +97,7 @@ class Series:
         return None
 
     def reported_chunks(self) -> list[Chunk]:
-        """In TS.INFO and in the stored format, an empty series has one chunk."""
+        """The chunks as TS.INFO and the stored format show them: an empty series has one empty chunk."""
         return self.chunks or [Chunk(self.compressed, self.chunk_size)]
 
     def last_time(self) -> int:

@@ -201,7 +201,7 @@ class SeriesCodec(RoundTripCodec):
         return sources + [rule.destination for rule in content.rules]
 
     def pairs(self, content: Series) -> list[bytes]:
-        """Rules are left out, since Redis's DUMP omits them."""
+        """The settings, labels and samples. Rules are left out, since Redis's DUMP omits them."""
         pairs = [b"retention", b"%d" % content.retention, b"duplicate_policy", POLICIES[content.policy]]
         pairs += [b"ignore", b"%d %r" % (content.ignore_time, content.ignore_value)]
         for name, text in label_pairs(content.labels):

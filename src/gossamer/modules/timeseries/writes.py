@@ -32,7 +32,7 @@ def _time(session: Session, word: bytes) -> int:
 
 
 def _reading(session: Session, word: bytes) -> float:
-    """A number in JSON's notation: a Redis replica would drop a sample with any other, such as `.5`."""
+    """Parse a sample's value. It must be in JSON's notation: a Redis replica would drop a value such as `.5`."""
     if not is_int64(word) and _NOTATION.fullmatch(word) is None:
         if word.lower() not in (b"nan", b"-nan"):
             raise CommandError(_BAD_VALUE)
@@ -42,7 +42,7 @@ def _reading(session: Session, word: bytes) -> float:
 
 
 def _insert(session: Session, key: bytes, series: Series, time: int, value: float, policy: int) -> int:
-    """Returns the timestamp to reply. A policy of 0 means that of the series."""
+    """Add a sample and update the rules. Returns the timestamp for the reply. Policy 0 means the series' own."""
     if time < series.horizon():
         raise failure(b"Timestamp is older than retention")
     require_partners(session, key, series)

@@ -35,7 +35,7 @@ def wrong_arity(argv: list[bytes]) -> CommandError:
 
 
 def read_vector(argv: list[bytes], at: int) -> tuple[Array, int]:
-    """`FP32 blob` or `VALUES count value ...`, and the position after it."""
+    """Parse `FP32 blob` or `VALUES count value ...`; return the vector and the position after it."""
     form = argv[at].upper() if at + 1 < len(argv) else b""
     if form == b"FP32" and 0 < len(argv[at + 1]) <= 4 * MAX_DIMENSIONS and len(argv[at + 1]) % 4 == 0:
         return np.frombuffer(argv[at + 1], "<f4"), at + 2
@@ -75,7 +75,7 @@ class Addition:
                 self.m = integer(words.pop(), b"ERR invalid M", MIN_M, MAX_M)
             elif option == b"SETATTR" and words:
                 self.attributes = words.pop()
-            elif option != b"CAS":  # it only chooses Redis's thread
+            elif option != b"CAS":  # CAS only affects threading in Redis
                 raise CommandError(b"ERR invalid option after element")
 
 

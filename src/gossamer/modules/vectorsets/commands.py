@@ -44,7 +44,7 @@ def _element(session: Session, argv: list[bytes], for_write: bool = False) -> tu
 
 
 def _save(session: Session, key: bytes, value: ModuleValue) -> None:
-    """Like Redis, this publishes no keyspace event."""
+    """Store a changed set, or delete it if it is empty. Like Redis, this publishes no keyspace event."""
     if value.content.names:
         session.db.store(key, value)
     else:

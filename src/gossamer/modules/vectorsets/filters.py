@@ -1,7 +1,7 @@
 """The FILTER expressions of VSIM, compiled to postfix order and run on the JSON attributes of an element.
 
-A value is a number (booleans are 1 and 0), a string, null or a list. An element without a selected attribute, or in
-which it is an object, matches no expression.
+A value is a number (booleans are 1 and 0), a string, null or a list. An element does not match if an attribute that
+the expression uses is missing or is an object.
 """
 
 import json

@@ -1,6 +1,6 @@
-"""An HNSW graph whose links all go both ways. Redis loads no other, and it lets a row be removed at once.
+"""An HNSW graph with bidirectional links. Redis loads only such graphs, and they let a row be removed at once.
 
-A link or a search result is one integer, a *hit*: its float32 distance above the row. Hits sort by distance.
+A link or a search result is one integer, a *hit*: `float32 distance bits << 32 | row`. Hits sort by distance.
 A search expands many rows at a time, because a call of numpy costs as much as ten distances.
 """
 
@@ -51,7 +51,7 @@ class Graph:
         return self.m if level else 2 * self.m
 
     def links_of(self, row: int) -> list["array[int]"]:
-        """From the bottom layer up."""
+        """A row's links in each of its layers, from the bottom up."""
         return [layer[row] for layer in self.layers if row in layer]
 
     def measure(self, probe: Array, rows: Array) -> Array:
@@ -127,7 +127,7 @@ class Graph:
                 self._connect(row, level, hits)
 
     def _diverse_first(self, hits: Array) -> list[int]:
-        """First the hits that are nearer to the new row than to any such hit before them, then the others."""
+        """Order hits by the HNSW heuristic: first those nearer to the new row than to any hit already chosen."""
         near = hits[:_COMPARED_ROWS]
         covers = np.zeros((len(near), _COMPARED_ROWS), bool)
         covers[:, : len(near)] = self.vectors.between(near & ROW) < distances_of(near)
@@ -173,7 +173,7 @@ class Graph:
         return False
 
     def _interpose(self, layer: Layer, row: int, hit: int) -> None:
-        """Put a row that found too few partners into the middle of a link of the hit."""
+        """Give a row more neighbors: replace one link of the hit by two links that pass through the row."""
         known = {row, *(link & ROW for link in layer[row])}
         links = [link for link in layer[hit & ROW] if link & ROW not in known]
         if links and hit & ROW not in known:
@@ -198,7 +198,7 @@ class Graph:
         self.layers = [layer for layer in self.layers if layer]
 
     def _pair(self, layer: Layer, rows: Array) -> None:
-        """Give each row, which has lost a link, one to the nearest other that is not its neighbor yet."""
+        """Pair up rows that have lost a link: link each to the nearest of them that is not its neighbor yet."""
         free = set(rows.tolist())
         choices = np.sort(as_hits(self.vectors.between(rows), rows)).tolist()
         for row, hits in zip(rows.tolist(), choices, strict=True):

@@ -16,7 +16,10 @@ _ELEMENT_BYTES: Final = 60  # its entries in the lists and the dictionary
 
 
 def _level_of(name: bytes) -> int:
-    """Each level holds a quarter of the one below. A hash replaces the random draw, so that replicas agree."""
+    """An element's top level in the graph. Each level holds a quarter of the one below.
+
+    A hash replaces the random draw, so that replicas agree.
+    """
     bits = int.from_bytes(blake2b(name, digest_size=4).digest())
     return min((32 - bits.bit_length()) // 2, MAX_LEVEL)
 

@@ -22,7 +22,7 @@ from gossamer.modules.vectorsets.vectors import BINARY, INT8, MAX_DIMENSIONS, QU
 
 _HAS_PROJECTION: Final = 1
 _HAS_ATTRIBUTES: Final = 2
-_LAYOUT: Final = 1  # 0 is read as the same without the longest link
+_LAYOUT: Final = 1  # layout 0, which is also read, lacks the longest-link field
 _TWO_FLOATS: Final = struct.Struct("<ff")
 
 
@@ -64,7 +64,7 @@ def _neighbor_ids(reader: FieldReader, numbers: "array[int]") -> list["array[int
 def _link(
     reader: FieldReader, graph: Graph, rows: dict[int, int], neighbors: list[list["array[int]"]]
 ) -> None:
-    """Each link is made by its lower row, and checked against the list of the higher one."""
+    """Create the graph's links. Each is made for its lower row, and checked against the higher row's list."""
     for row, layers in enumerate(neighbors):
         probe = graph.probe_of(row)
         for layer, ids in zip(graph.layers, layers, strict=False):
@@ -94,7 +94,7 @@ class VectorSetCodec(Codec):
             if vectors.quantization == BINARY and int(code[-1]) >> (vectors.dimensions % 64 or 64):
                 raise reader.fail("A binary vector has more bits than dimensions")
             norm, peak = _TWO_FLOATS.unpack(numbers[-1].to_bytes(8, "little"))
-            # Without INT8, Redis writes any bits as the peak.
+            # Without INT8, Redis writes arbitrary bits as the peak.
             content.append(
                 name, Encoded(code, norm, peak if vectors.quantization == INT8 else 0.0), attributes
             )
@@ -148,7 +148,7 @@ class VectorSetCodec(Codec):
         return twin
 
     def pairs(self, content: VectorSet) -> list[bytes]:
-        """Without the graph, which differs between servers that hold the same elements."""
+        """The settings and elements, without the graph, which differs between servers that hold the same elements."""
         vectors = content.vectors
         pairs = [b"quant-type", QUANTIZATION_NAMES[vectors.quantization], b"hnsw-m", b"%d" % content.graph.m]
         if content.projection is not None:

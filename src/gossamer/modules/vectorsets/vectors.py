@@ -46,7 +46,7 @@ def project(matrix: Array, vector: Array) -> Array:
 
 
 def _norm(vector: Array) -> float:
-    """Adding the squares in groups of four gives the same rounding as Redis on x86-64."""
+    """The Euclidean length. Adding the squares in groups of four gives the same rounding as Redis on x86-64."""
     squares = vector * vector
     whole = len(squares) & -4
     groups = squares[0:whole:4] + squares[1:whole:4] + squares[2:whole:4] + squares[3:whole:4]
@@ -54,7 +54,7 @@ def _norm(vector: Array) -> float:
 
 
 class Vectors:
-    """The arrays are resized in place, so no view of them may be kept."""
+    """The quantized vectors of one set. The arrays are resized in place, so no view of them may be kept."""
 
     def __init__(self, dimensions: int, quantization: int) -> None:
         self.dimensions = dimensions
@@ -126,7 +126,7 @@ class Vectors:
         return _as_distances(products)
 
     def between(self, rows: Array) -> Array:
-        """The distance of each of these rows to each."""
+        """The matrix of pairwise distances between these rows."""
         block = self.codes.take(rows, axis=0)
         if self.quantization == BINARY:
             block = self._signs(block) * np.float32(self.dimensions**-0.5)
@@ -137,6 +137,6 @@ class Vectors:
 
 
 def _as_distances(products: Array) -> Array:
-    """Rounding can exceed the range, and Redis stores NaN, which counts as farthest here."""
+    """Convert dot products to distances, clamped to 0..2 against rounding. NaN, which Redis stores, becomes 2."""
     distances: Array = np.maximum(np.fmin(1 - products, 2), 0)
     return distances

@@ -33,7 +33,7 @@ UNUSED_ARGUMENTS = ("client_class", "writer", "client_info")  # fakeredis intern
 OLD_NAMES = {"charset": "encoding", "errors": "encoding_errors", "path": "unix_socket_path"}
 LUA_MODULES = ("bit", "cjson", "cmsgpack", "math", "string", "struct", "table")
 RETRIES = 3  # as many as redis-py, but without backoff
-NO_TIMEOUT = {"socket_timeout": None}  # redis-py 8 has five seconds, which would cut a longer BLPOP short
+NO_TIMEOUT = {"socket_timeout": None}  # redis-py 8's default of 5 s would cut a longer BLPOP short
 
 
 def pop_lua_modules(options: dict[str, Any]) -> None:
@@ -87,7 +87,10 @@ def is_in_process(pool: Any) -> bool:
 
 
 class FakePool:
-    """The attribute `connection_pool`. Without `__get__`, reading it is as fast as reading any attribute."""
+    """A descriptor for `connection_pool` that converts each assigned pool to in-process connections.
+
+    It has no `__get__`, so reading it is as fast as reading any attribute.
+    """
 
     def __set__(self, client: FakeClient, pool: Any) -> None:
         state = vars(client)
@@ -167,7 +170,7 @@ def signature_of(kind: type[FakeClient]) -> tuple[dict[str, None], dict[str, Any
     library = next(base for base in following if base.__module__.partition(".")[0] in ("redis", "valkey"))
     names = dict.fromkeys(list(inspect.signature(library.__init__).parameters)[1:])
     defaults: dict[str, Any] = {"retry": kind.retry_class(NoBackoff(), RETRIES), **NO_TIMEOUT}
-    # None ever arrive, and their handler keeps a dropped pool alive.
+    # Disable maintenance notifications: none ever arrive, and their handler keeps an unreferenced pool alive.
     if "maint_notifications_config" in names:
         config = import_module("redis.maint_notifications").MaintNotificationsConfig
         defaults["maint_notifications_config"] = config(enabled=False)

@@ -38,8 +38,10 @@ def compat_name(server_type: str, parts: tuple[int, ...]) -> str:
 
 
 class Cleanup:
-    """Reuses or stops a server when freed. Created inside a finalizer, it outlives the other finalizers of that GC
-    run."""
+    """When this object is freed, it returns a server to the pool or stops it.
+
+    It is created inside a finalizer, so it outlives the other finalizers of that garbage collection.
+    """
 
     def __init__(self, server: Server, reusable: server_pool.Reusable | None) -> None:
         self.server = server
@@ -56,7 +58,7 @@ class Cleanup:
 
 
 class FakeServer:
-    """Clients of the same FakeServer see the same keys. `connected = False` disconnects all of them."""
+    """An in-process server for fake clients, which all see the same keys. `connected = False` disconnects them."""
 
     shared: ClassVar[dict[str, FakeServer]] = {}  # by address, for the life of the process
     _servers_map = shared  # test suites clear it under this name
@@ -103,13 +105,13 @@ class FakeServer:
             self.cleanup = Cleanup(self.started, self.reusable)
 
     def __copy__(self, memo: object = None) -> Self:
-        """Copied settings still name the same server."""
+        """Return self, so that a copy of a client's settings still refers to the same server."""
         return self
 
     __deepcopy__ = __copy__
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Task queues pickle a client's settings, which hold its private server."""
+        """Pickle a private server by its address. Task queues pickle a client's settings, which include it."""
         if not self.host:
             raise TypeError("a FakeServer cannot be pickled")
         return FakeServer.at, (f"{self.host}:", self.version, self.server_type)

@@ -16,7 +16,7 @@ from gossamer.testing.server import Server
 POOL_MAX = 2
 KEPT_BYTES_MAX = 1 << 20  # a larger data set is simply dropped with its server
 HARMLESS = frozenset(("read", "write", "transaction", "pubsub", "connection"))
-LASTING = frozenset(("admin", "scripting"))
+LASTING = frozenset(("admin", "scripting"))  # ACL categories whose effects remain after a server is emptied
 LASTING_NAMES = (b"migrate", b"client|tracking", b"client|no-touch")
 CALLS = attrgetter("calls")
 server_pool: list[Reusable] = []

@@ -15,7 +15,7 @@ class FakeValkeyConnection(FakeSyncConnection, valkey.Connection):
 
 
 class FakeAsyncValkeyConnection(FakeAsyncConnectionBase, valkey.asyncio.Connection):
-    """The same for asyncio."""
+    """An asyncio connection class for building your own pool."""
 
 
 class FakeValkey(FakeClient, valkey.Valkey):
@@ -31,7 +31,7 @@ class FakeStrictValkey(FakeValkey):
 
 
 class FakeAsyncValkey(FakeClient, valkey.asyncio.Valkey):  # type: ignore[misc]
-    """The same for asyncio."""
+    """A valkey.asyncio.Valkey with an in-process server."""
 
     connection_class = FakeAsyncValkeyConnection
     retry_class = valkey.asyncio.retry.Retry

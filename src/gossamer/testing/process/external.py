@@ -55,7 +55,7 @@ class ExternalServer:
         return self
 
     def stop(self) -> None:
-        """Leave the server running, and empty again."""
+        """Nothing to do: the server keeps running."""
 
     def reset(self) -> None:
         with self.client() as client:
@@ -91,7 +91,7 @@ class ExternalServer:
         pytest.skip("mock_redis needs a server in this process, not --gossamer-url")
 
     def end_mocks(self) -> None:
-        """Nothing to do: there are none."""
+        """Nothing to do: an external server has no mocks."""
 
     def record(self) -> None:
         """Nothing to do: MONITOR would slow the server down."""

@@ -16,8 +16,8 @@ from gossamer.persistence.aof_rewrite import OFF
 from gossamer.server.network.connection import Connection
 from gossamer.testing.runtime.world import WORLDS, DataMember, Member, World
 
-WAIT_LIMIT_S = 5.0  # for another thread's command to end
-held: dict[int, list[World]] = {}  # by forking thread
+WAIT_LIMIT_S = 5.0  # how long a fork waits for another thread's command to end
+held: dict[int, list[World]] = {}  # the Worlds locked for a fork, by id of the forking thread
 
 
 def before() -> None:
@@ -64,6 +64,7 @@ def leave_sockets(member: Member, descriptors: list[int]) -> None:
 
 
 def leave_files(member: Member) -> None:
+    """Detach the child's copy of a server from the parent's files, or kill the copy if that is not possible."""
     directory, config = member.directory, member.server.engine.config
     if member.acts or not directory.is_own:
         member.kill()

@@ -60,7 +60,7 @@ class Directory:
 
     def __init__(self, path: str | None = None) -> None:
         """`path`: an existing directory, which is kept. Without it, a temporary one is made when needed."""
-        self.is_own = path is None
+        self.is_own = path is None  # a temporary directory, deleted with the server
         self.process_id = getpid()
         self.path = os.path.abspath(path) if path is not None else new_path()
 
@@ -86,7 +86,7 @@ def new_path() -> str:
 
 
 class InProcessDisk(Disk):
-    """The server's directory."""
+    """A Disk that resolves file names against the server's directory instead of the working directory."""
 
     def __init__(self, directory: Directory) -> None:
         self.directory = directory

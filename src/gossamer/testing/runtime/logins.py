@@ -14,9 +14,11 @@ from gossamer.engine.engine import Engine
 
 
 class ForeignLogins:
+    """Wraps AUTH and HELLO to accept credentials that are meant for another server."""
+
     def __init__(self, engine: Engine) -> None:
         self.acl = engine.acl
-        self.expected: set[bytes] = set()  # the addresses of such connections
+        self.expected: set[bytes] = set()  # addresses of the connections whose first login is not checked
         for name, run in ((b"auth", self.auth), (b"hello", self.hello)):
             command = self.acl.catalogue.commands[name]
             assert command.function is not None

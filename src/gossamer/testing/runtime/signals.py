@@ -33,7 +33,7 @@ class SignalDeferral:
         self.handlers: dict[int, Any] = {}
         self.deferred: list[tuple[int, FrameType | None]] = []
         self.raised: BaseException | None = None
-        self.is_up = False
+        self.is_up = False  # run() is active, so signals are deferred
 
     def run(self, call: Callable[[], T]) -> T:
         replaced = []

@@ -28,6 +28,7 @@ class Snapshot:
 
 
 def capture(inside: Server, execute: Execute) -> Snapshot:
+    """Take a snapshot of `inside`, the actual server that a `gossamer.Server` wraps."""
     pieces: list[bytes] = []
     inside.engine.begin_iteration()
     inside.persistence.snapshots.content.write(

@@ -49,7 +49,7 @@ M = TypeVar("M", bound="Member")
 
 
 class Member:
-    """One server of a World, of any kind. After `end()`, another may reuse its directory."""
+    """One data server or Sentinel of a World. After `end()`, another member may reuse its directory."""
 
     server: Server | SentinelServer
 
@@ -221,7 +221,7 @@ class DataMember(Member):
         if engine.debug.active_expire:
             engine.begin_iteration()
             engine.state.set_time(engine.state.now_ms + 1)
-            for _ in range(2):  # the first may only finish a sweep that had begun
+            for _ in range(2):  # the first call may only finish a sweep that was already in progress
                 self.server.cron.expire_cycle.sweep(1 << 40)
             engine.end_iteration()
 
@@ -241,7 +241,7 @@ class DataMember(Member):
 
 
 class World:
-    """Any number of servers, usually one."""
+    """The runtime of one or more in-process servers: their shared clock, network, lock and random seed."""
 
     def __init__(self, clock: TestClock | None = None, seed: int | None = None) -> None:
         self.clock = clock or TestClock()
@@ -256,10 +256,10 @@ class World:
         self.arrived = threading.Condition(self.lock)
         self.waiting = 0  # threads that wait for `arrived`
         self.kernel: Kernel | None = None
-        self.thread: threading.Lock | None = None  # held while the thread runs
+        self.thread: threading.Lock | None = None  # held while the thread for real sockets runs
         self.alarm: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`
-        self.external_targets: set[tuple[str, int]] = set()  # external servers that ours may replicate
-        self.is_sealed = False  # MIGRATE cannot reach other servers
+        self.external_targets: set[tuple[str, int]] = set()  # external primaries that members may replicate
+        self.is_sealed = False  # MIGRATE cannot reach servers outside this World
         self.is_closing = False
         WORLDS.add(self)
 
@@ -313,6 +313,7 @@ class World:
         self.act()
 
     def act(self) -> None:
+        """Run the servers whose timers are due, then those that have input."""
         for member in list(self.members):
             if member.is_free() and member.server.loop.timeout_s() == 0.0:
                 member.iterate()
@@ -334,8 +335,11 @@ class World:
         )
 
     def pass_time(self, by_us: int) -> None:
-        """Implements clock.shift(). Once a group of servers has settled, further heartbeats change nothing and are
-        skipped."""
+        """Implement clock.shift().
+
+        A group of servers is stepped only until all its timeouts have taken effect. Further heartbeats would change
+        nothing, so the remaining time is skipped.
+        """
         with self.lock:
             members = [member for member in self.members if isinstance(member, DataMember)]
             stepped_us = by_us
@@ -434,7 +438,7 @@ class World:
         if self.external_ports is None or port in self.external_ports:
             sockets += self.ports.listen(addresses, port, backlog)
         known = self.network.listeners.get((LOCAL, port))
-        if known is None or known.poller is not poller:  # once, however many addresses `bind` has
+        if known is None or known.poller is not poller:  # one listener, even if `bind` has several addresses
             sockets.append(self.network.listen((LOCAL, port), poller))
         return sockets
 

@@ -14,14 +14,14 @@ CA_FILE = "ca.pem"
 
 
 def is_certificate(tls: Any) -> bool:
-    """Whether tls_lines() can use it."""
+    """Whether `tls` has a form that tls_lines() accepts."""
     if isinstance(tls, Sequence):
         return not isinstance(tls, str | bytes) and len(tls) in (2, 3)
     return hasattr(tls, "issue_cert") or hasattr(tls, "cert_chain_pems")
 
 
 def tls_lines(tls: Any, directory: Directory) -> bytes:
-    """`tls`: a trustme.CA, a certificate issued by one, or paths: certificate, key and perhaps the CA."""
+    """The TLS directives for a trustme.CA, a certificate issued by one, or paths (certificate, key, optional CA)."""
     files = (
         [Path(path).absolute() for path in tls] if isinstance(tls, Sequence) else write_files(tls, directory)
     )
@@ -30,7 +30,7 @@ def tls_lines(tls: Any, directory: Directory) -> bytes:
 
 
 def write_files(tls: Any, directory: Directory) -> list[Path]:
-    """The paths of the certificate, of the key and, if known, of the CA."""
+    """Write the certificate, the key and, if known, the CA into the directory; return their paths."""
     files = [Path(directory.place("server.pem")), Path(directory.place("server.key"))]
     if hasattr(tls, "issue_cert"):
         files.append(Path(directory.place(CA_FILE)))

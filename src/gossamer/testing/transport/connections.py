@@ -97,14 +97,14 @@ class SyncInProcess(InProcess):
             super().connect()
 
     def can_read(self, *timeout: Any, **options: Any) -> bool:
-        """Without a timeout, the pool is only checking for leftover data, so no server has to run."""
+        """Whether there is data to read. A call without a timeout only checks for leftover data and runs no server."""
         sock: ClientSocket | None = self._sock
         if timeout or options or sock is None or not sock.is_quiet():
             return bool(super().can_read(*timeout, **options))
         return False
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
-        """A short reply that has arrived completely needs no parser. The library's parser reads all others."""
+        """Read a reply: directly if it is a complete string, number or null, otherwise with the library's parser."""
         sock: ClientSocket | None = self._sock
         if sock is not None and not self.health_check_interval:
             value = sock.pop_short_reply()
@@ -123,7 +123,7 @@ class AsyncInProcess(InProcess):
         open_streams(self, self.reach, self.any_login)
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        """Sending cannot time out here, so no timeout task is needed."""
+        """Send without the library's timeout task, because an in-memory send cannot time out."""
         writer: ClientWriter | None = self._writer
         if (
             writer is None
@@ -215,7 +215,7 @@ def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = No
     }  # minus anything that refers to the old pool or its Sentinels
     if getattr(pool, "cache", None) is not None:
         settings["cache_config"] = pool.cache.config
-    if pool.max_connections < 1 << 31:  # this value means no limit
+    if pool.max_connections < 1 << 31:  # 2**31 means no limit
         settings["max_connections"] = pool.max_connections
     return kind(connection_class=in_process_class(pool.connection_class, ours), **{**settings, **added})
 
@@ -227,7 +227,7 @@ def new_client(connect: Connect, port: int, options: dict[str, Any]) -> Redis:
 
 
 def new_async_client(connect: Connect, port: int, options: dict[str, Any]) -> AsyncRedis:
-    """The same for asyncio. The client is bound to an event loop only by its first request."""
+    """Like new_client(), for asyncio. The client is bound to an event loop only by its first request."""
     client: AsyncRedis = build_client(AsyncRedis, AsyncMemoryConnection, connect, {"port": port, **options})
     return client
 

@@ -169,7 +169,7 @@ class MemoryListener(MemorySocket):
 
 
 class Kernel:
-    """The real sockets of all servers, and the owner of each. Created with the first such socket."""
+    """The OS poller for the real sockets of all servers, and each socket's owner. Created for the first one."""
 
     def __init__(self) -> None:
         self.poller = new_poller()
@@ -299,6 +299,7 @@ class Network:
         self.next_port = FIRST_PORT
         self.cut_off: set[MemoryPoller] = set()  # these servers are separated from all others
         self.one_way = False  # the separated servers still receive, but what they send does not arrive
+        # Data that a partition holds back, with its receiver.
         self.late: list[tuple[MemorySocket, bytes]] = []
         self.connecting: list[MemorySocket] = []
 

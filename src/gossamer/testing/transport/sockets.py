@@ -175,8 +175,7 @@ class ClientWriter:
         yield
 
     def close_with_server(self, connection: Any) -> None:
-        """Keep the library's connection object alive until the server closes it; freed earlier, it would emit a
-        warning."""
+        """Keep the library's connection object alive until the server closes it, to avoid a ResourceWarning."""
 
         def on_arrival() -> None:
             self.on_arrival()

@@ -14,7 +14,10 @@ Row = dict[bytes, Value]
 
 
 class Cursor:
-    """Rows and computed values are fixed. Other fields are read with their page, which skips keys that are gone."""
+    """A position in the result of an aggregation.
+
+    The rows and computed values are fixed. Other fields are loaded page by page, skipping keys that are gone.
+    """
 
     def __init__(self, table: Table, dialect: int, page_rows: int, idle_ms: int) -> None:
         self.table = table

@@ -139,7 +139,7 @@ def timefmt(value: Value, form: bytes = b"%FT%TZ") -> bytes | None:
 
 @lru_cache(maxsize=16)
 def _reader(form: bytes) -> re.Pattern[bytes]:
-    """One group per piece; they are atomic, so matching never backtracks."""
+    """The regular expression for a time format. Each piece is an atomic group, so matching never backtracks."""
     parts = [
         rb"\s*" if piece.isspace() else READERS.get(piece, re.escape(piece)) for piece in _pieces(form, True)
     ]

@@ -71,7 +71,7 @@ def _case(condition: Node, then: Node, otherwise: Node, scope: Scope, rows: Rows
 
 
 def _chain(first: Node, rest: list[tuple[bytes, Node]], scope: Scope, rows: Rows) -> list[Value]:
-    """Operators from left to right, in a loop, so that a long sum is not a deep recursion."""
+    """Apply operators from left to right, in a loop, so that a long sum is not a deep recursion."""
     values = first(scope, rows)
     for sign, operand in rest:
         operator: Operator | None = OPERATORS.get(sign)

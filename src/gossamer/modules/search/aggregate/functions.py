@@ -128,7 +128,7 @@ def _split(text: bytes, separators: bytes = b",", strip: bytes = b" ") -> tuple[
 
 
 def _contains(text: bytes, part: bytes) -> float:
-    """Occurrences may overlap."""
+    """The number of occurrences of `part`, which may overlap."""
     if len(part) < 2:
         return float(text.count(part))
     count, at = 0, text.find(part)
@@ -148,7 +148,7 @@ def _to_number(value: Value) -> float:
 
 
 def _geodistance(*places: Value) -> float:
-    """Each of the two points is "longitude,latitude" or two numbers."""
+    """The distance in meters. Each of the two points is "longitude,latitude" or two numbers."""
     parts: list[Value] = []
     for place in places:
         parts += place.replace(b",", b" ").split(None, 2) if type(place) is bytes else [place]

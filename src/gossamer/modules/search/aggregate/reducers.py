@@ -13,7 +13,7 @@ SAMPLE_LIMIT: Final = 1000
 
 class Reducer(NamedTuple):
     names: list[bytes]  # the properties that it reads
-    run: Callable[..., Value]  # takes a group's values of each; without properties, its rows
+    run: Callable[..., Value]  # takes a group's values, one list per property; without properties, its rows
 
 
 def flattened(values: Sequence[Value]) -> list[Value]:
@@ -86,7 +86,7 @@ OF_ONE_PROPERTY: Final[dict[bytes, Callable[[list[Value]], Value]]] = {
 
 
 def parse_reducer(name: bytes, words: list[bytes], below: Callable[[int], int]) -> Reducer:
-    """`below(n)` draws a random number for RANDOM_SAMPLE."""
+    """Parse one REDUCE clause. `below(n)` draws a random number for RANDOM_SAMPLE."""
     name = name.upper()
     if name == b"COUNT":
         if words:

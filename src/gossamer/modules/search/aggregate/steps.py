@@ -1,4 +1,4 @@
-"""The steps of an aggregation. Each takes the table that the one before it left."""
+"""The steps of an aggregation. Each takes the table that the previous step returned."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from gossamer.modules.search.aggregate.reducers import Reducer
 from gossamer.modules.search.aggregate.table import Table
 from gossamer.modules.search.aggregate.values import MISSING, Value, sort_key, weight
 
-SORTED_ROWS: Final = 10  # of SORTBY without MAX or LIMIT
+SORTED_ROWS: Final = 10  # rows that SORTBY keeps without MAX or LIMIT
 
 
 @dataclass
@@ -29,7 +29,7 @@ class Load:
 
 @dataclass
 class Evaluate:
-    """APPLY, or without a name FILTER."""
+    """An APPLY step or, if `name` is None, a FILTER step."""
 
     text: bytes
     name: bytes | None
@@ -67,7 +67,7 @@ class Arrange:
 
 
 def _sorted(rows: Sequence[int], column: list[Value], descending: bool) -> list[int]:
-    """Stable; rows without the property come last in both directions."""
+    """Sort rows stably by a column; rows without the property come last in both directions."""
     kinds = set(map(type, column))
     if kinds == {bytes} or (kinds == {float} and (total := sum(column)) == total):  # no NaN
         return sorted(rows, key=column.__getitem__, reverse=descending)

@@ -71,7 +71,7 @@ class Table:
             self.sources[name] = source
 
     def require(self, session: Session, names: list[bytes], error: bytes) -> None:
-        """Make columns of these properties. Fields of the schema need no LOAD."""
+        """Make sure that these properties are loaded as columns. Fields of the schema need no LOAD."""
         schema = self.index.schema
         unread = []
         for name in dict.fromkeys(names):

@@ -11,12 +11,12 @@ from gossamer.modules.search.vectors.options import Effort
 from gossamer.modules.search.vectors.space import Array, Space
 from gossamer.modules.search.vectors.table import SET_BYTES, SET_ITEM_BYTES, Hits, Table, ranked
 
-COPIES_IN_GRAPH: Final = 8  # of one vector
-RECENT_VECTORS: Final = 4096  # among which copies are counted
+COPIES_IN_GRAPH: Final = 8  # the most copies of one vector that go into the graph
+RECENT_VECTORS: Final = 4096  # copies are counted among this many recent vectors
 
 
 class Copies(Table):
-    """The owner of a row is not a document, but the number of a group of documents."""
+    """A table of shared vectors. The owner of a row is not a document, but the number of a group of documents."""
 
     def __init__(self, space: Space) -> None:
         super().__init__(space)
@@ -38,7 +38,7 @@ class Copies(Table):
         )
 
     def accept(self, doc: int, vector: Array) -> bool:
-        """Store a vector on its way to the graph, if that has enough copies of it."""
+        """Store a vector here if the graph already has enough copies of it. Returns whether it was stored."""
         key = vector.tobytes()
         if key not in self.numbers:
             earlier = self.recent.get(hash(key), ())

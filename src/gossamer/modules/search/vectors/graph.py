@@ -1,6 +1,6 @@
 """An HNSW graph on faiss. faiss cannot delete, so a removed row stays as a tombstone that searches pass through.
 
-A search takes the nearest rows whatever their documents, and widens until enough of them qualify or a scan is cheaper.
+A search ignores the filter, and widens (a larger efSearch) until enough of its results qualify or a scan is cheaper.
 Unlike a filter inside the graph, this keeps its recall when the documents that qualify are far from the query.
 
 OpenMP's thread count is per thread. It is 1 during each call, since a thread pool hangs after fork, and is then
@@ -49,7 +49,7 @@ class Buffers:
 
 
 class Graph(Table):
-    """`matrix` is a view of faiss's own float32 copy, except for FLOAT64."""
+    """A Table with an HNSW index. `matrix` is a view of faiss's own float32 copy, except for FLOAT64."""
 
     def __init__(self, space: Space, options: VectorOptions) -> None:
         super().__init__(space)

@@ -36,11 +36,11 @@ class VectorIndex:
         self.graph: Graph | None = None
         self.retired: Graph | None = None
         self.builds_graph = options.algorithm == b"HNSW"
-        self.effort = Effort(options, {}, False, False)  # of the last KNN query; the next is usually alike
+        self.effort = Effort(options, {}, False, False)  # cached from the last KNN query
         self.effort_of: tuple[dict[bytes, bytes], bool] = {}, False
 
     def tables(self) -> list[Table]:
-        """Those that hold vectors."""
+        """The tables that hold vectors."""
         return [
             table
             for table in (self.flat, self.oversized, self.copies, self.graph, self.retired)
@@ -52,7 +52,7 @@ class VectorIndex:
         return sum(table.memory_bytes() for table in tables if table) - self.pending_bytes()
 
     def pending_bytes(self) -> int:
-        """What a rebuild is about to free. Evicting keys cannot free it, so counting it could evict them all."""
+        """The memory that a rebuild is about to free. Eviction cannot free it, so counting it could evict all keys."""
         total = 0
         for graph in (self.graph, self.retired):
             if graph and graph.needs_rebuild():

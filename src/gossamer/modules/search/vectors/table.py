@@ -30,7 +30,7 @@ def ranked(docs: Array, distances: Array, repeats: bool, limit: int | None = Non
 
 
 class Table:
-    """The last row fills the gap that a removed one leaves."""
+    """A matrix of vectors with the document of each row. The last row fills the gap that a removed one leaves."""
 
     def __init__(self, space: Space) -> None:
         self.space = space
