@@ -30,7 +30,7 @@ _TWO_TO_63: Final = 1 << 63
 
 @final
 class Predicate:
-    """`kind` is exact, match, glob or re."""
+    """One condition of ARGREP; `kind` is exact, match, glob or re."""
 
     def __init__(self, kind: bytes, text: bytes, nocase: bool) -> None:
         self.kind: bytes = kind
@@ -176,7 +176,7 @@ def arop(session: Session, argv: list[bytes]) -> None:
 
 
 def long_double_of(text: bytes) -> tuple[bool, int, int]:
-    """Whether an element is a number, its significand and its binary exponent."""
+    """Parse an element into (whether it is a number, significand, binary exponent)."""
     is_integer, number = parse_int64(text)
     if is_integer:
         return True, int(number), 0

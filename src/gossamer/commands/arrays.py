@@ -20,7 +20,7 @@ _SLICES_PER_DIRECTORY: Final = 2048
 
 
 def index_argument(argument: bytes, is_cursor: bool = False) -> int:
-    """An index; a cursor may also point just past the last one."""
+    """Parse an array index. A cursor may also be one past the largest valid index."""
     try:
         index = parse_number(argument)
     except NotAnId:
@@ -50,7 +50,7 @@ def lookup_array(session: Session, key: bytes, for_write: bool) -> Array:
 
 
 def store_array(session: Session, key: bytes, array: Array, event: bytes, changes: i64) -> None:
-    """Report the changes, if any. An array without elements is deleted."""
+    """Store a changed array, or delete the key of an empty one, and report the change."""
     if changes == 0:
         return
     session.state.may_need_newer_rdb = True
@@ -222,7 +222,7 @@ def arlastitems(session: Session, argv: list[bytes]) -> None:
 
 
 def arinfo(session: Session, argv: list[bytes]) -> None:
-    """ARINFO key [FULL]. The directory is Redis's structure; its figures are those of a freshly built one."""
+    """ARINFO key [FULL]. Redis's slice directory does not exist here: its figures are computed."""
     is_full: bool = len(argv) == 3 and argv[2].lower() == b"full"
     if len(argv) > 2 and not is_full:
         raise CommandError(SYNTAX)

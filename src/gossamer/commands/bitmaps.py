@@ -47,7 +47,7 @@ _NO_FIELD_TYPE: Final = (
 )
 _NO_OVERFLOW_TYPE: Final = b"ERR Invalid OVERFLOW type specified"
 _ONLY_GET: Final = b"ERR BITFIELD_RO only supports the GET subcommand"
-_SURE_FIELDS: Final = 1 << 56  # up to here a field's number times its width surely fits an i64
+_SURE_FIELDS: Final = 1 << 56  # up to this field index, index * width cannot overflow an i64
 _CHUNK_BYTES: Final = 1 << 16  # a long string is searched in pieces of this size
 _ZEROS: Final = bytes(256)  # a new string up to this length is made in one step
 _BYTE: Final = [bytes([byte]) for byte in range(256)]
@@ -132,7 +132,7 @@ def getbit(session: Session, argv: list[bytes]) -> None:
 
 @final
 class BitRange:
-    """The arguments `[start [end [BYTE | BIT]]]` and, once the length is known, what they mean.
+    """The arguments `[start [end [BYTE | BIT]]]` of BITCOUNT and BITPOS.
 
     After cut(), `start` and `end` are the first and the last byte of the range (empty if start > end).
     `first_mask` and `last_mask` mark the bits of these two bytes that lie outside the range.
@@ -163,7 +163,7 @@ class BitRange:
                 raise CommandError(SYNTAX)
 
     def cut(self, length: i64) -> None:
-        """Fit the range to a string of that many bytes."""
+        """Clamp the range to a string of `length` bytes."""
         total: i64 = 8 * length if self.in_bits else length
         if self.start < 0:
             self.start += total
@@ -526,7 +526,7 @@ def run_field_operations(session: Session, key: bytes, operations: list[FieldOpe
 def beyond_distance(value: int, bits: i64) -> int:
     """2^64 for a value whose distance to the top of its field does not fit an i64, else 0.
 
-    The real servers compute it in 64 bits: such a value counts as too large, and SAT gives the maximum.
+    The real servers overflow on that distance, so they treat the value as too large, and SAT gives the maximum.
     """
     top = (1 << int(bits - 1)) - 1
     return 1 << 64 if value < top - INT64_MAX else 0

@@ -43,7 +43,7 @@ def dump(session: Session, argv: list[bytes]) -> None:
 
 
 def own_payload(session: Session, value: bytes | Value) -> bytes:
-    """A value in the RDB version of the emulated release."""
+    """The DUMP payload of a value, in the RDB version of the emulated release."""
     compat = session.limits.compat
     for_valkey = compat.valkey_rdb_format or session.limits.rdb_version == VERSION_VALKEY
     form = default_form(session.limits, version_for(value, compat.dump_version, for_valkey))
@@ -51,10 +51,10 @@ def own_payload(session: Session, value: bytes | Value) -> bytes:
 
 
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:
-    """Replace a relative TTL (if `absolute_ms` is not 0), and a payload that a replica may not read.
+    """Propagate RESTORE with an absolute TTL (`absolute_ms`, unless 0) and a payload that replicas can read.
 
-    No payload of an ambiguous stream (rdb/ambiguous.py) suits every release, so an empty one is restored and
-    filled by commands.
+    An ambiguous stream (rdb/ambiguous.py) has no payload that every release reads, so an empty stream is restored and
+    then filled by commands.
     """
     is_too_new = argv[3][0] > TYPE_ARRAY or not includes(session.limits.compat.dump_version, argv[3][-10])
     is_ambiguous: bool = session.listener.wants_effects() and form_of_payload(argv[3]) != UNKNOWN

@@ -70,7 +70,7 @@ def parse_vertices(session: Session, arguments: list[bytes]) -> list[tuple[float
 
 
 def parse_unit(argument: bytes) -> float:
-    """The metres of a unit; raises CommandError."""
+    """The length of a unit in metres; raises CommandError."""
     unit = upper(argument)
     if unit == b"M":
         return 1.0
@@ -84,7 +84,7 @@ def parse_unit(argument: bytes) -> float:
 
 
 def distance_text(value: float, compat: Compat) -> bytes:
-    """A distance with four decimals; since 7.2 the last one is rounded by arithmetic, not by exact digits."""
+    """A distance with four decimals; since 7.2 it is rounded in floating point, not by printf."""
     if not compat.since_72 or not 0.0 <= value < 1e14:
         return b"%.4f" % value
     scaled: float = value * 10000.0
@@ -95,7 +95,7 @@ def distance_text(value: float, compat: Compat) -> bytes:
 
 
 def coordinate_text(value: float, compat: Compat) -> bytes:
-    """The shortest digits, or seventeen decimals without trailing zeros."""
+    """Format a coordinate as the release does: in the shortest form, or with up to 17 decimals."""
     if compat.geo_shortest_coordinates:
         return format_double(value, compat)
     text = seventeen_places(value)
@@ -265,7 +265,7 @@ _SEARCH: Final = 2  # GEOSEARCH, GEOSEARCHSTORE
 
 @final
 class Search:
-    """The arguments of a search. Its source is looked up before they are parsed, as in the real servers."""
+    """The arguments of a search. As in the real servers, the source key is looked up before parsing."""
 
     def __init__(self, session: Session, kind: i64, may_store: bool, zset: ZSet | None) -> None:
         self.has_polygons: bool = session.limits.compat.geo_polygons or session.state.is_replaying()
@@ -287,7 +287,7 @@ class Search:
         self.stores_distance: bool = False
 
     def set_member(self, member: bytes) -> None:
-        """Search around a member; where the source does not exist, there is nothing to look up."""
+        """Centre the search on a member; does nothing if the source key does not exist."""
         if self.zset is None:
             return
         score = self.zset.score(member)

@@ -220,7 +220,7 @@ def hincrbyfloat(session: Session, argv: list[bytes]) -> None:
 
 
 def propagate_pairs(session: Session, key: bytes, pairs: list[bytes], expire_ms: i64) -> None:
-    """Propagate fields and values with one expiry time (negative: none), in commands that the release has."""
+    """Propagate fields and values with one expiry time (negative: none), in commands of the emulated release."""
     if not session.listener.wants_effects():
         return
     if expire_ms >= 0 and session.limits.compat.propagates_hsetex:

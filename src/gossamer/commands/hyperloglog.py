@@ -1,7 +1,7 @@
-"""Commands on HyperLogLogs, which are strings: PFADD, PFCOUNT, PFMERGE, and two for the server's developers.
+"""Commands on HyperLogLogs, which are strings: PFADD, PFCOUNT, PFMERGE, PFDEBUG and PFSELFTEST.
 
-PFCOUNT of one key keeps the cardinality in the string. That is a change without a keyspace event. As in the
-real servers, AOF and replicas get the PFCOUNT itself.
+PFCOUNT of one key caches the cardinality in the string. That is a change without a keyspace event. As in the real
+servers, AOF and replicas get the PFCOUNT itself.
 """
 
 from typing import Final
@@ -290,7 +290,7 @@ def decoded(data: bytes) -> bytes:
 
 
 def make_dense(session: Session, key: bytes, registers: bytes) -> None:
-    """Give the sparse HyperLogLog found last its dense form."""
+    """Convert the sparse HyperLogLog found last to the dense form."""
     data = dense_of(found_whole(session.db, key), registers)
     session.db.replace_found_string(key, KIND_STRING_RAW, data, KEEP_EXPIRE)
     session.changed(key, 0, b"")
@@ -316,7 +316,7 @@ def pfselftest(session: Session, argv: list[bytes]) -> None:
 
 
 def self_test_holds(number: i64, expected: bytes, dense: bytes, sparse: bytes) -> bool:
-    """Both forms hold the expected registers, and the estimate is within five standard errors."""
+    """Whether both forms hold the expected registers, and the estimate is within five standard errors."""
     if registers_of(dense) != expected or registers_of(sparse) != expected:
         return False
     error: i64 = estimate(dense) - number

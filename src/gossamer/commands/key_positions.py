@@ -1,10 +1,9 @@
 """Finds the keys of a request from the command's key specifications.
 
-Owns matching a KeySpec against an argument list, and the first/last/step of COMMAND. Also owns the finders
-for a few commands: no specification can describe their keys (SORT, MIGRATE), or it misses keys that a request
-can hide (GEORADIUS, XREADGROUP), or their access depends on an option (SET, BITFIELD). Must not know
-clients, databases, what a command does. The rules are those of Redis's documentation, "Command key
-specifications".
+Owns matching a KeySpec against an argument list, and the first/last/step of COMMAND. Also owns the key finders of
+commands whose keys no specification can describe (SORT, MIGRATE), whose specification can miss keys (GEORADIUS,
+XREADGROUP), or whose access flags depend on an option (SET, BITFIELD). It is independent of clients, databases and
+command handlers. The rules are those of Redis's documentation, "Command key specifications".
 """
 
 from typing import Final, final
@@ -195,7 +194,7 @@ def georadiusbymember_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]
 
 
 def destinations(argv: list[bytes], first: int) -> list[tuple[int, tuple[str, ...]]]:
-    """The keys after STORE and STOREDIST. The last counts; a specification knows only the first of each."""
+    """The keys after STORE and STOREDIST. The command uses the last; a KeySpec would find only the first."""
     found: list[tuple[int, tuple[str, ...]]] = []
     position = first
     while position + 1 < len(argv):
@@ -207,7 +206,7 @@ def destinations(argv: list[bytes], first: int) -> list[tuple[int, tuple[str, ..
 
 
 def xreadgroup_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
-    """XREADGROUP: the first half of what follows STREAMS (a group or a consumer may have that name, too)."""
+    """XREADGROUP: the first half of what follows STREAMS. A group or consumer may also be named STREAMS."""
     position = 1
     while position < len(argv):
         word = argv[position].lower()

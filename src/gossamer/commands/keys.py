@@ -75,7 +75,7 @@ def randomkey(session: Session, argv: list[bytes]) -> None:
     tries: i64 = _RANDOM_TRIES
     while True:
         key = random_shown_key(session)
-        # Looking up an expired key removes it. Where nothing may be removed, the last one tried is the reply.
+        # Looking up an expired key removes it. If expired keys cannot be removed, give up and reply with one.
         if key is None or db.exists(key) or (tries <= 0 and not session.state.removes_expired()):
             session.reply.bulk_or_null(key)
             return
@@ -126,7 +126,7 @@ def delete(session: Session, argv: list[bytes]) -> None:
 
 
 def rename_key(session: Session, argv: list[bytes], only_new: bool) -> bool:
-    """Rename argv[1] to argv[2]; False where the name is taken and `only_new` is asked for."""
+    """Rename argv[1] to argv[2]; False if `only_new` is set and the new name exists."""
     db = session.db
     source = argv[1]
     target = argv[2]

@@ -106,7 +106,7 @@ def move(session: Session, source_key: bytes, target_key: bytes, from_front: boo
         element = source.pop(from_front)
         target.push([element], 0, to_front)
         db.store(target_key, target)
-        session.changed(target_key, NOTIFY_LIST, push_event, 0)  # the move is one change: that of the source
+        session.changed(target_key, NOTIFY_LIST, push_event, 0)  # only the source counts as a change
         notify_removed(session, source_key, source, pop_event, 1)
     session.reply.bulk(element)
     return True
@@ -195,7 +195,7 @@ def pop_from_first(session: Session, argv: list[bytes], numkeys_at: i64, timeout
 
 
 def check_count_options(argv: list[bytes], i: i64) -> None:
-    """Raise the error of the first fault in the options; the caller has found that there is one."""
+    """Raise the error for the first invalid option. Called only when the options are invalid."""
     if i + 1 < len(argv) and upper(argv[i]) == b"COUNT":
         parse_above_zero(argv[i + 1], _NO_COUNT)
     raise CommandError(SYNTAX)

@@ -74,7 +74,7 @@ def idletime(session: Session, argv: list[bytes]) -> None:
 
 
 def refcount(session: Session, argv: list[bytes]) -> None:
-    """OBJECT REFCOUNT key: Redis shares the integers below 10000; here nothing is shared."""
+    """OBJECT REFCOUNT key: emulates Redis's shared integers below 10000."""
     if is_there(session, argv[2]):
         session.reply.integer(references(session, argv[2]))
 

@@ -1,7 +1,7 @@
-"""How single releases declare a command differently from its entry in the command table.
+"""Per-release overrides of the command table.
 
-An entry is the marks of the releases (base/compat.py), the commands, and the changes: `+flag`, `-flag`, `arity=n`,
-`tips=a,b` (all tips) or `key=a,b` (the flags of the first key specification).
+An entry has a release selector ("marks", see base/compat.py), the commands, and the changes: `+flag`, `-flag`,
+`arity=n`, `tips=a,b` (all tips) or `key=a,b` (the flags of the first key specification).
 """
 
 from typing import Final

@@ -4,9 +4,9 @@ A cursor is a position in the hash space read with its bits reversed (see dataty
 guarantee of SCAN holds whatever grows or shrinks between two calls. One call reads whole buckets until COUNT
 items were seen, or ten buckets for each item asked for.
 
-How HSCAN and its variants use it, in Redis's order of errors: parse_scan_cursor, look the key up,
-reply_empty_scan where there is none, parse_scan_options, then scan_table (large form) or everything at once
-with cursor 0.
+HSCAN, SSCAN and ZSCAN take these steps, so that errors come in Redis's order: parse_scan_cursor, the key lookup
+(reply_empty_scan if it is missing), parse_scan_options, then scan_table for the large form. A small value is returned
+whole, with cursor 0.
 """
 
 from typing import Final, final

@@ -25,7 +25,7 @@ from gossamer.resp.writer import ReplyWriter
 
 
 class Session:
-    """A client as the data commands know it."""
+    """The part of a client's state that data commands use."""
 
     def __init__(self, keyspace: Keyspace, reply: ReplyWriter) -> None:
         self.keyspace: Keyspace = keyspace
@@ -43,7 +43,7 @@ class Session:
         self.block_polls: bool = False  # it may become servable by time alone, so the cron retries it
         self.block_argv: list[bytes] | None = None  # the request to run again; None: the original
         self.block_last_argv: list[bytes] | None = None  # run at the timeout, or when the key is deleted
-        # The only key that may serve a blocked command while it runs again in the way of Redis 7.0.
+        # Redis 7.0 only: while a blocked command is retried, the key that became ready. No other key may serve it.
         self.ready_key: bytes | None = None
 
     def is_script(self) -> bool:
@@ -71,10 +71,9 @@ class Session:
         self.state.dirty += changes
 
     def put(self, key: bytes, value: Value, event_class: i64, event: bytes, changes: i64 = 1) -> None:
-        """Give `key` this value in place of whatever it held, without an expire time, and report the change.
+        """Set `key` to this value, replacing any old value and expire time, and report the change.
 
-        As in the real servers, clients that wait for the key are served only where it is new, not where it
-        had a value of any type.
+        As in the real servers, clients blocked on the key are served only if the key is new.
         """
         there = self.db.find_write(key)
         self.replacing(key, value.type_name())
@@ -87,11 +86,11 @@ class Session:
         self.notify(event_class, event, key)
 
     def notify(self, event_class: i64, event: bytes, key: bytes) -> None:
-        """A further keyspace event of the same change (`del` after the last `lpop`)."""
+        """Publish a further keyspace event for the same change (`del` after the last `lpop`)."""
         self.state.notify(event_class, event, key, self.db.index)
 
     def notify_fields(self, event: bytes, key: bytes, fields: list[bytes]) -> None:
-        """Name the fields of the hash event that was just reported."""
+        """Publish the field-level notifications for the hash event that was just reported."""
         self.state.notify_fields(event, key, fields, self.db.index)
 
     def replacing(self, key: bytes, new_type: bytes) -> None:
@@ -122,7 +121,7 @@ class Session:
         self.propagate_removal(key, self.limits.lazyfree_lazy_expire)
 
     def check_newer_data(self, what: bytes) -> None:
-        """Refuse a write that has no translation, and that a real replica of the emulated release would skip."""
+        """Refuse a write that the emulated release has no commands for: a real replica would skip it."""
         limits = self.limits
         if not (limits.compat.holds_rdb_14_data or limits.allow_newer_data or self.state.is_replaying()):
             raise CommandError(

@@ -1,5 +1,4 @@
-"""SORT and SORT_RO: the elements of a list, set or sorted set numerically or alphabetically, or by what other
-keys hold.
+"""SORT and SORT_RO: sort a list, set or sorted set numerically, alphabetically, or by the values of other keys.
 
 Rules that are easily missed:
 
@@ -150,7 +149,7 @@ def lookup_by_pattern(db: Database, request: SortRequest, pattern: bytes, elemen
 
 
 def parse_weight(text: bytes, compat: Compat) -> float:
-    """A number as C's strtod reads it to its end; an empty text used to be 0. Raises CommandError."""
+    """Parse a whole text as C's strtod does; older releases read an empty text as 0. Raises CommandError."""
     nul: i64 = text.find(b"\0")
     if nul >= 0:
         text = text[:nul]
@@ -191,8 +190,8 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
 def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list[bytes] | None:
     """The first `wanted` elements in the order of their numbers; None as in sorted_integers().
 
-    Equal numbers are equal texts, so it is enough to keep the numbers. More than `wanted` are kept, so that
-    they are seldom sorted.
+    Only the numbers are kept, since their text can be rebuilt. The buffer holds more than `wanted`, so that it is
+    rarely sorted and cut.
     """
     kept: list[int] = []
     bound: i64 = INT64_MAX  # no number from here on is among the first `wanted`

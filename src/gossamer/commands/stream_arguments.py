@@ -173,7 +173,7 @@ def propagate_claim(
 
 
 def next_delivery_count(session: Session, entry: PendingEntry) -> i64:
-    """The largest count is XNACK's mark of a fatal failure, and stays."""
+    """The delivery count after one more delivery. INT64_MAX, which XNACK FATAL sets, is not incremented."""
     if entry.delivery_count == INT64_MAX and (
         session.limits.compat.stream_nacks or entry.consumer_number == NOBODY
     ):

@@ -1,6 +1,6 @@
 """XDELEX and XACKDEL: deleting entries, with a choice for those still pending in consumer groups (Redis 8.2).
 
-AOF and replicas get the XDEL and XACK that have the same effect, which every server knows.
+AOF and replicas get the XDEL and XACK that have the same effect, which every release supports.
 """
 
 from typing import Final, final

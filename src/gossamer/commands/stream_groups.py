@@ -86,7 +86,7 @@ def parse_group_options(argv: list[bytes], creates: bool) -> GroupOptions:
 
 
 def entries_read_of(session: Session, stream: Stream, options: GroupOptions, argv: list[bytes]) -> i64:
-    """Redis 8.8 caps the count but propagates it uncapped, so a replica follows its primary's rule."""
+    """The ENTRIESREAD to store. Redis 8.8 caps it but propagates it uncapped, so a replica uses its primary's rule."""
     compat = session.state.primary_compat or session.limits.compat
     if not (compat.caps_entries_read and 0 <= stream.entries_added < options.entries_read):
         return options.entries_read

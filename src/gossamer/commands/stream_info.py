@@ -1,7 +1,7 @@
 """XINFO: the state of a stream, its groups and their consumers.
 
 Redis keeps the nodes of a stream in a radix tree, and replies how many keys and nodes that tree has. Here
-there is no such tree: the numbers that it would have are counted.
+there is no such tree: the figures are computed from the node ids.
 """
 
 from typing import Final
@@ -62,7 +62,9 @@ def radix_nodes(ids: list[bytes]) -> i64:
 
 
 def close_partings(partings: list[int], shared: int) -> i64:
-    """Go back from an id to the depth that the next id shares (-1: to the root); returns the nodes found."""
+    """Pop the branch points deeper than `shared`, the prefix length shared with the next id (-1: none follows); returns
+    the number of nodes that this adds.
+    """
     found: i64 = 0
     depth: int = ID_BYTES
     while partings and partings[len(partings) - 1] > shared:

@@ -67,14 +67,14 @@ class AddOptions:
         self.sequence_given: bool = True
         self.mode: i64 = KEEPREF
         self.mode_at: i64 = 0  # 0: not given
-        self.producer: bytes = b""  # of IDMP or IDMPAUTO
+        self.producer: bytes = b""  # the producer id of IDMP or IDMPAUTO
         self.producer_at: i64 = 0
-        self.message: bytes = b""  # of IDMP
+        self.message: bytes = b""  # the idempotency id of IDMP
         self.deletion: Deletion | None = None  # what trimming with DELREF or ACKED has done
 
 
 def parse_add_id(options: AddOptions, argument: bytes) -> None:
-    """The id of a new entry, which may leave its sequence open."""
+    """The id of a new entry, whose sequence may be `*`."""
     if len(argument) > LONGEST_TEXT_BYTES:
         raise CommandError(INVALID_ID)
     text, dash, rest = split_id(argument)
@@ -198,7 +198,7 @@ def trim_stream(stream: Stream, options: AddOptions) -> i64:
 def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
     """Trim with DELREF or ACKED, for which `~` only allows a LIMIT.
 
-    As in Redis, it ends with the first node that the threshold does not cover completely.
+    As in Redis, trimming stops after the first node that the threshold does not cover completely.
     """
     deletion = Deletion(stream)
     options.deletion = deletion
@@ -246,7 +246,9 @@ def propagate_trimming(session: Session, argv: list[bytes], options: AddOptions,
 
 
 def propagate_by_effect(session: Session, argv: list[bytes], options: AddOptions, deletion: Deletion) -> None:
-    """The same as separate commands. Older releases get XTRIM for the oldest entries and XDEL for the others."""
+    """Propagate an XADD or XTRIM as separate commands with the same effect. Older releases get XTRIM for the oldest
+    entries and XDEL for the others.
+    """
     key = argv[1]
     stream = deletion.stream
     if options.id_at < len(argv):

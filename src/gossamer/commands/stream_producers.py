@@ -53,7 +53,7 @@ def content_id(flat: list[bytes]) -> bytes:
 def answer_duplicate(session: Session, stream: Stream, producer: bytes, message: bytes) -> bool:
     """For an XADD whose id is `*`: if the message is known, reply with its entry's id and return True.
 
-    Redis propagates `*` only for a duplicate, so a replay adds nothing even where the message is forgotten by now.
+    Redis propagates `*` only for a duplicate, so a replay adds nothing even if the message has expired.
     """
     producers = current_producers(session, stream)
     known = producers.find(producer, message)

@@ -79,7 +79,7 @@ class ReadOptions:
         self.group_name: bytes | None = None
         self.consumer_name: bytes = b""
         self.acknowledges: bool = True
-        self.min_idle_ms: i64 = -1  # of CLAIM; -1 without it
+        self.min_idle_ms: i64 = -1  # the argument of CLAIM; -1 without it
         self.keys_at: i64 = 0
         self.stream_count: i64 = 0
         self.argv_once_blocked: list[bytes] | None = None  # the request with an id for each `$`
@@ -194,7 +194,7 @@ def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> li
             stream_id = wanted_id(session, argv[id_at], stream, group is not None)
             if options.blocks and argv[id_at] == b"$":
                 later = options.argv_once_blocked or argv[:]
-                later[id_at] = format_id(stream_id)  # if the command waits, then for entries beyond this id
+                later[id_at] = format_id(stream_id)  # a blocked command waits for entries after this id
                 options.argv_once_blocked = later
             wanted.append(RequestedStream(key, stream, group, stream_id))
             if session.ready_key is not None:
@@ -296,7 +296,7 @@ def has_new_entries(session: Session, stream: Stream, stream_id: bytes) -> bool:
 
 
 def serve(session: Session, each: RequestedStream, stream: Stream, options: ReadOptions) -> bytes | None:
-    """The entries of one stream as a reply; None where it has none to give."""
+    """The entries of one stream as a reply; None if there are none."""
     group = each.group
     entries = BytesWriter()
     count: i64
@@ -349,7 +349,7 @@ def propagate_idle_consumer(session: Session, key: bytes, options: ReadOptions) 
 def find_claimable(
     session: Session, stream: Stream, group: ConsumerGroup, options: ReadOptions
 ) -> list[bytes]:
-    """What CLAIM takes: released entries in the order of their release, then the longest idle."""
+    """The ids that CLAIM takes: those released by XNACK, in order of release, then the longest idle."""
     most: i64 = options.count if options.count > 0 else group.pending.count
     found: dict[bytes, None] = {}
     for released in group.released:
@@ -489,7 +489,7 @@ def read_history(
     count: i64,
     entries: BytesWriter,
 ) -> i64:
-    """Give a consumer again the entries that it has not acknowledged; a deleted entry is null."""
+    """Deliver a consumer's pending entries again; a deleted entry is null."""
     now_ms: i64 = session.state.now_ms
     written: i64 = 0
     while True:

@@ -40,7 +40,7 @@ from gossamer.resp.errors import (
     wrong_arity,
 )
 
-NEAR_ZERO: Final = 1 << 61  # the sum of two numbers nearer to zero than this fits
+NEAR_ZERO: Final = 1 << 61  # the sum of two numbers of smaller magnitude cannot overflow
 
 
 @final
@@ -126,7 +126,7 @@ def check_length(session: Session, length: i64, more: i64) -> None:
         raise CommandError(STRING_TOO_LONG)
 
 
-# -- SET and its kin -----------------------------------------------------------------------------------------
+# -- SET and its variants ------------------------------------------------------------------------------------
 
 
 def overwrite(session: Session, key: bytes, value: bytes, expire_ms: i64) -> None:
@@ -186,7 +186,7 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
 def set_until(session: Session, key: bytes, value: bytes, expire_ms: i64, relative: bool) -> None:
     """Set a string with an expire time. If that time has passed, some releases delete the key.
 
-    `relative`: AOF and replicas need another command, which states the time in Unix ms.
+    With `relative`, the command is propagated as SET ... PXAT with the absolute time.
     """
     if session.limits.compat.set_in_past_deletes and session.is_past(expire_ms):
         session.expire_now(key)
@@ -255,7 +255,7 @@ def set_pairs(session: Session, argv: list[bytes]) -> None:
         i += 2
 
 
-# -- GET and its kin -----------------------------------------------------------------------------------------
+# -- GET and its variants ------------------------------------------------------------------------------------
 
 
 def get(session: Session, argv: list[bytes]) -> None:
@@ -546,7 +546,7 @@ _DELEX_KEYS: Final = (KeySpec("RW delete variable_flags", index=1),)
 # ------------------------------------------------------------------------------------------------------------
 # MSETEX (Redis 8.4, Valkey 9.1).
 #
-# Releases without it propagate older commands that have the same effect.
+# When an older release is emulated, it is propagated as MSET or SET.
 
 _BAD_NUMKEYS: Final = b"ERR invalid numkeys value"
 _NOT_SET: Final = 0
@@ -602,7 +602,7 @@ def set_all(session: Session, argv: list[bytes], end: i64, options: StringOption
 
 
 def set_expiring(session: Session, key: bytes, value: bytes, expire_ms: i64) -> None:
-    """Unlike SET, MSETEX stores a key whose time has passed; it expires like any other."""
+    """Set one key of MSETEX. Unlike SET, it stores the key even if the expire time has passed."""
     session.replacing(key, b"string")
     session.db.set_string(key, value, expire_ms, False)
     expire_first: bool = session.limits.compat.msetex_expire_event_first

@@ -51,8 +51,9 @@ PROTECTED: Final = 1 << 22
 class KeySpec:
     """Where keys are in the arguments and what is done with them (Redis: "Command key specifications").
 
-    begin: `index` > 0, or `keyword` searched from `start_from`. find: a range (last relative to the first
-    key, or negative from the end; step; limit), or a count of keys (`count_at` relative to begin, -1: none).
+    The search begins at `index` (if above 0), or after `keyword`, which is looked for from `start_from` on. The keys
+    are then either a range (`last`, `step`, `limit`; `last` is relative to the first key or, if negative, to the end),
+    or are counted by the argument at `count_at` (relative to the beginning; -1: not counted).
     """
 
     def __init__(
@@ -124,7 +125,7 @@ class Command:
         self.key_finder = key_finder
         self.only = only
         self.newer = newer
-        self.module: bytes = b"" if declared is None else declared.module  # the built-in module that has it
+        self.module: bytes = b"" if declared is None else declared.module  # the built-in module it belongs to
         self.needs_replica_support: bool = False  # set once a replica that may lack it has connected
         self.declared_subcommands = subcommands  # of every compat; `subcommands` holds those in use
         self.subcommands: dict[bytes, Command] = {}

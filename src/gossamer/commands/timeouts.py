@@ -17,7 +17,7 @@ _INT64_MAX: Final = 0x7FFFFFFFFFFFFFFF
 def parse_timeout_ms(argument: bytes, compat: Compat, now_ms: i64) -> i64:
     """Parse fractional seconds into ms, rounded up; 0 waits forever. Raises CommandError.
 
-    Redis 7.0 calls a timeout beyond 64 bits negative; later versions call it out of range.
+    Redis 7.0 reports a timeout beyond 64 bits as negative; later versions report it as out of range.
     """
     try:
         seconds = parse_double(argument)
@@ -36,7 +36,7 @@ def parse_timeout_ms(argument: bytes, compat: Compat, now_ms: i64) -> i64:
 
 
 def parse_integer_timeout_ms(argument: bytes, compat: Compat, now_ms: i64) -> i64:
-    """Whole milliseconds; raises CommandError. For Redis 7.0 a time too large for 64 bits is cut to fit."""
+    """Parse whole milliseconds; raises CommandError. For Redis 7.0 a time too large for 64 bits is clamped."""
     if not is_int64(argument):
         raise CommandError(TIMEOUT_NOT_INTEGER)
     timeout_ms: i64 = to_int64(argument)

@@ -169,7 +169,7 @@ class Combination:
         return result
 
     def add_unweighted(self, result: dict[bytes, Any], names: list[bytes], values: list[Any]) -> None:
-        """Add members whose scores have weight 1. Any: compiled code keeps the score objects."""
+        """Add members whose scores have weight 1. Typed Any so that compiled code reuses the float objects."""
         i: i64 = 0
         for name in names:
             value = values[i]

@@ -37,7 +37,7 @@ _LIMIT_WITHOUT_ORDER: Final = (
 )
 _WITHSCORES_BYLEX: Final = b"ERR syntax error, WITHSCORES not supported in combination with BYLEX"
 _FEW_RANKS: Final = 16
-_PART_BYTES: Final = 1 << 18  # of members that are collected at a time
+_PART_BYTES: Final = 1 << 18  # bytes of members that are collected at a time
 
 # The kinds of ranges, and the two directions; AUTO leaves the choice to the options BYSCORE, BYLEX and REV.
 AUTO: Final = 0
@@ -167,7 +167,7 @@ def check_lex_bound(argument: bytes) -> None:
 
 
 def lex_rank(zset: ZSet, bound: bytes, is_maximum: bool) -> i64:
-    """How many members lie before a bound; an inclusive maximum or exclusive minimum counts its own, too."""
+    """How many members lie before a bound; an equal member counts for an inclusive maximum or exclusive minimum."""
     mark: i64 = bound[0]
     if mark == _MINUS:
         return 0

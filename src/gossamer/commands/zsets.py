@@ -47,7 +47,7 @@ _HALF_INT64_MAX: Final = 0x7FFFFFFFFFFFFFFF // 2
 
 
 def notify_changed(session: Session, key: bytes, event: bytes, changes: i64) -> None:
-    """Members were added, updated or removed: save points count each of them."""
+    """Report added, updated or removed members; each counts as one change for save points."""
     session.changed(key, NOTIFY_ZSET, event, changes)
 
 

@@ -1,4 +1,4 @@
-"""Values of medium size in pages without holes, each identified by a handle.
+"""A slab allocator for values of medium size, each identified by an integer handle.
 
 A value here has no object header and no reference count, and can be overwritten in place. Values of nearly
 the same size share a class, whose pages are rows of equal cells. When a cell is freed, the last cell of its
@@ -9,8 +9,9 @@ values are removed.
     places   8 bytes for each handle: page << 32 | offset of the value << 15 | length
              of a free handle: the next free handle + 1
 
-Invariants: apart from one hole, which waits for the next value, the free cells of a class are at the end of
-its last page; nothing outside keeps a place across a change of the arena.
+A "place" is such an 8-byte entry: the current address and length of a value. Invariants: apart from one hole, which is
+kept for the next value, the free cells of a class are at the end of its last page; no caller keeps a place across a
+change of the arena.
 """
 
 from typing import Any, Final, final
@@ -54,7 +55,7 @@ def cell_bytes(length: i64) -> i64:
 
 
 def charged_bytes(length: i64) -> i64:
-    """What a value costs in an arena."""
+    """The bytes that a value of this length occupies in an arena."""
     return cell_bytes(length) + PLACE_BYTES
 
 
@@ -69,17 +70,17 @@ class SizeClass:
     def __init__(self) -> None:
         self.numbers: list[int] = []  # indexes of its pages in the arena
         self.count: i64 = 0  # number of cells in use, with the hole
-        self.hole: i64 = -1  # its place; evicting a value and storing another then moves nothing
+        self.hole: i64 = -1  # the place of one freed cell, or -1; reusing it avoids moving a cell
         self.last: i64 = 0  # the number of the last page
         self.filled: i64 = 0  # bytes in use of the last page
-        self.capacity: i64 = 0  # its size
+        self.capacity: i64 = 0  # size of the last page
         # The page emptied last: a class that hovers at the end of a page does not allocate each time.
         self.spare: bytearray | None = None
 
 
 @final
 class Arena:
-    """handle -> bytes."""
+    """Stores byte strings and looks them up by handle."""
 
     def __init__(self) -> None:
         self.pages: list[bytearray] = []
@@ -114,7 +115,7 @@ class Arena:
         return load(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, width)
 
     def ones(self, handle: i64, start: i64, end: i64) -> i64:
-        """The set bits in a range that is within a value."""
+        """Count the set bits in a range that is within a value."""
         place = self.place(handle)
         at: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
         return count_ones(self.pages[place >> 32], at + start, at + end)
@@ -189,7 +190,7 @@ class Arena:
         self.free_handle = -1
 
     def hand_over(self, lists: list[list[Any]]) -> None:
-        """Append the pages, to be freed a few at a time, and become empty."""
+        """Move the pages to `lists`, in batches for lazy freeing, and empty the arena."""
         for start in range(0, len(self.pages), PAGES_PER_LIST):
             lists.append(self.pages[start : start + PAGES_PER_LIST])
         self.clear()

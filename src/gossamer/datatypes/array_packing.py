@@ -11,7 +11,7 @@ PACKED_MAX_ELEMENTS: Final = 128
 
 
 def pack_array(array: Array) -> bytes | None:
-    """None for a large one."""
+    """Serialize a small array; None if it is too large."""
     if array.count > PACKED_MAX_ELEMENTS or array.size_bytes > COMPACT_MAX_BYTES:
         return None
     slices = [

@@ -24,7 +24,7 @@ _SLICE_BYTES: Final = OBJECT_BYTES + 260
 
 @final
 class Slice:
-    """Sparse: values[i] is at offsets[i]. Dense: values[i] is at start + i, and None is a gap."""
+    """Part of an array. Sparse: values[i] is at offsets[i]. Dense: values[i] is at start + i; None is a gap."""
 
     def __init__(self) -> None:
         self.is_dense: bool = False
@@ -149,7 +149,7 @@ class Array(Value):
         return None if part is None else part.get(index % self.slice_size)
 
     def put(self, index: int, value: bytes) -> bool:
-        """Set an element; True if its place was empty."""
+        """Set an element; True if the index was empty."""
         number = index // self.slice_size
         offset = index % self.slice_size
         part = self.slices.get(number)
@@ -176,7 +176,9 @@ class Array(Value):
         self.cursor += 1
 
     def fit_ring(self, size: int) -> None:
-        """If a ring shrinks, or grows after it has wrapped, keep its newest gapless run from index 0 on."""
+        """Resize the array as a ring buffer. If it shrinks, or grows after it has wrapped, only its newest consecutive
+        elements are kept, and they move to index 0.
+        """
         end = self.end()
         if size == end or (size > end and not 0 < self.cursor < end):
             return
@@ -211,7 +213,7 @@ class Array(Value):
         return True
 
     def remove_range(self, first: int, last: int) -> i64:
-        """Remove the elements between two indexes, both included; how many there were."""
+        """Remove the elements between two indexes, both included; returns their number."""
         indexes: list[int] = []
         walk = ArrayWalk(self, max(first, last), min(first, last))
         while walk.next():
@@ -223,7 +225,7 @@ class Array(Value):
 
 @final
 class ArrayWalk:
-    """The elements from one index to another, both included, in either direction. The array must not change."""
+    """Iterates from one index to another, both included, in either direction. The array must not change."""
 
     def __init__(self, array: Array, first: int, last: int) -> None:
         self.array: Array = array

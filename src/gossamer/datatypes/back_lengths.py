@@ -1,12 +1,11 @@
-"""The two forms of a listpack entry's back-length, which differ for entries of 2^14 - 1, 2^21 - 1 and 2^28 -
-1 bytes.
+"""The two forms of a listpack entry's back-length. They differ for entries of 2^14 - 1, 2^21 - 1 and 2^28 - 1 bytes.
 
     a string of 16,378 bytes ends in    00 ff ff    LONG: most releases, and every listpack in memory
                                            7f ff    SHORT: Redis 8.8 and 8.10, Valkey since 9.1
 
 A real server loads the other form without an error, and crashes when a command reads it. Such an entry is
-called ambiguous here. The functions accept unchecked bytes: at damage they stop, and leave it to
-`listpack.validate`.
+called ambiguous here. The functions accept unchecked bytes: they stop at corrupt data, which `listpack.validate`
+reports.
 """
 
 from typing import Final
@@ -23,11 +22,11 @@ SHORT: Final = 2
 LEAST_BYTES: Final = 16392  # minimum size of a listpack with an ambiguous entry
 DESCRIPTION: Final = "a field or value of exactly 16,378, 2,097,146 or 268,435,450 bytes"
 
-_HEAD: Final = b"\xf0\xfa"  # all three entries begin so
+_HEAD: Final = b"\xf0\xfa"  # the first bytes of every ambiguous entry
 
 
 def form_of_release(is_valkey: bool, version: bytes) -> i64:
-    """The form of a release such as b"8.8.0"; UNKNOWN if that is no version, or a line with both forms."""
+    """The form of a release such as b"8.8.0"; UNKNOWN if the version is invalid or too imprecise to decide."""
     parts = version.split(b".")[:2]
     if not all([part.isdigit() and len(part) < 4 for part in parts]):
         return UNKNOWN
@@ -55,7 +54,7 @@ def is_ambiguous_element(size: i64) -> bool:
 
 
 def _short_bytes(size: i64) -> i64:
-    """How long the short form is behind an ambiguous element."""
+    """The size of the SHORT back-length after an ambiguous element."""
     return 2 if size == 16378 else (3 if size == 2097146 else i64(4))
 
 

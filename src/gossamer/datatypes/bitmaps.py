@@ -63,7 +63,7 @@ def find_bit(data: bytes, start: i64, stop: i64, bit: i64) -> i64:
 
 
 def combine(operation: i64, left: bytes, right: bytes) -> bytes:
-    """Two strings bit by bit; the shorter one is padded with zero bytes."""
+    """Apply a bitwise operation to two strings; the shorter one is padded with zero bytes."""
     size: i64 = len(left)
     other: i64 = len(right)
     common: i64 = size if size < other else other
@@ -142,7 +142,7 @@ def invert(data: bytes) -> bytes:
 
 
 def big_endian(piece: bytes) -> int:
-    """int.from_bytes(), which compiled code would call by name."""
+    """Like int.from_bytes(), but avoids a slow method lookup in compiled code."""
     whole = 0
     for i in range(len(piece)):
         whole = whole << 8 | piece[i]

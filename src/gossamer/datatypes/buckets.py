@@ -11,7 +11,7 @@
     key b"ab", payload b"1", tag 0x7f, no extra bytes:    7f 05 00 | 02 00 61 62 31
 
 Numbers are little-endian. Slots are counted from the start and entries from the end, so the directory ends
-where they meet, and that is where a new slot and its entry go, in one piece. A search reads the directory and
+where they meet, and a new slot and its entry are inserted there together. A search reads the directory and
 one entry.
 """
 

@@ -2,7 +2,7 @@
 
 A hash with such fields has a table; a small one is stored as a single bucket between commands. Each expire
 time is stored in its field's entry, where PackedTable has an optional slot for it, so a hash without expire
-times needs no memory for them. Knows tables, not Hash.
+times needs no memory for them. The functions take a PackedTable, not a Hash.
 
 A field is due once its expire time has passed. The database decides whether a due field is removed or, on a
 replica, only hidden.
@@ -20,7 +20,7 @@ NEVER_EXPIRES: Final = -1
 
 
 def next_check_ms(table: PackedTable) -> i64:
-    """No field is due before this time (it may be too early); 0 where none expires."""
+    """A lower bound of the time at which the first field is due; 0 if no field expires."""
     if table.expires_count == 0:
         return 0
     if table.sweep_at != 0 or table.earliest_of_all < 1:
@@ -122,7 +122,7 @@ def embed_payloads(table: PackedTable) -> None:
 
 
 def as_one_bucket(table: PackedTable) -> bytes:
-    """All entries of a table that has nothing outside its buckets."""
+    """Merge all buckets of a table into one. The table must have no overflow entries."""
     whole = table.buckets[0]
     for index in range(1, len(table.buckets)):
         whole = merged(whole, table.buckets[index])
@@ -133,7 +133,7 @@ def from_one_bucket(bucket: bytes) -> PackedTable:
     """The reverse of as_one_bucket()."""
     table = PackedTable(0)
     table.set_bucket(0, bucket)
-    table.record_expire(0, NEVER)  # so that it is stored in the same way again
+    table.record_expire(0, NEVER)  # marks the table as tracking expire times, so it is packed this way again
     there: bool = table.cursor_to_first(0)
     while there:
         table.count += 1

@@ -68,7 +68,7 @@ def gathered(bits: i64) -> i64:
 
 
 def cells_along(step: i64) -> i64:
-    """Into how many cells a step divides each direction."""
+    """The number of grid cells along each axis at a step (geohash precision)."""
     cells: i64 = 1
     while step > 0:
         cells *= 2
@@ -77,7 +77,7 @@ def cells_along(step: i64) -> i64:
 
 
 def index_of(degrees: float, limit: float, cells: i64) -> i64:
-    """The cell, along one direction from -limit to limit; `cells` itself for the upper end."""
+    """The cell index of a coordinate on an axis from -limit to limit; `cells` if it equals the limit."""
     return truncated((degrees + limit) / (limit + limit) * float(cells))
 
 
@@ -105,12 +105,12 @@ def centre(index: i64, limit: float) -> float:
 
 
 def lowest_cell(degrees: float, limit: float) -> i64:
-    """No cell of the finest grid below this one has its centre at or above `degrees`."""
+    """A lower bound for the index of the finest cells whose centre is at or above `degrees`."""
     return 0 if degrees <= -limit else index_of(degrees, limit, cells_along(STEP_MAX)) - 1
 
 
 def highest_cell(degrees: float, limit: float) -> i64:
-    """No cell of the finest grid above this one has its centre at or below `degrees`."""
+    """An upper bound for the index of the finest cells whose centre is at or below `degrees`."""
     return _NO_CELL if degrees >= limit else index_of(degrees, limit, cells_along(STEP_MAX)) + 1
 
 
@@ -175,7 +175,7 @@ def haversine_root(longitude: float, latitude: float, other_longitude: float, ot
 def root_from(
     longitude: float, latitude: float, latitude_cosine: float, other_longitude: float, other_latitude: float
 ) -> float:
-    """haversine_root() from a position whose latitude's cosine is at hand."""
+    """haversine_root() with the cosine of the first latitude precomputed."""
     v = math.sin((other_longitude * _DEGREE - longitude * _DEGREE) / 2.0)
     if v == 0.0:
         return -1.0
@@ -185,7 +185,7 @@ def root_from(
 
 
 def arc(root: float) -> float:
-    """Metres along the sphere, by the sine of half the angle; NaN where rounding made that more than 1."""
+    """Convert a haversine_root() to metres along the sphere; NaN if rounding made the root exceed 1."""
     return _DIAMETER_M * _arcsine(root) if root <= 1.0 else math.nan
 
 
@@ -210,15 +210,14 @@ class Shape:
         self.unit_m: float = 1.0
         self.distance_m: float = 0.0  # distance to the position that contains() checked last
         self.latitude_cosine: float = 1.0  # of the centre
-        # A position outside these finest cells, in either direction, is outside the shape; others may be,
-        # too.
+        # A bounding box, as indexes of the finest cells. A position outside it is outside the shape.
         self.west: i64 = 0
         self.east: i64 = _NO_CELL
         self.south: i64 = 0
         self.north: i64 = _NO_CELL
 
     def set_polygon(self, vertices: list[tuple[float, float]]) -> None:
-        """Become a polygon. Distances are from the direction of the sum of its vertices' unit vectors."""
+        """Make the shape a polygon, centred in the direction of the sum of its vertices' unit vectors."""
         self.vertices = vertices
         x = y = z = 0.0
         for longitude, latitude in vertices:
@@ -233,7 +232,7 @@ class Shape:
         self.radius = max([distance(self.longitude, self.latitude, at[0], at[1]) for at in corners])
 
     def prepare(self) -> None:
-        """Find roughly how far the shape reaches; for positions near its edge the exact distance decides."""
+        """Compute the bounding box that is_near() uses to skip exact distance checks."""
         self.latitude_cosine = math.cos(self.latitude * _DEGREE)
         half_m = self.unit_m * (self.height / 2.0 if self.is_box else self.radius)
         angle = half_m * _FACTOR_TOLERANCE / EARTH_RADIUS_M
@@ -252,7 +251,7 @@ class Shape:
                     self.east = highest_cell(self.longitude + reach, LONGITUDE_MAX)
 
     def is_near(self, score: float) -> bool:
-        """Whether the position of a score may be inside, by its cell alone: that rules out far positions."""
+        """Whether the position of a score is in the bounding box: a cheap filter before holds()."""
         bits: i64 = bits_of(score)
         y: i64 = gathered(bits)
         if y < self.south or y > self.north:
@@ -345,7 +344,7 @@ class Bounds:
 
 
 def step_for(reach_m: float, latitude: float) -> i64:
-    """The finest step at which a cell and its eight neighbours cover a reach."""
+    """The finest step at which a cell and its eight neighbours cover a radius of `reach_m`."""
     if reach_m == 0.0:
         return STEP_MAX
     step: i64 = 1

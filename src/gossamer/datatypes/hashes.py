@@ -156,14 +156,14 @@ class Hash(Value):
     # -- fields -------------------------------------------------------------------------------------------
 
     def locate(self, field: bytes) -> i64:
-        """The position of a field in `pairs`, or -1. A command that reads a field and then sets it searches once."""
+        """The position of a field in `pairs`, or -1. The result is cached for a set() that follows."""
         if field is not self.located:
             self.located_at = listpack.find(self.pairs, listpack.first(self.pairs), field, 1)
             self.located = field if self.located_at >= 0 else None
         return self.located_at
 
     def place_for(self, field: bytes, value: bytes) -> i64:
-        """The position of a field's value in `pairs` if set() would change nothing but its bytes; else -1."""
+        """The position of a field's value in `pairs` if `value` can overwrite it in place; else -1."""
         position = self.locate(field)
         if position < 0 or self.needs_compact(field, value) or self.is_over_limit(self.length()):
             return -1
@@ -228,11 +228,11 @@ class Hash(Value):
         return not self.compact and (len(field) > longest or len(value) > longest)
 
     def is_over_limit(self, count: i64) -> bool:
-        """A listpack has too many fields if it was loaded, or the limit was lowered."""
+        """Whether `count` exceeds the limit of a listpack, as it can after loading or after the limit was lowered."""
         return count > self.limits.hash_max_listpack_entries
 
     def has_room(self, count: i64, size: i64) -> bool:
-        """Whether a listpack of `count` fields may stay one while a pair is set that gives it that size."""
+        """Whether a hash of `count` fields can remain a listpack if setting a pair grows it to `size` bytes."""
         if self.is_over_limit(count):
             return False
         return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
@@ -459,7 +459,7 @@ class Hash(Value):
         return total <= MAX_LISTPACK_BYTES
 
     def expect(self, pairs: i64) -> None:
-        """Prepare for the pairs of one command; since 7.2 too many make it large, even if fields repeat."""
+        """Convert to the large form ahead of a command with too many pairs, even if fields repeat (since 7.2)."""
         if (
             self.table is None
             and self.limits.compat.since_72

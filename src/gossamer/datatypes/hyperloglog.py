@@ -1,4 +1,4 @@
-"""HyperLogLog in Redis's own bytes: 16384 registers of six bits, dense or as runs.
+"""HyperLogLog in Redis's byte format: 16384 registers of six bits, dense or run-length encoded (sparse).
 
 Owns the format, the hash, the estimate (Ertl, "New cardinality estimation algorithms for HyperLogLog
 sketches", 2017) and the change from the sparse to the dense form. It works on byte strings, and knows
@@ -230,7 +230,7 @@ class Union:
         self.raised: bytearray | None = None  # replaces `dense` while sparse strings are added
 
     def add(self, data: bytes) -> None:
-        """Raises CorruptedHyperLogLog."""
+        """Merge one HyperLogLog into the union; raises CorruptedHyperLogLog."""
         if is_dense(data):
             dense = self.value()
             self.dense = data if dense is EMPTY_DENSE else larger_registers(dense, data)
@@ -241,7 +241,7 @@ class Union:
         raise_to_runs(raised, data)
 
     def value(self) -> bytes:
-        """As a dense string, whose cached cardinality means nothing."""
+        """The union as a dense string, whose cached cardinality is not valid."""
         raised = self.raised
         if raised is not None:
             self.dense = bytes(raised)
@@ -257,7 +257,7 @@ def as_dense(data: bytes) -> bytes:
 
 
 def opened(data: bytes) -> BytesWriter:
-    """A dense string in the form that dense_raise() changes."""
+    """A mutable copy of a dense string, for dense_raise()."""
     dense = BytesWriter()
     dense.write(data)
     return dense
@@ -269,7 +269,7 @@ def word_position(register: i64) -> i64:
 
 
 def raised_word(word: i64, register: i64, rank: i64) -> i64:
-    """Those two bytes, as a little-endian number, with the register raised to `rank`."""
+    """`word`, the two bytes at word_position() as a little-endian number, with the register raised to `rank`."""
     shift: i64 = register * 6 - 8 * (word_position(register) - HEADER_BYTES)
     return word + (max(rank - (word >> shift & 63), i64(0)) << shift)
 
@@ -481,7 +481,7 @@ def dense_histogram(data: bytes) -> vec[i64]:
 
 
 def sparse_histogram(data: bytes) -> vec[i64]:
-    """dense_histogram() of runs; raises CorruptedHyperLogLog."""
+    """dense_histogram() for a sparse string; raises CorruptedHyperLogLog."""
     counts: vec[i64] = vec[i64]([0] * 64)
     others: i64 = 0
     zeros: i64 = 0

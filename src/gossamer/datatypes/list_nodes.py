@@ -18,7 +18,7 @@ ENTRY_OVERHEAD_BYTES: Final = 8  # what a new entry is expected to take beside i
 LISTPACK_OVERHEAD_BYTES: Final = 7
 ZIPLIST_OVERHEAD_BYTES: Final = 11
 
-# What CPython takes: a QuicklistNode with its slot in `nodes` and the header of its bytes; an open element; the rest.
+# CPython overhead of a node (with its slot in `nodes` and its bytes header), an open element, and the Quicklist.
 NODE_BYTES: Final = 64 + 8 + 48
 OPEN_ELEMENT_BYTES: Final = 8 + 48
 QUICKLIST_BYTES: Final = 96 + 3 * 72
@@ -52,7 +52,7 @@ def exceeds(limits: Limits, size: i64, count: i64) -> bool:
 @final
 @mypyc_attr(acyclic=True)
 class QuicklistNode:
-    """Neighbouring elements. `count` and `size` (as a listpack) include the open ones; see quicklist.py."""
+    """Consecutive list elements. `count` and `size` (as a listpack) include the open ones; see quicklist.py."""
 
     def __init__(self, data: bytes, count: i64, size: i64, raw: bool) -> None:
         self.data: bytes = data

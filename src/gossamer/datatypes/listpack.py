@@ -192,7 +192,7 @@ def encode(elements: list[bytes]) -> bytes:
 
 
 def _changed(lp: bytes, start: i64, end: i64, piece: BytesWriter, added: i64) -> bytes:
-    """The listpack with other entries in place of a range, and so `added` elements more."""
+    """The listpack with a byte range replaced by `piece`, and its element count raised by `added`."""
     size: i64 = len(lp) - (end - start) + len(piece)
     return spliced(lp, start, end, piece, HEADER_BYTES, size | _count_after(lp, added) << 32)
 

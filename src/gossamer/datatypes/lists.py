@@ -63,7 +63,7 @@ class List(Value):
 
     @staticmethod
     def from_nodes(containers: list[int], nodes: list[bytes], limits: Limits) -> "List":
-        """From RDB: of each node the container and the bytes (a valid listpack, not empty, or an element)."""
+        """A list from RDB nodes. Each has a container type and data: a valid, non-empty listpack or a plain element."""
         quick = Quicklist(limits)
         index: i64 = 0
         while index < len(nodes):
@@ -77,7 +77,7 @@ class List(Value):
 
     @staticmethod
     def from_elements(elements: list[bytes], limits: Limits) -> "List":
-        """From its elements, in nodes as pushing one after another makes them."""
+        """A list of these elements, with the nodes that pushing them one by one would create."""
         result = List(limits, listpack.EMPTY)
         quick = Quicklist(limits)
         result.quick = quick
@@ -187,7 +187,7 @@ class List(Value):
             self.quick = None
 
     def fits_listpack(self, node: QuicklistNode, divisor: i64) -> bool:
-        """Whether the only node is small enough, by the limit over `divisor`, to be reported as a listpack."""
+        """Whether the only node is within the limit divided by `divisor`, and so is reported as a listpack."""
         most_bytes: i64 = limit_bytes(self.limits)
         if most_bytes >= 0:
             return node.size <= most_bytes // divisor
@@ -258,7 +258,7 @@ class List(Value):
         return listpack.element_at(self.lp, listpack.seek(self.lp, index))
 
     def write_range(self, reply: ReplyWriter, start: i64, n: i64) -> None:
-        """The `n` elements from `start` on as bulk strings, without a head."""
+        """The `n` elements from `start` on as bulk strings, without an array header."""
         quick = self.quick
         if quick is not None:
             quick.write_range(reply, start, n)
@@ -377,7 +377,7 @@ class List(Value):
             self.lp = listpack.delete_at(self.lp, listpack.seek(self.lp, start), n)
 
     def remove(self, element: bytes, limit: i64) -> i64:
-        """Remove elements equal to `element`: the first `limit`, the last -`limit`, or all (0); how many."""
+        """Remove elements equal to `element`: the first `limit`, the last -`limit`, or all (0); returns the count."""
         backwards: bool = limit < 0
         left: i64 = -limit if backwards else limit
         if left == 0:

@@ -46,7 +46,7 @@ class Fields:
         return read_f64_le(self.data, self.at - 8)
 
     def skip_string(self) -> i64:
-        """Returns where its content starts."""
+        """Skip a string; returns the offset of its content."""
         start: i64 = self.at + _LENGTH_BYTES
         self.at = start + load(self.data, self.at, _LENGTH_BYTES)
         return start
@@ -56,7 +56,7 @@ class Fields:
         return cut(self.data, start, self.at)
 
     def buffer(self) -> bytearray:
-        """A string to be changed."""
+        """Read a string as a mutable copy."""
         start = self.skip_string()
         data = bytearray(self.at - start)
         copy_span(data, 0, self.data, start, self.at)
@@ -64,11 +64,11 @@ class Fields:
 
 
 class Packer:
-    """Converts the content of one DataType. Nothing that a command can observe may be lost."""
+    """Packs and unpacks the content of one DataType. Nothing that a command can observe may be lost."""
 
     def is_small(self, content: Any) -> bool:
-        """Whether to pack it. Every command copies a packed value, while a forked child copies the objects of
-        an unpacked one.
+        """Whether to pack the content. The trade-off: every command copies a packed value, while the objects of an
+        unpacked one cause copy-on-write in a forked child.
         """
         raise NotImplementedError
 
@@ -79,4 +79,4 @@ class Packer:
         raise NotImplementedError
 
     def settle(self, content: Any) -> None:
-        """The content stays unpacked from now on: drop any reference to the bytes that it came from."""
+        """Drop any reference to the packed bytes. Called when the content will stay unpacked."""

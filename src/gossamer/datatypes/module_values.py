@@ -1,4 +1,4 @@
-"""Values of the built-in modules. Their content is any object; a codec, imported at first use, knows what it is."""
+"""Values of the built-in modules. Their content is any object; a codec, imported at first use, interprets it."""
 
 from typing import Any, Final, final
 
@@ -9,11 +9,11 @@ from gossamer.base.lazy import Lazy
 from gossamer.datatypes.module_packing import Fields, Packer
 from gossamer.datatypes.value import KIND_MODULE_INLINE, OBJECT_BYTES, Value
 
-TAGS_END: Final = 9  # below the tab, with which text could begin
+TAGS_END: Final = 9  # tags are below the tab character, so they differ from the first byte of any text
 
 
 class StoredType:
-    """What RDB files identify by a name of nine characters and an encoding version."""
+    """A module type, which RDB files identify by a name of nine characters and an encoding version."""
 
     def __init__(self, name: bytes, version: int, codec: str, state: str, oldest_version: int) -> None:
         self.name: bytes = name
@@ -36,9 +36,9 @@ class StoredType:
 class DataType(StoredType):
     """A type of value. The ModuleState named by `state` is created once such a value is stored.
 
-    One type may be `inline`: a database keeps its content like a string while that is short `bytes`, which must be
-    text. A type with a `packer` is kept so too while it is small and such values are many: a command then gets a
-    copy, and a change is lost unless it is stored.
+    One type may be `inline`: while its content is short `bytes`, which must be text, a database stores it like a
+    string. Small values of a type with a `packer` are stored the same way if there are many of them. A command then
+    gets a copy, and must store it again after a change.
     """
 
     def __init__(
@@ -150,7 +150,7 @@ def inline_type(packed: bytes) -> DataType:
 
 
 def pack_module(value: ModuleValue) -> bytes | None:
-    """None unless its type has a packer, and it is small."""
+    """The packed form of a value; None unless its type has a packer and it is small."""
     data_type = value.data_type
     if data_type.tag == 0 or not data_type.packer().is_small(value.content):
         return None

@@ -14,14 +14,14 @@ OVERFLOW_BYTES: Final = 160  # size of the object and its list
 
 
 def held_bytes(held: object) -> i64:
-    """What a table is charged for an object; the owner of a Value accounts for its content."""
+    """The bytes that an object adds to a table's memory usage. A Value's content is counted by its owner."""
     return SLOT_BYTES + heap_bytes(len(held)) if isinstance(held, bytes) else SLOT_BYTES
 
 
 @final
 @mypyc_attr(acyclic=True)
 class OverflowStore:
-    """number -> object; numbers are used again."""
+    """Stores objects and looks them up by number. Freed numbers are reused."""
 
     def __init__(self) -> None:
         self.objects: list[Any] = []
@@ -39,7 +39,7 @@ class OverflowStore:
         return self.count - 1
 
     def replace(self, number: i64, held: object) -> i64:
-        """Give a number another object; returns by how much the charge grows."""
+        """Replace the object of a number; returns the change in held_bytes()."""
         growth: i64 = held_bytes(held) - held_bytes(self.objects[number])
         self.objects[number] = held
         return growth

@@ -1,8 +1,8 @@
 """A hash table of byte keys in packed buckets that grows one bucket at a time.
 
-It owns the entries of a database, of a large hash, set and the dictionary of a sorted set. It knows nothing
+It holds the entries of a database, or of a large hash, set or sorted set. It knows nothing
 of what a payload means. A short payload is in its bucket (buckets.py), a long one is an object (overflow.py);
-a database keeps those in between in an arena (arena.py).
+a database keeps medium-sized ones in an arena (arena.py).
 
 The number of buckets follows linear hashing: bucket `split` is the next to be split, a key belongs to `hash &
 mask`, or to `hash & (2 * mask + 1)` where that bucket was split already. So no operation ever touches more
@@ -101,8 +101,8 @@ class PackedTable:
         self.tracks_expires: bool = False
         self.expires_count: i64 = 0
         self.bytes_used: i64 = EMPTY_BYTES
-        # Where the last find() ended: valid until an entry is added or removed. `at_key` is the very object
-        # that was found there, so that looking a key up again before it is written costs nothing.
+        # The cursor: where the last find() ended, valid until an entry is added or removed. `at_key` is the key object
+        # of that search, so a repeated lookup of the same object is only an identity check.
         self.at_key: bytes | None = None
         self.at_tag: i64 = 0  # tag of the key that was looked for
         self.at_bucket: i64 = 0
@@ -130,7 +130,7 @@ class PackedTable:
         index: i64 = hashed & self.mask
         if index < self.split:
             index = hashed & (2 * self.mask + 1)
-        if self.extra == 0:  # a database's are prefetched by batch
+        if self.extra == 0:  # a database prefetches its buckets for a whole batch of requests
             prefetch_item(self.buckets, index, BUCKET_TYPICAL_BYTES)
         self.at_bucket = index
         self.at_tag = hashed >> TAG_SHIFT & 0xFF
@@ -381,7 +381,7 @@ class PackedTable:
             self.at_payload += change * EXPIRE_BYTES
             self.expires_count += change
             self.set_found_meta(self.at_meta ^ META_EXPIRE)
-        # A key whose time is postponed is still covered by `earliest`, which would be one more cache miss.
+        # `earliest` remains a lower bound if a key's time is postponed. Not reading it saves a cache miss.
         covered: bool = self.extra == ACCESS_BYTES and 0 < self.at_expire < expire_ms
         self.at_expire = expire_ms
         if expire_ms != 0:
@@ -419,7 +419,7 @@ class PackedTable:
         return True
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Remove all entries."""
         self.count = 0
         self.buckets = [b""]
         self.mask = 0
@@ -435,7 +435,7 @@ class PackedTable:
         self.at_key = None
 
     def reserve(self, entries: i64) -> None:
-        """Make all buckets for this many entries, if the table is still new: loading need not grow it."""
+        """Preallocate the buckets of a new table for this many entries, so that loading need not grow it."""
         buckets: i64 = entries // ENTRIES_PER_BUCKET
         if self.count > 0 or len(self.buckets) > 1 or self.tracks_expires or buckets < 2:
             return
@@ -454,7 +454,7 @@ class PackedTable:
             lists.append(self.overflow.objects)
 
     def hand_over(self, lists: list[list[Any]]) -> None:
-        """Append the long lists of the table, and become empty: the lists are then freed piece by piece."""
+        """Move the table's internal lists to `lists` for lazy freeing, and empty the table."""
         self.add_blocks(lists)
         if self.arena is not None:
             self.arena.hand_over(lists)
@@ -468,12 +468,14 @@ class PackedTable:
         return self.arena
 
     def keep(self, where: i64, payload: bytes) -> i64:
+        """Store a payload in the overflow store or the arena; returns its number or handle."""
         if where == META_OBJECT:
             return self.hold(payload)
         self.bytes_used += charged_bytes(len(payload))
         return self.own_arena().add(payload)
 
     def hold(self, held: object) -> i64:
+        """Put an object into the overflow store; returns its number."""
         if self.overflow is _NO_OVERFLOW:
             self.overflow = OverflowStore()
             self.bytes_used += OVERFLOW_BYTES
@@ -705,7 +707,7 @@ def all_items(table: PackedTable) -> list[bytes]:
 
 
 def write_entries(reply: ReplyWriter, table: PackedTable, with_keys: bool, with_payloads: bool) -> None:
-    """Keys, payloads or both as bulk strings, without a head. A bucket at a time, so the table is never copied."""
+    """Write keys, payloads or both as bulk strings, without an array header. The table is never copied whole."""
     part: list[bytes] = []
     n: i64 = len(table.buckets)
     i: i64 = 0
@@ -733,7 +735,7 @@ def by_bucket(table: PackedTable, with_payloads: bool) -> Iterator[list[bytes]]:
 # ------------------------------------------------------------------------------------------------------------
 # The keys that two packed tables share, found bucket by bucket without hashing any.
 #
-# Shares the layout of packed_table.py. Both tables place a key by the low bits of one hash, so a key's bucket
+# Both tables place a key by the low bits of one hash, so a key's bucket
 # in one table leaves only a few candidate buckets in the other.
 
 SIZES_APART_MAX: Final = (
@@ -809,9 +811,8 @@ def bucket_has(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) ->
 # ------------------------------------------------------------------------------------------------------------
 # Expire times across a whole packed table: the sweep for expired entries, the live keys, the mean.
 #
-# Shares the layout of packed_table.py. A table knows the earliest expire time of each bucket and (except
-# during a sweep) of all. So a sweep reads only buckets with an expired entry, and a table without expired
-# entries costs nothing.
+# A table records the earliest expire time of each bucket and (except during a sweep) of the whole table. So a sweep
+# reads only buckets with an expired entry, and a table without expired entries costs nothing.
 
 
 def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> bool:
@@ -866,7 +867,7 @@ def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[byte
 
 
 def average_expire_ms(table: PackedTable, wanted_buckets: i64) -> i64:
-    """Mean expire time of the entries that have one in the first buckets with any; NEVER without any."""
+    """The mean expire time, sampled from the first `wanted_buckets` buckets that have one; NEVER if none has."""
     total: float = 0.0
     count: i64 = 0
     index: i64 = 0
@@ -893,7 +894,7 @@ def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes])
 
 
 # ------------------------------------------------------------------------------------------------------------
-# Filling a table at once, with keys that are all at hand.
+# Bulk loading of an empty table.
 
 
 def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
@@ -959,7 +960,9 @@ TABLE_BYTES: Final = 240
 
 
 def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
-    """Steps 1 to 3. Step 0 fetches TABLE_BYTES of the table, and cannot be a call: passing the table would read it."""
+    """Run prefetch step 1, 2 or 3. The caller runs step 0 (TABLE_BYTES of the table) itself, because passing the table
+    to a function would already read it.
+    """
     if table is None:
         return
     if step == 1:
@@ -973,7 +976,7 @@ def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
 # ------------------------------------------------------------------------------------------------------------
 # Choosing a uniformly random entry of a packed table.
 #
-# Shares the layout of packed_table.py: linear hashing leaves some buckets that cover twice the hash space.
+# Linear hashing leaves some buckets that cover twice the hash space.
 
 
 def find_random(table: PackedTable, rng: Random64) -> None:

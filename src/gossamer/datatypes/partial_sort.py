@@ -1,8 +1,8 @@
 """Puts the first few of many numbers in order: a quicksort that leaves the others unsorted.
 
-Knows numbers only. Which of several equal keys comes first is decided by the course of the algorithm (Bentley and
+The sort is not stable. It must remain exactly this algorithm (Bentley and
 McIlroy, "Engineering a sort function", 1993, with parts outside the wanted range skipped), because the real servers
-answer in the order that it leaves.
+return equal keys in the order that it produces.
 """
 
 from mypy_extensions import i64

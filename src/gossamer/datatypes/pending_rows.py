@@ -27,7 +27,7 @@ CHUNK_OVERHEAD_BYTES: Final = 2 * BYTES_OVERHEAD + ID_BYTES + 16
 @final
 @mypyc_attr(acyclic=True)
 class Tally:
-    """The sum of the bytes of a stream's parts."""
+    """A memory usage counter, shared by the groups and consumers of one stream."""
 
     def __init__(self) -> None:
         self.bytes: i64 = 0
@@ -121,7 +121,7 @@ class PendingRows:
         return self.pop(stream_id) is not None
 
     def pop(self, stream_id: bytes) -> bytes | None:
-        """Remove the row of that id and answer it; None if there is none."""
+        """Remove the row of that id and return it; None if there is none."""
         i = self.chunk_of(stream_id)
         if i >= len(self.chunks):
             return None

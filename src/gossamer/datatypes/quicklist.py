@@ -1,4 +1,4 @@
-"""The large form of a list: a row of nodes, of which only the two ends are open.
+"""The large form of a list: a sequence of listpack nodes, with a few unpacked elements at either end.
 
 Owns where elements are held and when nodes are filled, split, merged and dropped (by Redis's rules, so that
 DUMP and encodings agree); knows nothing of keys and clients.
@@ -185,7 +185,7 @@ class Quicklist:
     # -- the ends -----------------------------------------------------------------------------------------
 
     def push_front(self, element: bytes, ruled: bool) -> None:
-        """Add a first element; unless `ruled`, into the first node however full it is."""
+        """Add a first element. If `ruled` is false, the size limits of a node are ignored."""
         size: i64 = len(element)
         alone: bool = ruled and self.stands_alone(size)
         if alone or self.node_count() == 0 or (ruled and not self.allows(self.nodes[self.first], size)):
@@ -206,7 +206,7 @@ class Quicklist:
             self.seal_front(open_max // 4)
 
     def push_back(self, element: bytes, ruled: bool) -> None:
-        """Add a last element; unless `ruled`, into the last node however full it is."""
+        """Add a last element. If `ruled` is false, the size limits of a node are ignored."""
         size: i64 = len(element)
         alone: bool = ruled and self.stands_alone(size)
         if (
@@ -312,7 +312,7 @@ class Quicklist:
         self.back = taken
 
     def record_opened(self, node: QuicklistNode, entries_bytes: i64, taken: list[bytes]) -> None:
-        """Correct the node's size where a foreign writer had encoded the taken entries in another way."""
+        """Correct the node's size if the unpacked entries were loaded in another encoding than this server writes."""
         for element in taken:
             entries_bytes -= listpack.encoded_size(element)
         node.size -= entries_bytes
@@ -352,7 +352,7 @@ class Quicklist:
         return listpack.element_at(lent(node.data), listpack.seek(lent(node.data), offset))
 
     def write_range(self, reply: ReplyWriter, start: i64, n: i64) -> None:
-        """The `n` elements from `start` on as bulk strings, without a head."""
+        """The `n` elements from `start` on as bulk strings, without an array header."""
         out = reply.out
         fronts: i64 = len(self.front)
         for ahead in range(start, min(fronts, start + n)):  # open elements are scattered over the heap
@@ -459,7 +459,7 @@ class Quicklist:
             self.drop_nodes(at, stop)
 
     def insert(self, index: i64, element: bytes, after: bool, ruled: bool) -> None:
-        """Add an element beside the one at `index`; unless `ruled`, into that one's node however full."""
+        """Add an element beside the one at `index`. If `ruled` is false, the size limits of a node are ignored."""
         self.settle()
         at, offset = self.locate(index)
         node = self.nodes[at]

@@ -32,7 +32,7 @@ class ScoreCursor:
         self.chunk: bytes = b""
         self.entry: i64 = 0
         self.next_entry: i64 = 0
-        self.score: float = 0.0  # score of the entry that next_near() came to
+        self.score: float = 0.0  # score of the current entry
         if len(self.pages) > 0:
             self.seek(low)
 
@@ -94,5 +94,5 @@ class ScoreCursor:
         return False
 
     def member(self) -> bytes:
-        """The member of the entry that next_near() came to."""
+        """The member of the current entry."""
         return member_at(self.chunk, self.entry)

@@ -35,7 +35,7 @@ __all__: Final = [
     "ScoreIndex",
 ]
 
-# What `cut` counts: the entries before (or up to and including) a score, or a member.
+# Kinds of cut (a range boundary): just before or just after a score, or a member.
 BEFORE_SCORE: Final = 0
 AFTER_SCORE: Final = 1
 BEFORE_MEMBER: Final = 2
@@ -45,7 +45,7 @@ MAX_CHUNK_ENTRIES: Final = 32
 MAX_CHUNK_BYTES: Final = 1280
 SMALL_CHUNK_ENTRIES: Final = 8  # a chunk that falls below this is joined with a neighbour if possible
 MAX_PAGE_CHUNKS: Final = 512
-PREFETCHED_BYTES: Final = 512  # of a chunk that was chosen: its entries can only be read one after another
+PREFETCHED_BYTES: Final = 512  # of the chunk that a search selects, which is then read sequentially
 SMALL_PAGE_CHUNKS: Final = 64
 
 LONG_LENGTH: Final = 255  # the length byte that announces an i64 length
@@ -272,7 +272,7 @@ class ScoreIndex:
             lists.append(page.chunks)
 
     def hand_over(self, lists: list[list[Any]]) -> None:
-        """Append the lists of entries, which are then freed piece by piece. Do not use the index again."""
+        """Move the lists of chunks to `lists` for lazy freeing. Do not use the index again."""
         self.add_blocks(lists)
         self.pages = []
 
@@ -384,7 +384,7 @@ class ScoreIndex:
     def cut(self, kind: i64, score: float, member: bytes) -> i64:
         """How many entries come before a cut: see BEFORE_SCORE and the related constants.
 
-        The cuts by member hold when all scores are equal, the only case in which Redis defines them.
+        A cut by member is correct only when all scores are equal, the only case in which Redis defines them.
         """
         low: i64 = 0
         high: i64 = len(self.pages)

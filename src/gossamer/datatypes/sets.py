@@ -40,7 +40,7 @@ __all__: Final = ["Set"]
 # A packed set never passes this size, whatever the thresholds say (Redis: 1 GiB).
 MAX_LISTPACK_BYTES: Final = 1 << 30
 MAX_INTSET_ENTRIES: Final = 1 << 30
-# SPOP draws the members that stay, not those that go, when that is less work by this factor.
+# SPOP picks the members to keep, instead of those to remove, when they are fewer by this factor.
 MOVE_FACTOR: Final = 5
 _INTEGER_BYTES: Final = 20  # the longest text of an integer
 
@@ -313,7 +313,7 @@ class Set(Value):
     def pop_random(self, rng: Random64, count: i64) -> list[bytes]:
         """Remove `count` uniformly chosen members; the set must have more.
 
-        Where few remain, those are drawn instead. They begin a new set, whose form may be a smaller one.
+        If few remain, those are chosen instead and the set is rebuilt from them, possibly in a smaller form.
         """
         taken: list[bytes] = []
         size: i64 = self.length()
@@ -343,7 +343,7 @@ class Set(Value):
         return taken
 
     def become_empty(self, first: bytes) -> None:
-        """Become an empty set again, for the few members that remain of a large one."""
+        """Reset a large set to an empty small one, in the form that suits its first member."""
         self.table = None
         self.compact = False
         if self.limits.compat.since_72:
@@ -399,7 +399,7 @@ class Set(Value):
         return total <= MAX_LISTPACK_BYTES and not only_integers
 
     def leave_intset(self, member: bytes) -> bool:
-        """Leave the intset for a member that is not an integer; True when there is room for it in a listpack."""
+        """Convert the intset so that it can take a non-integer member; True if it became a listpack."""
         data = self.data
         limits = self.limits
         count: i64 = intset.count(data)
@@ -418,7 +418,7 @@ class Set(Value):
         return True
 
     def expect(self, count: i64) -> None:
-        """Prepare for the members of one command; since 7.2 too many make it large, even if they repeat."""
+        """Convert to the large form ahead of a command with too many members, even if they repeat (since 7.2)."""
         limits = self.limits
         if self.table is not None or not limits.compat.since_72:
             return
@@ -437,7 +437,7 @@ class Set(Value):
             self.become_large()
 
     def become_intset(self) -> None:
-        """Return to an intset; only for members that are all integers, and not too many of them."""
+        """Convert to an intset, unless there are too many members. All members must be integers."""
         if self.length() > self.intset_bound():
             return
         numbers: list[int] = [to_int64(member) for member in self.members()]

@@ -12,8 +12,7 @@ needs.
     consumer:  size u32 | name size u32 | name | number | seen time | active time | row ...       numbers are i64
 
 Invariants: every pending entry of a group is pending for exactly one consumer, the one whose number is in its
-row, or for NOBODY, and then it is in `released`; a consumer's number belongs to it alone as long as the group
-lives.
+row, or has the number NOBODY and is in `released` (by XNACK); a group never reuses a consumer's number.
 """
 
 from heapq import heapify, heappop, heappush
@@ -38,7 +37,7 @@ GROUP_ROW_BYTES: Final = ID_BYTES + 3 * 8
 GROUP_BYTES: Final = 3 * OBJECT_BYTES + BYTES_OVERHEAD + 6 * 64 + 400
 CONSUMER_BYTES: Final = 2 * OBJECT_BYTES + BYTES_OVERHEAD + 2 * 64 + 200
 
-_NONE_RELEASED: Final[dict[bytes, None]] = {}  # of every group that never had any; never filled
+_NONE_RELEASED: Final[dict[bytes, None]] = {}  # shared by all groups without released entries; never filled
 
 
 def name_end(packed: bytes, at: i64) -> i64:
@@ -58,7 +57,7 @@ def has_name(packed: bytes, at: i64, name: bytes) -> bool:
 @final
 @mypyc_attr(acyclic=True)
 class PendingEntry:
-    """What a group knows of one entry that was delivered and not acknowledged."""
+    """The delivery state of one entry that was delivered and not acknowledged."""
 
     def __init__(self, delivery_time_ms: i64, delivery_count: i64, consumer_number: i64) -> None:
         self.delivery_time_ms: i64 = delivery_time_ms
@@ -105,7 +104,7 @@ class Consumer:
 @final
 @mypyc_attr(acyclic=True)
 class ConsumerGroup:
-    """`entries_read` is the logical position of `last_id` in the stream, or ENTRIES_READ_UNKNOWN."""
+    """A consumer group. `entries_read` is the logical position of `last_id` in the stream, or ENTRIES_READ_UNKNOWN."""
 
     def __init__(self, last_id: bytes, entries_read: i64, tally: Tally) -> None:
         self.last_id: bytes = last_id
@@ -117,7 +116,7 @@ class ConsumerGroup:
         self.packed_consumers: bytes = b""  # unless empty, it replaces the two fields above
         self.asked_for: list[Consumer] = []  # unpacked consumers, which supersede their packed form
         self.next_number: i64 = 0
-        self.released: dict[bytes, None] = _NONE_RELEASED  # by XNACK, in that order
+        self.released: dict[bytes, None] = _NONE_RELEASED  # ids released by XNACK, oldest first
         # A heap of (delivery time, id), kept once XREADGROUP CLAIM is used. It may hold outdated items.
         self.deliveries: list[tuple[int, bytes]] | None = None
 
@@ -212,7 +211,7 @@ class ConsumerGroup:
         self.tally.bytes -= CONSUMER_BYTES + len(consumer.name)
 
     def owner_name(self, entry: PendingEntry) -> bytes:
-        """Empty for a released entry."""
+        """The name of the consumer that owns an entry; empty for a released entry."""
         return b"" if entry.consumer_number == NOBODY else self._owner(entry.consumer_number).name
 
     def _disown(self, stream_id: bytes, entry: PendingEntry) -> None:
@@ -263,7 +262,7 @@ class ConsumerGroup:
                 self.deliveries = None  # mostly outdated: it is rebuilt when needed
 
     def pop_idle(self, until_ms: i64) -> bytes | None:
-        """The id of the entry that a consumer has held longest, if since `until_ms`; the caller reassigns it."""
+        """The id of the longest-idle owned entry, if it was delivered by `until_ms`. The caller must reassign it."""
         heap = self.deliveries
         if heap is None:
             heap = [(int(read_i64_le(row, ID_BYTES)), row[:ID_BYTES]) for row in self.pending.rows()]

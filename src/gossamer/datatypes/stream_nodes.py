@@ -36,7 +36,7 @@ from gossamer.datatypes.stream_ids import (
 
 ENTRY_DELETED: Final = 1
 ENTRY_SAME_FIELDS: Final = 2
-INLINE_BYTES: Final = 256  # a BytesWriter holds so much within its object
+INLINE_BYTES: Final = 256  # size of the buffer embedded in a BytesWriter object
 
 _DELETED_ELEMENT: Final = b"\x01\x01"
 _DELETED_SAME_ELEMENT: Final = b"\x03\x01"
@@ -214,7 +214,7 @@ def empty_listpack(argv: list[bytes], start: i64) -> bytes:
 
 
 def _write_counts(out: BytesWriter, node: bytes, added: i64, deleted: i64, elements: i64) -> i64:
-    """Write the header and counts of a node that got and lost this many entries; where the old ones end."""
+    """Write a node's header and counts, adjusted by `added` and `deleted`; returns where the old counts end."""
     pos: i64 = listpack.HEADER_BYTES
     live: i64 = listpack.integer_at(node, pos) + added - deleted
     pos += listpack.entry_bytes(node, pos)
@@ -249,7 +249,7 @@ def mark_deleted(nodes: list[bytes], index: i64, positions: list[i64]) -> None:
 @final
 @mypyc_attr(acyclic=True)
 class OpenNode:
-    """The entries that were added to the last node of a stream and are not in it yet."""
+    """An append buffer for the last node of a stream; seal() copies its entries into the node."""
 
     def __init__(self, node: bytes) -> None:
         self.milliseconds: int = unsigned64(read_i64_be(node, len(node) - ID_BYTES))
@@ -328,7 +328,7 @@ class OpenNode:
         return spliced(node, end, end, self.body, 0, 0)
 
     def buffer_bytes(self) -> i64:
-        """What `body` has allocated: it doubles."""
+        """The allocated size of `body`, which grows by doubling."""
         size: i64 = INLINE_BYTES
         while size < len(self.body):
             size *= 2

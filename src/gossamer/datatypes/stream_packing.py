@@ -1,4 +1,4 @@
-"""A stream between commands, where streams are many: byte strings in place of its objects.
+"""The stored form of a stream in a database with many streams: byte strings in place of its objects.
 
 The objects of a stream with a group take about 2 KB, which a forked child has to copy. A PackedStream is two
 lists of blocks, and a short one is stored as those blocks joined. A command gets a Stream that shares the
@@ -44,7 +44,7 @@ from gossamer.datatypes.value import BYTES_OVERHEAD, LIST_HEAD_BYTES, OBJECT_BYT
 
 # A write copies all of a joined stream. Above this size the objects of a packed one are under 5% of it.
 JOINED_MAX_BYTES: Final = 5120
-# From this size on, a joined stream is padded to a multiple of the step, so that most writes fit where it is.
+# From this size on, a joined stream is padded to a multiple of the step, so that most writes are in place.
 PADDED_FROM_BYTES: Final = 1024
 PADDING_STEP_BYTES: Final = 512
 # Above this size the objects of a stream with some dozens of consumers are under 5% of it.
@@ -52,7 +52,7 @@ PACKED_MAX_BYTES: Final = 256 * 1024
 # A command searches the groups, and copies the one that it names.
 GROUPS_MAX: Final = 256
 GROUP_MAX_BYTES: Final = 8 * 1024
-SHRUNK_MAX_BYTES: Final = 32 * 1024  # maximum size of a held stream that is packed again
+SHRUNK_MAX_BYTES: Final = 32 * 1024  # maximum size of an unpacked stream that is packed again
 PACKED_BYTES: Final = 3 * OBJECT_BYTES + 32
 
 _PADDING: Final = bytes(PADDING_STEP_BYTES)
@@ -68,7 +68,7 @@ _HEAD_BYTES: Final = _NODES_BYTES_AT + 9
 @final
 @mypyc_attr(acyclic=True)
 class PackedStream(Value):
-    """What a database holds of a stream; commands never see it. `blocks` has the head, then the groups."""
+    """A stream as the database stores it; commands never see it. `blocks` has the head, then the groups."""
 
     def __init__(self, blocks: list[bytes], nodes: list[bytes]) -> None:
         super().__init__()
@@ -229,7 +229,7 @@ def to_hold(stream: Stream) -> Stream:
 
 
 def pack_stream(stream: Stream) -> Value:
-    """The PackedStream that it came from, brought up to date, or a new one; failing that, the stream itself."""
+    """Pack a stream into its original PackedStream or a new one; returns the stream itself if that is impossible."""
     stream.settle()
     if not _may_pack(stream):
         return to_hold(stream)
@@ -254,7 +254,9 @@ def pack_stream(stream: Stream) -> Value:
 
 
 def _may_pack(stream: Stream) -> bool:
-    """What needs a newer RDB version (producers, released entries) stays an object, where a snapshot looks for it."""
+    """Whether the stream can be packed. One that needs a newer RDB version (producers, released entries) cannot,
+    because a snapshot checks only unpacked streams for those features.
+    """
     if stream.producers is not None or len(stream.groups) > GROUPS_MAX:
         return False
     for group in stream.groups.values():

@@ -1,4 +1,4 @@
-"""Idempotent production: which entry each recent message of each producer became.
+"""Deduplication for idempotent XADD: the entry id of each recent message of each producer.
 
 A message is remembered until its entry's id is `duration_s` old, or until its producer has sent `max_size` newer
 ones.

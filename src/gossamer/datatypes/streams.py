@@ -86,11 +86,11 @@ class Stream(Value):
     def __init__(self, nodes: list[bytes] | None = None) -> None:
         super().__init__()
         self.nodes: list[bytes] = [] if nodes is None else nodes
-        self.copies_nodes: bool = True  # to read them, because a forked child may share their pages
+        self.copies_nodes: bool = True  # on reading, because a forked child may share their pages
         self.open_node: OpenNode | None = None
         self.entry_count: i64 = 0
         self.last_id: bytes = ID_MIN
-        self.top_id: bytes = ID_MIN  # ID of the last entry; empty where it must be looked for
+        self.top_id: bytes = ID_MIN  # ID of the last live entry; empty if unknown
         self.first_id: bytes = ID_MIN
         self.max_deleted_id: bytes = ID_MIN
         self.entries_added: i64 = 0  # unsigned in Redis: the same bits
@@ -173,7 +173,7 @@ class Stream(Value):
             self.nodes_bytes += len(lent(self.nodes[last]))
 
     def node(self, index: i64) -> bytes:
-        """A node to walk. Unlike settle(), this writes to no page that a forked child shares."""
+        """A node for a NodeCursor to read. Unlike settle(), this writes to no page that a forked child shares."""
         open_node = self.open_node
         if open_node is not None and index == len(self.nodes) - 1:
             if open_node.size() <= COPIED_NODE_MAX_BYTES:
@@ -279,9 +279,9 @@ class Stream(Value):
         ids: list[bytes] | None,
         reply: ReplyWriter | None = None,
     ) -> i64:
-        """Append up to `count` (0: all) entries from start to stop, both included, as replies; how many there were.
+        """Append up to `count` (0: all) entries from start to stop, both included, as replies; returns the count.
 
-        `ids` collects their ids. `out` is meant for `reply`, and grows only while that would accept it.
+        `ids` collects their ids. If `reply` is given, `out` stops growing when `reply` would not accept it.
         """
         walk = StreamWalk(self, start, stop, backward)
         cursor = walk.cursor
@@ -348,16 +348,16 @@ class Stream(Value):
         self.first_id = ID_MIN if self.entry_count == 0 else self.first_entry_id()
 
     def trim_to_length(self, most: i64, approximately: bool, limit: i64) -> i64:
-        """Remove the oldest entries above `most`, no more than `limit` (0: any number); how many were removed.
+        """Remove the oldest entries until `most` remain, but no more than `limit` (0: no limit); returns the count.
 
-        Approximately: whole nodes only.
+        With `approximately`, only whole nodes are removed.
         """
         if self.entry_count <= most:
             return 0
         return self.trim(most, None, approximately, limit)
 
     def trim_below(self, least_id: bytes, approximately: bool, limit: i64) -> i64:
-        """Likewise the entries whose ids are below least_id."""
+        """Like trim_to_length(), but remove the entries whose ids are below least_id."""
         return self.trim(0, least_id, approximately, limit)
 
     def trim(self, most: i64, least_id: bytes | None, approximately: bool, limit: i64) -> i64:
@@ -437,7 +437,7 @@ class Stream(Value):
         return live, cursor.stream_id()
 
     def trim_entries(self, index: i64, positions: list[i64], may_drop_node: bool) -> bool:
-        """Remove entries that node_content() gave; False if the node went with them. Call renew_first_id() next."""
+        """Remove entries that node_content() gave; False if the node was dropped. Call renew_first_id() next."""
         live: i64 = live_count(self.nodes[index])
         self.entry_count -= len(positions)
         self.top_id = b""
@@ -489,7 +489,7 @@ class Stream(Value):
         return ENTRIES_READ_UNKNOWN
 
     def may_have_gap_from(self, stream_id: bytes) -> bool:
-        """Whether an entry at or above stream_id was deleted, as far as the counters tell."""
+        """Whether an entry at or above stream_id was deleted, judging by `max_deleted_id`."""
         if self.entry_count == 0 or self.max_deleted_id == ID_MIN:
             return False
         return stream_id <= self.max_deleted_id
@@ -518,7 +518,7 @@ class StreamWalk:
         self.backward: bool = backward
         self.start_milliseconds: int = id_milliseconds(start)
         self.start_sequence: int = id_sequence(start)
-        is_open: bool = stop == ID_MAX  # whose numbers would each be a new object
+        is_open: bool = stop == ID_MAX  # decoding ID_MAX would allocate two large integers
         self.stop_milliseconds: int = NUMBER_MAX if is_open else id_milliseconds(stop)
         self.stop_sequence: int = NUMBER_MAX if is_open else id_sequence(stop)
         self.bounded: bool = (start != ID_MIN) if backward else not is_open
@@ -559,7 +559,7 @@ class StreamWalk:
         return not self.bounded or not cursor.is_above(self.stop_milliseconds, self.stop_sequence)
 
     def begin_near_end(self) -> i64:
-        """Where to begin in the first node: at its end, if the range begins there.
+        """The position to start from in the first node. The last few entries are tried first.
 
         A client that follows a stream wants only its last entries: do not read the whole node for them.
         """

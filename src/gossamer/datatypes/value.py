@@ -33,14 +33,14 @@ KIND_LAST_STRING: Final = KIND_STRING_RAW
 # Fixed costs, in bytes, of CPython objects as the allocator rounds them; used by memory_bytes().
 OBJECT_BYTES: Final = 64  # a native instance with its fields
 BYTES_OVERHEAD: Final = 33 + 7  # header of a bytes object and the mean of the rounding to 16
-SMALL_MAX_BYTES: Final = 512 - 33  # a longer `bytes` comes from malloc by itself
+SMALL_MAX_BYTES: Final = 512 - 33  # CPython allocates a longer `bytes` with malloc
 LIST_HEAD_BYTES: Final = 32  # size of a list header, with its length and the address of its items
 PREFETCH_STEPS: Final = 4
 
 # The bounds of the compact form: a command searches and copies all of it.
 COMPACT_MAX_ENTRIES: Final = 64
 COMPACT_MAX_BYTES: Final = 16384
-# A large form returns to it when it has shrunk to this, far enough below the bounds not to change back and forth.
+# A large value becomes compact again at these sizes, which are low enough to avoid converting back and forth.
 SHRUNK_ENTRIES: Final = 32
 SHRUNK_BYTES: Final = 8192
 
@@ -66,7 +66,7 @@ def resident_bytes(length: i64) -> i64:
 
 
 def heap_bytes(length: i64) -> i64:
-    """resident_bytes() of what comes from malloc."""
+    """resident_bytes() for an object allocated by malloc."""
     return resident_bytes(length + 8)
 
 
@@ -80,8 +80,8 @@ class Value:
     """A list, hash, set, sorted set or stream."""
 
     def __init__(self) -> None:
-        self.ref: i64 = -1
-        self.accounted: i64 = 0
+        self.ref: i64 = -1  # its number in the database's overflow store; -1 if it is not stored there
+        self.accounted: i64 = 0  # the bytes that the database has counted for it
 
     def type_name(self) -> bytes:
         raise NotImplementedError
@@ -93,7 +93,7 @@ class Value:
         raise NotImplementedError
 
     def is_void(self) -> bool:
-        """Whether no key may hold it: an empty container, unless its type allows those."""
+        """Whether its key must be deleted: true for an empty container, unless its type allows those."""
         return self.length() == 0
 
     def packed(self) -> bytes | None:
@@ -103,9 +103,7 @@ class Value:
         return KIND_OBJECT
 
     def return_to_compact(self) -> bool:
-        """Return to the compact form if few elements are left in the large one; called up to SHRUNK_BYTES of
-        memory.
-        """
+        """Convert back to the compact form if few elements are left. Called only for values up to SHRUNK_BYTES."""
         return False
 
     def memory_bytes(self) -> i64:
@@ -121,8 +119,7 @@ class Value:
     def prefetch(self, step: i64, argv: list[bytes]) -> None:
         """Prefetch the memory that a request is likely to need, in PREFETCH_STEPS calls from step 0 on.
 
-        A step reads only what the steps before it have prefetched. The request may be any; it has at least a
-        key.
+        A step reads only what the steps before it have prefetched. `argv` may be any command that has a key.
         """
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
@@ -132,7 +129,7 @@ class Value:
         """
 
     def hand_over(self, lists: list[list[Any]]) -> None:
-        """Append the long lists of a large value, and drop them here: they are then freed piece by piece.
+        """Move the internal lists of a large value to `lists`, for lazy freeing.
 
         The value must not be used afterwards. A type with few pieces need not override this.
         """

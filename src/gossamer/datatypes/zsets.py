@@ -81,12 +81,12 @@ DID_ADD: Final = 2
 DID_UPDATE: Final = 3
 IS_NAN: Final = 4  # the increment would have given NaN
 
-NO_SCORE: Final = math.nan  # what ZSet.score answers for a member that is not there; nothing equals it
+NO_SCORE: Final = math.nan  # what ZSet.score returns for a missing member; nothing equals it
 
 # The listpack of a sorted set never passes this size, whatever the thresholds say (Redis: 1 GiB).
 MAX_LISTPACK_BYTES: Final = 1 << 30
 
-MANY_MEMBERS: Final = 128  # from this number on they are sorted digit by digit
+MANY_MEMBERS: Final = 128  # this many members or more are sorted by radix sort
 
 _STRIDE: Final = 8  # a search in a listpack reads the score of every eighth pair first
 
@@ -116,8 +116,8 @@ def score_of_pair(pairs: bytes, position: i64) -> float:
 def cut_packed(pairs: bytes, score: float, takes_equal: bool) -> tuple[i64, i64]:
     """How many pairs have a lower score, or with `takes_equal` no higher one; and the position after them.
 
-    Reading a score costs more than passing it, so few are read. The ends come first: times are added after
-    the last pair and removed from the first on.
+    Parsing a score costs more than skipping it, so few are parsed. The ends are checked first, because timestamps are
+    usually added at the end and removed from the start.
     """
     position = listpack.first(pairs)
     if position < 0 or not is_before(score_of_pair(pairs, position), score, takes_equal):
@@ -445,7 +445,7 @@ class ZSet(Value):
     def expect(self, count: i64, longest: i64) -> bool:
         """Prepare for up to `count` new members of up to `longest` bytes; True where the set became large.
 
-        Since 7.2 a count above its threshold makes the set large, in Valkey 8.0 a length above its own too.
+        Since 7.2 a count above the listpack limit converts the set; in Valkey 8.0 an overlong member does too.
         """
         limits = self.limits
         if self.table is not None or not limits.compat.since_72:
@@ -505,7 +505,7 @@ def in_order(score_of: dict[bytes, float]) -> tuple[list[bytes], list[float]]:
         end: i64 = start + 1
         while end < size and scores[end] == score:
             end += 1
-        if end - start == 2 and score != 0.0:  # the commonest, in less time
+        if end - start == 2 and score != 0.0:  # fast path for the commonest tie
             if members[start + 1] < members[start]:
                 members[start], members[start + 1] = members[start + 1], members[start]
         elif end - start > 1:
@@ -517,7 +517,7 @@ def in_order(score_of: dict[bytes, float]) -> tuple[list[bytes], list[float]]:
 
 
 def by_score(members: list[bytes], scores: list[Any]) -> tuple[list[bytes], list[float]]:
-    """Both lists in the order of the scores. Any: compiled code keeps the score objects."""
+    """Both lists in the order of the scores. `scores` is typed Any so that compiled code reuses the float objects."""
     ordered: list[bytes] = []
     ordered_scores: list[Any] = []
     order = positions_in_order(scores)

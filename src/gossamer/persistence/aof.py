@@ -96,10 +96,10 @@ class AppendOnlyFile(WriteFeed):
         self.out: BytesWriter = BytesWriter()
         self.database: i64 = -1  # selected in the file
         self.timestamp_s: i64 = 0  # the last timestamp written
-        self.annotate_history: Callable[[bool], bytes] | None = None  # argument: the file has no history yet
-        self.lacks_history: bool = True
-        # With `durability quorum`; arguments: the buffer's size, and whether this is the file's first batch
-        # (aof_batches.py)
+        self.annotate_history: Callable[[bool], bytes] | None = None  # argument: `lacks_history`
+        self.lacks_history: bool = True  # the file has no replication history annotation yet
+        # Set with `durability quorum`: makes a batch's header (aof_batches.py) from the buffer's size and whether this
+        # is the file's first batch.
         self.batch_header: Callable[[i64, bool], bytes] | None = None
         self.has_batch_header: bool = False
         self.header: bytes = b""  # written before the buffer
@@ -203,8 +203,7 @@ class AppendOnlyFile(WriteFeed):
         self.catching_up_rounds = CATCHING_UP_ROUNDS
 
     def catch_up(self) -> bool:
-        """Flush the buffer. Returns True once only the data written during the last of a few background syncs is
-        unsynced.
+        """Flush and sync in the background. Returns True when all is synced, or after CATCHING_UP_ROUNDS syncs.
 
         Under load some data is always unsynced, so it does not wait for all of it.
         """

@@ -56,7 +56,7 @@ class LoadedBatches:
                 self.membership = b""
 
     def void(self) -> None:
-        """Invalidate the position: a command outside any batch was written by a server without the directive."""
+        """Invalidate the position: a command outside any batch was written without `durability quorum`."""
         self.membership = b""
 
     def fields(self) -> dict[bytes, bytes]:

@@ -116,7 +116,7 @@ class ChecksumState:
 
 @final
 class AofScanner:
-    """Feed it a file's bytes and call next() until it returns NEED_MORE; at the end of the file, also call finish().
+    """An incremental AOF parser. Call feed(), then next() until it returns NEED_MORE; at the end, call finish().
 
     `offset` and `end_offset` delimit the item that next() returned; after NEED_MORE, `offset` is the start of the
     incomplete item. `complete_end` is the end of the longest complete prefix, which contains no MULTI without its

@@ -52,7 +52,7 @@ from gossamer.rdb.loader import LoadReport
 STEP_BYTES: Final = 2 << 20
 READ_BYTES: Final = 1 << 18
 REPLY_KEPT_BYTES: Final = 1 << 16
-UNRECORDED_COMMANDS_MAX: Final = 1000  # a torn batch usually has fewer
+UNRECORDED_COMMANDS_MAX: Final = 1000  # after the last history annotation; a torn batch usually has fewer
 HISTORY_FIELD: Final = b"repl-history"
 HISTORY_OFFSET_FIELD: Final = b"repl-history-offset"
 
@@ -234,8 +234,8 @@ class AofLoading:
         self.since_us: i64 = 0
         self.begun: bool = False
         self.done: bool = False
-        self.expired_before: bool = True
-        self.hid_before: bool = True
+        self.expired_before: bool = True  # `expires_now` before the load, restored by close()
+        self.hid_before: bool = True  # likewise for `hides_expired`
 
     def measure(self, file: AofFile) -> i64:
         try:

@@ -180,7 +180,7 @@ def load_snapshot(
 ) -> SnapshotLoading | None:
     """Load a whole file; None if it does not exist. Raises CorruptError, also for trailing bytes.
 
-    `meanwhile` is called between its pieces.
+    `meanwhile` is called between loading steps.
     """
     file = disk.open(name)
     if file is None:

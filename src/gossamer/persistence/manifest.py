@@ -86,7 +86,7 @@ class Manifest:
 
     @staticmethod
     def parse(text: bytes) -> "Manifest":
-        """Raises ManifestError."""
+        """Parse the text of a manifest file. Raises ManifestError."""
         manifest = Manifest()
         if not text:
             raise ManifestError(_EMPTY)
@@ -233,12 +233,12 @@ def _leading_number(text: bytes) -> int:
 
 
 def manifest_name(prefix: str) -> str:
-    """`prefix` is the directive appendfilename."""
+    """The manifest's file name; `prefix` is the directive appendfilename."""
     return f"{prefix}.manifest"
 
 
 def load_manifest(disk: Disk, directory: str, prefix: str) -> Manifest | None:
-    """None if there is no manifest. Raises ManifestError and OSError."""
+    """Read the manifest; None if there is none. Raises ManifestError and OSError."""
     file = disk.open(f"{directory}/{manifest_name(prefix)}")
     if file is None:
         return None

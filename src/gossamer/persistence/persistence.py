@@ -230,9 +230,9 @@ class Persistence:
         return self.await_rewrite()
 
     def await_rewrite(self) -> int:
-        """A shutdown cancels a rewrite, so a server whose runs are all short would never finish one.
+        """Delay the end of startup while a due rewrite runs, for as long as loading took (at least 5 seconds).
 
-        Startup therefore waits for a due rewrite, for at most as long as loading took.
+        A shutdown cancels a rewrite, so a server whose runs are all short would otherwise never finish one.
         """
         if self.rewrites.in_progress() and self.engine.clock.now_us() < self.start_deadline_us:
             self.aof.flush()
@@ -314,7 +314,7 @@ class Persistence:
         if save:
             if not self.snapshots.save():
                 return b"ERR Error trying to save the DB, can't reload"
-            self.snapshots.saves -= 1  # this save was not requested as such
+            self.snapshots.saves -= 1  # this save does not count in rdb_saves
         if flush:
             self.empty_databases()
         try:
@@ -354,7 +354,7 @@ class Persistence:
         self.engine.functions.clear()
         server_flags = self.engine.server_flags
         was_loading: bool = server_flags.bits & SERVER_LOADING != 0
-        server_flags.set(SERVER_LOADING, True)  # a slow script in the file lets other clients in
+        server_flags.set(SERVER_LOADING, True)  # other clients are served during a slow script in the file
         try:
             loading = AofLoading(self.engine, self.disk, self.config, self.log, rewrites.manifest)
             while not loading.step():

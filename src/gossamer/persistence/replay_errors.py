@@ -23,5 +23,5 @@ def printable(text: bytes) -> str:
 
 
 def error_for_log(config: Config, message: bytes) -> str:
-    """An error may quote keys and values, so `hide-user-data-from-log` leaves only its code."""
+    """An error reply for the log. It may quote user data, so `hide-user-data-from-log` leaves only its code."""
     return printable(message.partition(b" ")[0] if config.settings.hide_user_data_from_log else message)

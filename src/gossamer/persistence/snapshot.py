@@ -129,8 +129,7 @@ class SnapshotContent:
         return version
 
     def is_for_valkey(self) -> bool:
-        """Whether to use Valkey's newer format if the common ones do not suffice. Follows the reader, else the
-        emulated server."""
+        """Whether data beyond RDB 11 is written in Valkey's format: by the reader if known, else by `compat`."""
         if self.readers != READERS_UNKNOWN:
             return self.readers == READERS_VALKEY
         return self.keyspace.state.limits.compat.valkey_rdb_format

@@ -1,6 +1,7 @@
 """Finds and rewrites ambiguous listpack entries (`datatypes/back_lengths.py`) in values that are not decoded.
 
-Every type but the stream has an encoding without them, which `dump` chooses. A stream needs the reader's form.
+For every type but the stream, writers choose an encoding without such entries. A stream must be written in the
+back-length form (LONG or SHORT) of the server that will read it.
 """
 
 from typing import Final
@@ -123,7 +124,7 @@ def form_of_payload(payload: bytes) -> i64:
 
 
 def stored_string(source: Input) -> bytes:
-    """The next string as it is encoded in the input. `source.passed_bytes` is its length when it is built."""
+    """The next string as it is encoded in the input. Sets `source.passed_bytes` to its decoded length."""
     pieces: list[bytes] = []
     source.begin_copy(pieces.append)
     source.passed_bytes = source.pass_string()

@@ -134,7 +134,7 @@ class ArrayType(ValueType):
             yield [format_number(walk.index), walk.value]
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
-        """Redis mixes in every empty index. A long gap counts by its length here, so that this always ends."""
+        """Add the array to DEBUG DIGEST. Redis hashes every empty index; here a long gap is hashed as its length."""
         expected = 0
         walk = ArrayWalk(cast(Array, value), 0, INDEX_LIMIT)
         while walk.next():

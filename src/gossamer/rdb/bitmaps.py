@@ -1,4 +1,4 @@
-"""Compressed bitmaps, since version 16. They are strings, and are read as such where that is not too long.
+"""Compressed bitmaps, since version 16. They are loaded as plain strings, unless those would be too long.
 
 BITMAP     length of the string | one string: the set bits, in Roaring's portable 64-bit format
 
@@ -18,17 +18,17 @@ from gossamer.datatypes.value import Value
 from gossamer.rdb.foreign import LOST_BITMAP, ForeignValue
 from gossamer.rdb.input import Input
 
-CHUNK_BYTES: Final = 8192  # what one container describes
+CHUNK_BYTES: Final = 8192  # the part of the string that one container covers
 _WITHOUT_RUNS: Final = 12346
 _WITH_RUNS: Final = 12347
 _ARRAY_MAX: Final = 4096
-_OFFSETS_FROM: Final = 4  # with runs, fewer containers have no offsets
+_OFFSETS_FROM: Final = 4  # under the cookie _WITH_RUNS, offsets are stored only from this many containers on
 _LENGTH_MAX: Final = (1 << 60) - 1
 _ZEROS_BYTES: Final = 1 << 16
 
 
 def _bit_reversal() -> bytes:
-    """Roaring counts the bits of a byte from the lowest, and a string from the highest."""
+    """A table that reverses the bits of a byte: Roaring counts them from the lowest, a string from the highest."""
     return bytes([int(format(byte, "08b")[::-1], 2) for byte in range(256)])
 
 
@@ -86,7 +86,7 @@ def _bitset_chunk(source: Input, count: i64) -> bytes:
 
 @final
 class Bitmap(ForeignValue):
-    """`longest_bytes` is the limit of a string."""
+    """A compressed bitmap from a file. `longest_bytes` is the maximum length of the string it may become."""
 
     def __init__(self, size_bytes: i64, roaring: bytes, longest_bytes: i64) -> None:
         super().__init__()
@@ -188,7 +188,7 @@ class Bitmap(ForeignValue):
 
 
 def read_bitmap(source: Input, longest_bytes: i64) -> Bitmap:
-    """A checked bitmap. Its string is not built."""
+    """Read and validate a bitmap without expanding it."""
     offset = source.offset()
     size_bytes = source.length()
     if size_bytes > _LENGTH_MAX:

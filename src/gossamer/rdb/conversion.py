@@ -1,7 +1,7 @@
 """Converts one file into others: values that the target can read are copied as bytes, the rest is rewritten.
 
-Owns which values each version of a file can hold, and the account of what is lost. Must not know files:
-`route` names the writer for each key, so that the same pass converts, splits, merges and picks.
+Owns which values each RDB version can hold, and the report of what is lost. It opens no files: `route` returns the
+writer for each key, so that the same pass converts, splits, merges and filters.
 """
 
 from collections.abc import Callable

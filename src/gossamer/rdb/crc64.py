@@ -2,12 +2,12 @@
 
 from typing import Any, Final
 
-# The library's model object, once a sum was asked for; its method `calc(data, start)` continues a sum.
+# The anycrc model, created at first use; its method `calc(data, start)` continues a checksum.
 _MODELS: Final[list[Any]] = []
 
 
 def crc64(data: bytes, start: int = 0) -> int:
-    """The sum over `data` as a continuation of `start`: crc64(b, crc64(a)) == crc64(a + b)."""
+    """The checksum of `data` as a continuation of `start`: crc64(b, crc64(a)) == crc64(a + b)."""
     if not _MODELS:
         import anycrc
 

@@ -1,7 +1,7 @@
 """The elements of each value, one after the other in file order.
 
-Owns the order and the forms. Must not know what is done with them. Of a value that is not packed, only one
-element is in memory at a time; a stream is built whole.
+Decodes every RDB form into calls of an ElementVisitor. For a value that is not packed, only one element is in memory at
+a time; a stream is built whole.
 """
 
 from typing import final
@@ -211,7 +211,7 @@ def _pairs(source: Input, visitor: ElementVisitor, flat: list[bytes]) -> None:
 
 
 def _checked_score(source: Input, text: bytes) -> bytes:
-    """Visitors parse scores before the file's checksum can show that one is damaged."""
+    """Validate a score's text: visitors parse it before the file's checksum is verified."""
     try:
         float(text)
     except ValueError:

@@ -32,7 +32,7 @@ class Entry:
         self.expire_at_ms: i64 = attributes.expire_at_ms  # -1: never
         self.idle_seconds: i64 = attributes.idle_seconds  # -1: not kept
         self.frequency: i64 = attributes.frequency
-        self.is_protected: bool = attributes.is_protected  # from eviction
+        self.is_protected: bool = attributes.is_protected  # exempt from eviction
 
     def payload(self) -> bytes:
         """The payload for RESTORE. Its version is the oldest that has the type, so more servers accept it."""
@@ -40,7 +40,7 @@ class Entry:
 
 
 def oldest_version(value_type: i64) -> i64:
-    """The first version of files whose readers know the type, among those that are still written."""
+    """The oldest RDB version that has the type, but no older than VERSION_OLDEST_WRITTEN."""
     return FORMS[value_type].since_version
 
 
@@ -68,7 +68,7 @@ class Gatherer:
 
 @final
 class _Collector(RawValueHandler):
-    """Keeps the entries that passed since the last batch."""
+    """Collects the entries read since the last batch."""
 
     def __init__(self, gatherer: Gatherer) -> None:
         self.gatherer: Gatherer = gatherer
@@ -112,7 +112,7 @@ class _Head(Visitor):
 
 @final
 class EntryReader:
-    """The entries of one file, in batches. Damage raises CorruptError, a wrong checksum at the very end."""
+    """The entries of one file, in batches. Damage raises CorruptError; a wrong checksum only at the end."""
 
     def __init__(
         self, read: Callable[[int], bytes], verify_checksum: bool = True, gatherer: Gatherer | None = None

@@ -13,14 +13,16 @@ LOST_PROTECTION: Final = "keys that are no longer protected from eviction"
 
 
 class ForeignValue(Value):
+    """A value of a type that this server can read but not store."""
+
     def problem(self, now_ms: i64) -> str:
-        """What it is, if `converted` loses something of it; otherwise empty."""
+        """A description of the value if `converted` would lose data; otherwise empty."""
         raise NotImplementedError
 
     def loss(self) -> str:
-        """That loss, for a list of losses."""
+        """The LOST_ text that describes what `converted` loses."""
         raise NotImplementedError
 
     def converted(self, now_ms: i64) -> bytes | Value | None:
-        """What the older types can hold of it, without the parts that have expired."""
+        """The value as a supported type, without its expired parts; None if nothing remains."""
         raise NotImplementedError

@@ -15,7 +15,7 @@ Hashes whose fields expire (times are Unix milliseconds):
 
 Hashes with a template are in templates.py; `Reader` gives them to a RawValueHandler as HASH.
 
-Written are HASH and HASH_LISTPACK; a hash with expiring fields as METADATA, in a file of VALKEY as HASH_2.
+Hashes are written as HASH or HASH_LISTPACK; those with expiring fields as METADATA, or as HASH_2 in a VALKEY file.
 """
 
 from collections.abc import Iterable
@@ -186,7 +186,7 @@ def packed_hash_type(packed: bytes, version: i64) -> i64:
 
 
 def write_hash_listpack(output: Output, packed: bytes) -> None:
-    """A hash that is one listpack, in the form that the version knows."""
+    """Write a listpack hash in a form that the output's RDB version supports."""
     if packed_hash_type(packed, output.version) == TYPE_HASH_LISTPACK:
         output.string(packed)
     else:
@@ -194,7 +194,7 @@ def write_hash_listpack(output: Output, packed: bytes) -> None:
 
 
 def write_hash(output: Output, value: Hash) -> None:
-    """The value, without its type byte."""
+    """Write the value, without its type byte."""
     table = value.table
     if table is None:
         if value.compact:
@@ -366,6 +366,6 @@ class HashType(ValueType):
             return
         digest.combine_pairs(fields.items())
         if compat.expires_fields:
-            return  # Valkey ignores the times; a release without field expiry leaves the choice to us
+            return  # Valkey ignores the times; older releases have no digest to match
         for field, expire_ms in fields.expiring_fields():
             digest.combine_pairs([field, b"!!hexpire!!%d" % expire_ms])

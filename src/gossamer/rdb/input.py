@@ -23,7 +23,7 @@ from gossamer.rdb.sanitize import DuplicateFilter
 # How much is read from the stream at once. For an input of unknown size, memory grows by steps of this size.
 CHUNK_BYTES: Final = 1 << 18
 
-LZF_MAX_RATIO: Final = 88  # three bytes of it give 264 at the most
+LZF_MAX_RATIO: Final = 88  # three compressed bytes expand to at most 264
 HEAD_BYTES: Final = 6
 
 _UNKNOWN: Final = 0x7FFFFFFFFFFFFFFF
@@ -32,7 +32,7 @@ _TWO_TO_64: Final = 1 << 64
 
 @final
 class Input:
-    """`data` is what is in memory, from `origin` of the whole input on; `position` is its next byte.
+    """A buffered reader. `data` is the buffer, which starts at input offset `origin`; `position` is its next byte.
 
     `read(n)` gives up to n further bytes, none at the end. `total_bytes` is the size of the whole input where
     it is known (a file), or -1 (a socket): then a long value is taken in steps, so that memory grows with
@@ -57,11 +57,11 @@ class Input:
         self.filter: DuplicateFilter | None = None
         self.checksum_enabled: bool = False
         self._checksum: int = 0
-        self._summed: i64 = 0  # position in `data` up to which the sum goes
+        self._summed: i64 = 0  # position in `data` up to which the checksum is computed
         self._copy_sink: Callable[[bytes], object] | None = None
-        self._copied: i64 = 0  # position in `data` up to which the copy goes
-        self.number_bytes: i64 = 0  # of the last string that was passed: its width as an integer, 0 for none
-        self.passed_bytes: i64 = 0
+        self._copied: i64 = 0  # position in `data` up to which the sink has received bytes
+        self.number_bytes: i64 = 0  # integer width of the last pass_string(); 0 for a non-integer
+        self.passed_bytes: i64 = 0  # decoded length of the string that was last skipped or copied
         self.warnings: dict[str, int] = {}  # harmless irregularities, each with its first offset
         self.templates: dict[int, list[bytes]] = {}  # the field names of each hash template so far
 
@@ -121,7 +121,7 @@ class Input:
         self._summed = other.position
 
     def start_checksum(self) -> None:
-        """Sum from the beginning of the input."""
+        """Enable the checksum, which covers the input from its beginning."""
         self.checksum_enabled = True
 
     def checksum(self) -> int:
@@ -132,12 +132,12 @@ class Input:
         return self._checksum
 
     def begin_copy(self, sink: Callable[[bytes], object]) -> None:
-        """From here on, bytes that leave memory go to `sink`, so that a value of any size can be copied."""
+        """Start copying: consumed bytes go to `sink` as they leave the buffer, so a value may have any size."""
         self._copy_sink = sink
         self._copied = self.position
 
     def end_copy(self) -> bytes:
-        """The last piece of the copy; the sink does not get it."""
+        """Stop copying, and return the last piece, which the sink has not received."""
         self._copy_sink = None
         return self.data[self._copied : self.position]
 
@@ -199,7 +199,7 @@ class Input:
         return self.data[position : position + size]
 
     def skip(self, size: i64) -> None:
-        """Skip `size` bytes without holding them together."""
+        """Skip `size` bytes without buffering them all."""
         while size > self.end - self.position:
             size -= self.end - self.position
             self.position = self.end
@@ -277,14 +277,14 @@ class Input:
         return value
 
     def count(self, item_bytes: i64) -> i64:
-        """A number of items that take `item_bytes` each at the least, checked against what remains."""
+        """Read an item count, and check that the remaining input can hold that many of at least `item_bytes`."""
         value = self.length()
         if value > self.remaining() // item_bytes:
             raise self.fail("More items declared than bytes remain")
         return value
 
     def unsigned(self) -> int:
-        """A number in length form over the whole of 64 bits (identifiers and counters of streams)."""
+        """An unsigned 64-bit number in the length encoding (identifiers and counters of streams)."""
         if self.position >= self.end:
             self._refill(1)
         if self.data[self.position] != 0x81:
@@ -351,7 +351,7 @@ class Input:
             raise self.fail("Input ends inside a value")
         self.skip(size)
 
-    # -- passing over strings, and learning something of them -----------------------------------------------
+    # -- skipping strings while measuring them --------------------------------------------------------------
 
     def next_is_number(self) -> bool:
         """Whether the string that comes next is encoded as an integer."""
@@ -361,7 +361,7 @@ class Input:
         return first >= 0xC0 and first != 0xC0 + ENCODING_LZF
 
     def pass_string(self) -> i64:
-        """Skip a string; how long it is when it is built. `number_bytes` is its width if it is an integer."""
+        """Skip a string and return its decoded length. Sets `number_bytes`."""
         self.number_bytes = 0
         size = self._length_or_form()
         if size >= 0:
@@ -395,11 +395,11 @@ class Input:
         return self.position > 0 and 48 <= self.data[self.position - 1] <= 57
 
     def last_passed(self, size: i64) -> bytes:
-        """The last bytes before the position, of a short string that was just passed."""
+        """The short string of `size` bytes that pass_string() has just skipped."""
         return self.data[self.position - size : self.position] if self.position >= size else b""
 
     def pass_packed_head(self) -> bytes:
-        """Skip a string; its first six bytes. `passed_bytes` is its length when it is built."""
+        """Skip a string and return its first six bytes. Sets `passed_bytes` to its decoded length."""
         size = self._length_or_form()
         if size >= 0:
             self.passed_bytes = size

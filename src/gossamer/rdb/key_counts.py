@@ -1,4 +1,4 @@
-"""Counts the keys of a file as they are read, and knows where the last one ended.
+"""Counts the keys of a file as they are read, and records where the last one ended.
 
 Owns the counts. Everything else that the reader reports is forwarded to `head`.
 """
@@ -28,7 +28,7 @@ class DatabaseCount:
 
 @final
 class KeyCounts(Visitor):
-    """One pass over one file."""
+    """The key counts of one file."""
 
     def __init__(self, head: Visitor, now_ms: int, end_offset: int) -> None:
         self.head: Visitor = head
@@ -65,7 +65,7 @@ class KeyCounts(Visitor):
         self._count(key, attributes)
 
     def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
-        """Only a warning: only the module that wrote the value can validate it."""
+        """Warn if the value cannot be loaded. It is no error: only the module that wrote it can validate it."""
         try:
             read_module_value(source)
         except CorruptError as error:

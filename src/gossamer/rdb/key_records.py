@@ -1,4 +1,4 @@
-"""A short record of each key, sorted into parts by the key, so that files of any size can be compared part by part.
+"""A short record of each key, partitioned by key hash, so that files of any size can be compared part by part.
 
 Owns the record and the fingerprint of a value. Must not know where the parts are kept: `sink(part, data)` takes them.
 
@@ -78,7 +78,7 @@ class Fingerprint(ElementVisitor):
 
 @final
 class KeyRecords(RawValueHandler):
-    """Measures each key and writes its record. `with_content` takes the fingerprint too, which costs most."""
+    """Measures each key and writes its record. `with_content` also computes the fingerprint, which is slow."""
 
     def __init__(
         self, sink: Callable[[int, bytes], object], parts: int, with_content: bool, is_valkey: bool

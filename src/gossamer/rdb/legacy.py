@@ -177,7 +177,7 @@ def _ziplist_element(data: bytes, position: i64, end: i64, offset: i64, elements
 
 
 def _ziplist_integer_bytes(code: i64) -> i64:
-    """Bytes after the encoding byte of an integer, -1 if that byte is none."""
+    """Bytes after the encoding byte of an integer, -1 if the encoding is unknown."""
     if code == 0xC0:
         return 2
     if code == 0xD0:

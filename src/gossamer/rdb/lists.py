@@ -7,7 +7,7 @@
 
     container 1: the node is one element, as it is    2: the node is a listpack
 
-Written is LIST_QUICKLIST_2, whose nodes go out and come in as they are; before version 10 it is LIST.
+Lists are written as LIST_QUICKLIST_2, whose nodes are saved and loaded unchanged, or as LIST before version 10.
 A node with an ambiguous entry (back_lengths.py) is written as plain nodes, which every release reads alike.
 """
 
@@ -90,7 +90,7 @@ def list_type(version: i64) -> i64:
 
 
 def write_single_node(output: Output, packed: bytes) -> None:
-    """A list that is one listpack."""
+    """Write a list that is one listpack."""
     if output.version < VERSION_WITH_LISTPACKS:
         write_plain(output, packed, 1)
         return
@@ -138,7 +138,7 @@ def _written_nodes(quick: Quicklist) -> i64:
 
 
 def write_list(output: Output, value: List) -> None:
-    """The value, without its type byte."""
+    """Write the value, without its type byte."""
     quick = value.quick
     if quick is None:
         write_single_node(output, value.lp)

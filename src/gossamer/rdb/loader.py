@@ -45,7 +45,7 @@ class LoadTarget:
         """Store what was added so far."""
 
     def expect(self, db_index: i64, keys: i64, expires: i64) -> None:
-        """So many keys are about to come. This is only a hint: do not allocate memory by it."""
+        """The number of keys that the file declares for a database. It is untrusted: bound any allocation."""
 
     def add_function(self, code: bytes) -> None:
         """Load a function library."""

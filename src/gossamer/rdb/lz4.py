@@ -55,7 +55,7 @@ def open_compressed(source: Input) -> "Frame | None":
 
 @final
 class Frame:
-    """`stored` is the compressed input. Errors have offsets in it."""
+    """Decompresses one LZ4 frame from `stored`. Error offsets refer to the compressed input."""
 
     def __init__(self, stored: Input) -> None:
         self.stored: Input = stored
@@ -121,9 +121,7 @@ class Frame:
 
 
 def _length(block: bytes, position: i64, length: i64) -> tuple[i64, i64]:
-    """A length whose first four bits are known, and the position after it; that is past the end if it is cut
-    off.
-    """
+    """Extend a token's 4-bit length. Returns it and the next position, which is past the end if it is cut off."""
     if length < 15:
         return length, position
     while position < len(block):
@@ -136,7 +134,7 @@ def _length(block: bytes, position: i64, length: i64) -> tuple[i64, i64]:
 
 
 def decompress_block(block: bytes, window: bytes, most_bytes: i64, offset: i64) -> bytes:
-    """`window` is the content before the block, to which matches may refer."""
+    """Decompress one block. `window` is the content before the block, to which matches may refer."""
     out = bytearray(window)
     size: i64 = len(window)
     limit: i64 = size + most_bytes

@@ -1,6 +1,6 @@
 """LZF, the compression of RDB strings. Pure; knows nothing of RDB.
 
-The compressed stream is a row of instructions:
+The compressed stream is a sequence of instructions:
 
     000LLLLL <L+1 bytes>                      copy the next L+1 bytes
     LLLooooo oooooooo             (L in 1-6)  repeat L+2 bytes from `o`+1 bytes back
@@ -80,7 +80,7 @@ def decompress(data: bytes, size: i64, offset: i64 = -1) -> bytes:
 class Compressor:
     """A compressor with its hash table, kept between calls.
 
-    A slot holds `base + position` of the last place with that hash. `base` grows with every call by the size
+    A slot holds `base + position` of the last occurrence of that hash. `base` grows with every call by the size
     of the input, so slots of earlier inputs are below it and the table needs no clearing.
     """
 
@@ -153,7 +153,7 @@ class Compressor:
             literal = position
             if position >= last:
                 break
-            # The last two places inside the match are remembered, no others.
+            # Only the last two positions of the match are added to the hash table.
             place = position - 2
             while place < position:
                 hashed = (i64(data[place]) << 16) | (i64(data[place + 1]) << 8) | data[place + 2]
@@ -184,7 +184,7 @@ def _match_length(data: bytes, reference: i64, position: i64, size: i64) -> i64:
     """How many bytes to repeat, given that three agree.
 
     A long match may run to the very end of the input, but a short one (no more than 16 bytes to gain) stops
-    two bytes before it: an oddity of the original that decides which bytes come out.
+    two bytes before it: a quirk of liblzf that is kept for identical output.
     """
     limit = size - position - 2
     if limit > _MAX_MATCH:

@@ -101,20 +101,20 @@ SET_MAX_INTSET: Final = 512
 ELEMENT_MAX_PACKED: Final = 64
 LIST_NODE_MAX_BYTES: Final = 8192
 LONGEST_INTEGER: Final = 20
-SHARE_BITS: Final = 8  # keys are divided into 256 shares
+SHARE_BITS: Final = 8  # KeyFilter assigns keys to shares in runs of 256
 EXPIRES_ENTRY_BYTES: Final = 32
 
 
 @final
 class KeyStats:
-    """What is known of a key; one object, refilled for each."""
+    """The measurements of a key; one object, refilled for each."""
 
     def __init__(self) -> None:
         self.kind: i64 = KIND_STRING
         self.encoding: i64 = ENCODING_STRING
         self.elements: i64 = 0  # for a string: its length
         self.largest: i64 = 0  # the longest element, 0 where that was not looked for
-        self.memory_bytes: i64 = 0  # what MEMORY USAGE answers
+        self.memory_bytes: i64 = 0  # what MEMORY USAGE reports
         self.unseen_bytes: i64 = 0  # what the key takes beyond that
 
 
@@ -128,9 +128,9 @@ class KeyStatsVisitor:
 
 @final
 class KeyFilter:
-    """Which keys count. Patterns are bound methods of compiled ones, as `re.compile(b"user.*").match`.
+    """Selects keys. `matches` and `excludes` are functions such as `re.compile(b"user.*").match`.
 
-    With `shares` only one of this many shares of the keys counts, so that several processes can divide a file.
+    The keys are split into `shares` parts and only part `share` is selected, so that processes can divide a file.
     """
 
     def __init__(
@@ -167,9 +167,9 @@ class KeyFilter:
 
 @final
 class Measurer(RawValueHandler):
-    """Measures what passes. `in_detail` finds the longest element too, so compressed values are unpacked.
+    """Measures each value. `in_detail` finds the longest element too, so compressed values are unpacked.
 
-    `is_valkey` says for which server the sizes are; `is_valkey_file` decides what a type byte means.
+    `is_valkey` selects the server whose memory is modelled; `is_valkey_file` decides what a type byte means.
     """
 
     def __init__(
@@ -237,7 +237,7 @@ class Measurer(RawValueHandler):
             stats.memory_bytes = OBJECT_BYTES + source.offset() - start
 
     def _decoded(self, source: Input, stats: KeyStats, type_byte: i64) -> None:
-        """A type without a model of its own here: it is built, and estimated as its size in the file."""
+        """Measure a type that has no memory model: decode it, and use its size in the file as the estimate."""
         start = source.offset()
         value_type = type_at(source, type_byte, self.is_valkey_file)
         value = value_type.read(source, type_byte, self.is_valkey_file, Limits())
@@ -249,7 +249,7 @@ class Measurer(RawValueHandler):
             for text in value_type.pairs(value)[1::2]:
                 stats.largest = max(stats.largest, i64(len(text)))
 
-    # -- values of a table's form, element by element -------------------------------------------------------
+    # -- unpacked values, element by element ----------------------------------------------------------------
 
     def _hash(self, source: Input, stats: KeyStats, value_type: i64) -> None:
         if value_type == TYPE_HASH_ZIPLIST or value_type == TYPE_HASH_LISTPACK:
@@ -496,7 +496,7 @@ class Measurer(RawValueHandler):
 
 
 def _bitmap(source: Input, stats: KeyStats) -> None:
-    """The server that wrote it keeps it compressed."""
+    """Measure a bitmap by its compressed size, as the server that wrote it keeps it compressed."""
     stats.encoding = ENCODING_STRING
     stats.elements = source.length()
     stats.largest = stats.elements

@@ -1,8 +1,8 @@
 """How much memory the real servers take for what they load: a model of their allocations.
 
 Owns the sizes of their structures and of the allocator's classes. Must not know files. The result is that of
-`MEMORY USAGE key SAMPLES 0`, which leaves out two things that `Sizes.unseen` adds where the whole memory is
-asked for: what the allocator rounds up for entries of dictionaries, and the tables of the databases.
+`MEMORY USAGE key SAMPLES 0`, which leaves out two things that are added for totals (see `KeyStats.unseen_bytes` in
+measure.py): the allocator's rounding of dictionary entries, and the tables of the databases.
 
 Redis means versions 6.2 to 7.2, Valkey means 8.0. In Valkey a database's entry holds its key within itself,
 and a member of a set needs no entry of its own where it is alone in its slot.
@@ -25,12 +25,12 @@ EMBEDDED_HEADER_BYTES: Final = 20
 ENTRY_WITH_KEY_BYTES: Final = 17
 QUICKLIST_BYTES: Final = 40
 QUICKLIST_NODE_BYTES: Final = 40
-ZSET_BYTES: Final = 16 + 32 + 640  # the set, its skip list and that one's first node
+ZSET_BYTES: Final = 16 + 32 + 640  # the set, its skip list and the list's header node
 STREAM_ID_BYTES: Final = 16
 RADIX_NODE_BYTES: Final = 4 + 8 * 30  # what MEMORY USAGE counts for a node
 STREAM_BYTES: Final = 80
 GROUP_BYTES: Final = 40
-CONSUMER_BYTES: Final = 24  # in Valkey 32, with one more time
+CONSUMER_BYTES: Final = 24  # 32 in Valkey, which also stores the active time
 PENDING_BYTES: Final = 24
 
 
@@ -49,7 +49,7 @@ def allocated(size: i64) -> i64:
 
 
 def text_bytes(size: i64) -> i64:
-    """A string on its own, with its header and the zero at its end."""
+    """The allocated size of an SDS string, with its header and terminating zero."""
     if size < 32:
         return allocated(size + 2 if size > 0 else i64(4))
     if size < 256:

@@ -1,4 +1,4 @@
-"""One line of CSV for each key: the table that rdbtools made common.
+"""One line of CSV for each key: the memory report format of rdbtools.
 
 Owns the columns and the order of lines. The caller decides how binary keys are escaped.
 
@@ -89,7 +89,7 @@ def is_plain(key: bytes) -> bool:
 
 @final
 class MemoryTable(KeyStatsVisitor):
-    """Writes the lines into `sink`. With `largest` only that many, the largest first, at the end."""
+    """Writes the lines into `sink`. With `largest`, end() writes only that many keys, largest first."""
 
     def __init__(
         self,

@@ -16,7 +16,7 @@ _TWO_TO_64: Final = 1 << 64
 
 @final
 class FieldReader:
-    """Every method raises CorruptError where the next field is of another kind."""
+    """Reads a module's fields. Every method raises CorruptError where the next field is of another kind."""
 
     def __init__(self, source: Input) -> None:
         self.source: Input = source
@@ -58,7 +58,7 @@ class FieldReader:
         return self.source.fail(reason)
 
     def unsupported(self, what: str) -> UnsupportedError:
-        """For data that may be intact. The tools then pass its bytes through."""
+        """The error for data that may be intact but cannot be decoded. The tools copy such data unchanged."""
         return UnsupportedError(what, int(self.source.offset()))
 
 
@@ -72,7 +72,7 @@ class FieldWriter:
         self.output.unsigned(number)
 
     def signed(self, number: int) -> None:
-        """Redis stores these under the opcode of unsigned numbers, and accepts no other."""
+        """Write a signed number under the opcode of unsigned ones, the only one that Redis accepts."""
         self.unsigned(number + _TWO_TO_64 if number < 0 else number)
 
     def double(self, number: float) -> None:

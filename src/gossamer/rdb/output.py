@@ -45,8 +45,8 @@ class Output:
         self.compressor: Compressor | None = compressor
         self.sink: Callable[[bytes], None] | None = sink
         self.writer: BytesWriter = BytesWriter()
-        self.back_lengths: i64 = LONG  # the form that the reader needs
-        self.is_ambiguous: bool = False  # something was written in that form
+        self.back_lengths: i64 = LONG  # the listpack back-length form that the reading server needs
+        self.is_ambiguous: bool = False  # an ambiguous listpack was written (datatypes/back_lengths.py)
 
     def size(self) -> i64:
         return len(self.writer)
@@ -58,7 +58,7 @@ class Output:
         return data
 
     def flush_if_large(self) -> None:
-        """Give the collected bytes to the sink, if they are enough to be worth it."""
+        """Give the collected bytes to the sink, once there are FLUSH_BYTES of them."""
         if len(self.writer) >= FLUSH_BYTES:
             self.flush()
 
@@ -115,7 +115,7 @@ class Output:
             write_i32_be(writer, i32(value - 0x100000000))
 
     def unsigned(self, value: int) -> None:
-        """A number in length form over the whole of 64 bits."""
+        """An unsigned 64-bit number in the length encoding."""
         if value < _TWO_TO_63:
             self.length(value)
         else:

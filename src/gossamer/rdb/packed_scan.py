@@ -1,6 +1,6 @@
 """Measures a packed value from its bytes: how many elements, how long the longest, how large as a listpack.
 
-Nothing is built, and a compressed value is unpacked only as far as the question needs it. Damage that would
+Nothing is built, and a compressed value is unpacked only as far as necessary. Damage that would
 mislead the walk raises CorruptError; the deep checks are those of the reader that loads values.
 """
 
@@ -25,7 +25,7 @@ def element_bytes(size: i64, number_bytes: i64) -> i64:
 
 
 def score_bytes(score: float) -> i64:
-    """What a score takes in a listpack: whole numbers few bytes, others their seventeen digits."""
+    """The size of a score in a listpack: an integer entry for a whole number, else its text."""
     if -4096.0 <= score <= 4095.0 and score == float(int(score)):
         return 2 if 0.0 <= score <= 127.0 else 3
     if -1e15 < score < 1e15 and score == float(int(score)):
@@ -52,7 +52,7 @@ class PackedScan:
                 self.largest = len(element)
 
     def of_head(self, source: Input) -> None:
-        """Take only the size, and the count that the listpack's head states: nothing more is unpacked."""
+        """Measure only the size and the count in the listpack's header, without unpacking the rest."""
         self.largest = 0
         head = source.pass_packed_head()
         self.size = source.passed_bytes
@@ -80,7 +80,7 @@ class PackedScan:
         raise source.fail("listpack is not terminated")
 
     def _element(self, packed: bytes, position: i64, code: i64, size: i64) -> i64:
-        """Look at one element; where the next begins."""
+        """Measure one element; returns the position of the next."""
         body: i64 = 1
         length: i64 = 0
         if code < 0x80:

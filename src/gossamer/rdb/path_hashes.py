@@ -1,4 +1,4 @@
-"""Valkey's path hashes, since version 81. Only the tools know them.
+"""Valkey's path hashes, since version 81. Only the file tools support them.
 
 count | ( path | count | ( field | value ) ... ) ...
 """

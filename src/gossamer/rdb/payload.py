@@ -2,7 +2,7 @@
 
     | type | value ... | version u16 LE | CRC64 u64 LE |
 
-A payload is refused when its version is above the reader's own (`max_version`), when the sum is wrong, when
+A payload is refused when its version is above the reader's own (`max_version`), when the checksum is wrong, when
 bytes remain after the value, or when the value is damaged or empty.
 """
 
@@ -31,14 +31,14 @@ from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.output import Output
 from gossamer.rdb.values import Decoder, value_type_of, version_for, write_value
 
-# Its table is scratch space; nothing of one payload shows in another.
+# Shared by all payloads: its table is scratch space, so one payload does not affect another.
 _COMPRESSOR: Final = Compressor()
 
 _TWO_TO_64: Final = 1 << 64
 
 
 def default_form(limits: Limits, version: int) -> i64:
-    """The back-lengths for an unknown reader: the emulated release's, unless the version is for other releases."""
+    """The back-length form for an unknown reader: SHORT in RDB versions 14 and 80, else the emulated release's."""
     if version == VERSION_WITH_ARRAYS or version == VERSION_VALKEY:
         return SHORT
     return SHORT if limits.compat.short_back_lengths else LONG

@@ -1,6 +1,6 @@
-"""Packed values in the forms of versions that know no listpacks.
+"""Writes packed values in the forms of RDB versions without listpacks.
 
-Must not know which version needs them.
+The caller decides which form a version needs.
 """
 
 from mypy_extensions import i64

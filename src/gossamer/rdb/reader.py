@@ -71,7 +71,7 @@ class KeyAttributes:
         self.expire_at_ms: i64 = NO_EXPIRE
         self.idle_seconds: i64 = -1
         self.frequency: i64 = -1
-        self.is_protected: bool = False  # from eviction
+        self.is_protected: bool = False  # exempt from eviction
         self.offset: i64 = 0  # offset of the type byte
         self.size_bytes: i64 = 0  # size of type, key and value in the file
 
@@ -99,13 +99,13 @@ class Visitor:
         """A function library."""
 
     def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
-        """The same with its bytes, for `read_module_value`."""
+        """A module value, after on_module_key(). `source` has its bytes, for `read_module_value`."""
 
     def on_module_aux(self, module_type: bytes) -> None:
         """Auxiliary data of a module, skipped."""
 
     def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
-        """The same with its bytes, for `Writer.module_aux`."""
+        """The bytes of that auxiliary data, after on_module_aux(), for `Writer.module_aux`."""
 
     def on_warning(self, text: str) -> None:
         """The file is irregular in a way that loses no data."""
@@ -125,7 +125,7 @@ class RawValueHandler:
     """Handles values in place of the decoder, for code that needs less, or only their bytes."""
 
     def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
-        """The value begins at the source's position: leave the source after it.
+        """Consume the value that begins at the source's position.
 
         `attributes` is used again for the next key; its `size_bytes` is not known yet.
         """

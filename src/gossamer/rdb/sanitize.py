@@ -1,6 +1,6 @@
-"""Searches packed values from outside for duplicate members and wrong order.
+"""Searches untrusted packed values for duplicate members and wrong order.
 
-The structure of a listpack is checked by `listpack.validate`; here is what that cannot see. All functions but
+The structure of a listpack is checked by `listpack.validate`; this module checks the content. All functions but
 `checked_count` take a listpack whose structure is valid.
 """
 
@@ -26,17 +26,17 @@ _NOT_SHORT: Final = -1.0e300
 
 
 def checked_count(lp: bytes, offset: i64) -> i64:
-    """How many elements a listpack from outside has; CorruptError unless its structure is valid."""
+    """How many elements an untrusted listpack has; CorruptError unless its structure is valid."""
     listpack.validate(lp, offset)
     return listpack.count(lp)
 
 
 @final
 class DuplicateFilter:
-    """Tells quickly that a listpack has no duplicates, without making its elements.
+    """Checks a listpack for duplicates, usually without allocating its elements.
 
-    Every element marks a slot of a small table with the number of this search; a slot that has the mark
-    already means "perhaps", and then the elements themselves are compared.
+    Each element's hash marks a slot of a small table with the number of this search. Only if a slot is already marked
+    are the elements themselves compared.
     """
 
     def __init__(self) -> None:

@@ -91,7 +91,7 @@ def packed_set_type(packed: bytes, version: i64) -> i64:
 
 
 def write_set_listpack(output: Output, packed: bytes) -> None:
-    """A set that is one listpack, in the form that the version knows."""
+    """Write a listpack set in a form that the output's RDB version supports."""
     if packed_set_type(packed, output.version) == TYPE_SET_LISTPACK:
         output.string(packed)
         return
@@ -99,7 +99,7 @@ def write_set_listpack(output: Output, packed: bytes) -> None:
 
 
 def write_set(output: Output, value: Set) -> None:
-    """The value, without its type byte."""
+    """Write the value, without its type byte."""
     table = value.table
     if table is None:
         if value.is_intset:

@@ -14,7 +14,7 @@ from gossamer.datatypes.stream_ids import ID_BYTES, ID_MAX, ID_MIN, format_id, f
 from gossamer.datatypes.stream_producers import Producers
 from gossamer.datatypes.streams import Stream, StreamWalk
 
-_UNTIL_NEXT_ENTRY: Final = b"0-1"  # an id for the entry that makes an empty stream and is trimmed at once
+_UNTIL_NEXT_ENTRY: Final = b"0-1"  # id of the placeholder, trimmed at once, that creates an empty stream
 
 
 def commands_of_stream(key: bytes, stream: Stream) -> list[list[bytes]]:
@@ -63,7 +63,9 @@ def commands_after_entries(key: bytes, stream: Stream, deleted: list[bytes]) -> 
 
 
 def deleted_but_pending(stream: Stream) -> list[bytes]:
-    """The ids of such entries, as far as XDEL or XTRIM can remove them again without changing the counters."""
+    """The ids of deleted entries that are still pending, if XDEL or XTRIM can remove a placeholder for them without
+    changing the counters.
+    """
     first_id = stream.first_entry_id()
     found: set[bytes] = set()
     for group in stream.groups.values():

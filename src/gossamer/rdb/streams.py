@@ -1,4 +1,4 @@
-"""Streams as RDB writes them; the nodes go out and come in as they are.
+"""Streams in RDB. Nodes are saved and loaded unchanged. The "second form" is STREAM_LISTPACKS_2, and so on.
 
 nodes count | ( id string of 16 bytes | listpack string ) ...
 length | last id ms | last id seq
@@ -89,7 +89,7 @@ def read_stream(source: Input, value_type: i64) -> Stream:
 
 
 def read_producers(source: Input, value_type: i64) -> Producers | None:
-    """The end of a stream; None where it has never used idempotent production."""
+    """Read the idempotence state that ends a stream; None if the stream has never used it."""
     if value_type < TYPE_STREAM_LISTPACKS_4:
         return None
     duration_s = source.length()
@@ -206,7 +206,7 @@ def _read_consumer(source: Input, group: ConsumerGroup, value_type: i64) -> i64:
 
 
 def has_history(stream: Stream) -> bool:
-    """Whether it has what version 9 cannot hold: data on deleted entries, or on what groups have read."""
+    """Whether a stream has counters that RDB 9 cannot hold: of deleted entries, or of entries read by groups."""
     if stream.max_deleted_id != ID_MIN or stream.entries_added != stream.entry_count:
         return True
     for group in stream.groups.values():
@@ -236,7 +236,7 @@ def stream_type(version: i64) -> i64:
 
 
 def write_stream(output: Output, stream: Stream) -> None:
-    """The value, without its type byte."""
+    """Write the value, without its type byte."""
     value_type = stream_type(output.version)
     output.length(len(stream.nodes))
     for i in range(len(stream.nodes)):
@@ -339,7 +339,7 @@ def skip_after_nodes(source: Input, value_type: i64) -> None:
 
 
 def skip_released(source: Input, value_type: i64) -> None:
-    """Skip the end of a group."""
+    """Skip the ids released by XNACK, which end a group."""
     if value_type >= TYPE_STREAM_LISTPACKS_5:
         source.skip(source.count(ID_BYTES) * ID_BYTES)
 

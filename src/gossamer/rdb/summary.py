@@ -65,7 +65,7 @@ class Tally:
 
 
 def character_classes(separators: bytes) -> bytes:
-    """For each byte what it means in a key's name."""
+    """A table from each byte to its class in a key name: OTHER, DIGIT, HEXADECIMAL or SEPARATOR."""
     classes = bytearray(256)
     for code in b"0123456789":
         classes[code] = DIGIT
@@ -80,7 +80,7 @@ def prefix_of(key: bytes, classes: bytes) -> bytes:
     """The prefix under which a key is counted."""
     size: i64 = len(key)
     position: i64 = 0
-    start: i64 = 0  # of the part
+    start: i64 = 0  # where the current part begins
     kept: i64 = 0  # the text before it is in `pieces`
     digits: i64 = 0
     letters: i64 = 0

@@ -66,7 +66,7 @@ class ValueType:
         return value
 
     def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
-        """The commands that rebuild the value, made one by one: it may fill most of the memory."""
+        """The commands that rebuild the value, generated lazily because the value may be huge."""
         raise NotImplementedError
 
     def pairs(self, value: Value) -> list[bytes]:
@@ -81,7 +81,7 @@ class ValueType:
 def in_batches(
     name: bytes, key: bytes, parts: Iterable[list[bytes]], words_per_item: int
 ) -> Iterator[list[bytes]]:
-    """A variadic command with the words of all parts, repeated so that no single one blocks a server for long."""
+    """Spread the words of all parts over several variadic commands, so that none blocks a server for long."""
     argv = [name, key]
     for part in parts:
         for word in part:

@@ -120,7 +120,7 @@ class Writer:
     def packed_key(
         self, key: bytes, kind: i64, content: bytes, expire_at_ms: i64, idle_seconds: i64, frequency: i64
     ) -> None:
-        """As `key`, for a string or a packed value (by its KIND_) that is at hand as its bytes."""
+        """As `key`, for a string or a packed value (by its KIND_) given as its stored bytes."""
         output = self.output
         self._attributes(expire_at_ms, idle_seconds, frequency)
         output.byte(packed_type(kind, content, output.version))
@@ -137,7 +137,7 @@ class Writer:
         idle_seconds: i64,
         frequency: i64,
     ) -> None:
-        """As `key`, for a value as another file has it, or for the beginning of one: `raw` adds the rest."""
+        """As `key`, for a value that is already RDB-encoded. If it is only the beginning, `raw` adds the rest."""
         output = self.output
         self._attributes(expire_at_ms, idle_seconds, frequency)
         output.byte(value_type & 0xFF)

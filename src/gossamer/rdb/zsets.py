@@ -124,7 +124,7 @@ def packed_zset_type(packed: bytes, version: i64) -> i64:
 
 
 def write_zset_listpack(output: Output, packed: bytes) -> None:
-    """A sorted set that is one listpack, in the form that the version knows."""
+    """Write a listpack sorted set in a form that the output's RDB version supports."""
     type_byte = packed_zset_type(packed, output.version)
     if type_byte == TYPE_ZSET_LISTPACK:
         output.string(packed)
@@ -140,7 +140,7 @@ def write_zset_listpack(output: Output, packed: bytes) -> None:
 
 
 def write_zset(output: Output, value: ZSet) -> None:
-    """The value, without its type byte; highest score first, as Redis has it."""
+    """Write the value, without its type byte; highest score first, as Redis does."""
     if value.table is None and not value.compact:
         write_zset_listpack(output, value.pairs)
         return
