@@ -134,7 +134,7 @@ distclean: clean ## remove .venv too
 	rm -rf $(VENV)
 
 ##@ Simulators
-.PHONY: crash replication quorums sentinels clusters scale
+.PHONY: crash replication quorum-simulator sentinels clusters scale
 
 crash: setup $(STAMPS)/test-tools ## load every state that a power failure can leave, fail every file operation; STATES=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
@@ -143,7 +143,7 @@ replication: setup $(STAMPS)/test-tools ## simulate replication under faults, an
 	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m sim.replication.campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --broken)
 
-quorums: setup $(STAMPS)/test-tools ## simulate durability quorum under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
+quorum-simulator: setup $(STAMPS)/test-tools ## simulate durability quorum under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
 	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.quorum.campaign --seeds $(if $(filter file,$(origin SEEDS)),20000,$(SEEDS)) $(ARGS)
 
 sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels under faults, and catch their mutants; SEEDS=... ARGS="--seed 17"

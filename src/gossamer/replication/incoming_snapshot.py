@@ -339,9 +339,9 @@ class IncomingSnapshot(LinkBackend):
 
     def replace(self) -> None:
         """Discard the old data set."""
-        self.link.drop_history()
         self.persistence.replacing = True
-        self.persistence.suspend_appending()
+        self.persistence.suspend_appending()  # first, so that the old AOF ends with the old history
+        self.link.drop_history()
         self.engine.server_flags.set(SERVER_LOADING, True)
         self.replaced = True
         self.log.notice("MASTER <-> REPLICA sync: Flushing old data")
@@ -402,8 +402,8 @@ class IncomingSnapshot(LinkBackend):
         new_keyspace = self.new_keyspace
         engine.functions.load_all(loading.target.functions)  # may fail, so the old data set must still exist
         if new_keyspace is not None:
-            self.link.drop_history()
             self.persistence.suspend_appending()
+            self.link.drop_history()
             self.persistence.empty_databases()
             engine.keyspace.exchange(new_keyspace)
             loading.install_modules(engine.keyspace)

@@ -263,6 +263,22 @@ def test_a_primary_with_other_data_is_not_overwritten_by_a_group(servers):
     assert values(a) == [1]
 
 
+def test_a_member_that_missed_the_end_of_its_group_does_not_replace_later_writes(servers):
+    a, b, c = servers.group()
+    push(a, 1)
+    c.crash()
+    a.value("CONFIG", "SET", "durability", "async")
+    push(a, 2)
+    wait_until(lambda: values(b) == [1, 2], 60, "the replica")
+    a.crash()
+    b.value("REPLICAOF", "127.0.0.1", c.port)
+    promote(b)
+    restart(c, b)
+    b.wait_for_info(quorum_state="conflict")
+    b.value("CONFIG", "SET", "durability", "async")
+    assert values(b) == [1, 2]
+
+
 def test_a_transaction_cannot_write_and_change_the_role(servers):
     a, b, _ = servers.group()
     with a.client() as client:

@@ -143,7 +143,7 @@ class Quorum:
         self.promised_until_us: i64 = 0
         # As a candidate
         self.is_asking: bool = False
-        self.was_promoted: bool = False  # it was a replica, so its data set is only a copy
+        self.was_promoted: bool = False  # it became a primary by a failover, not by a restart
         self.grace_ticks: i64 = 0
         self.source: Member | None = None  # from which it fetches
         self.source_ticks: i64 = 0
@@ -461,9 +461,12 @@ class Quorum:
             self.lead(Membership(self.backend.new_id(), self.vote.term, members, no_position()))
 
     def may_adopt(self, grouped: list[Report]) -> bool:
-        """Whether the group's log may replace this data set: it must not be the only copy of something else."""
+        """Whether the group's log may replace this data set: it must not be the only copy of something else.
+
+        A promoted replica is no exception: it may have left this group when it was switched off, and gone on since.
+        """
         is_named: bool = any([each.names_primary for each in grouped])
-        return self.was_promoted or is_named or self.source is not None or not self.backend.has_keys()
+        return is_named or self.source is not None or not self.backend.has_keys()
 
     def has_conflict(self) -> bool:
         grouped = [peer.report for peer in self.peers.values() if peer.report.position.group]
