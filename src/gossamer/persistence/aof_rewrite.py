@@ -167,9 +167,7 @@ class Rewrites:
             self.begin_increment(listed, "on server start")
             self.listed_bytes = loaded_bytes
         else:
-            disk.sync_directory(
-                self.directory
-            )  # a process that was killed may have left the manifest unsynced
+            disk.sync_directory(self.directory)  # a killed process may have left the manifest unsynced
             name = listed.increments[-1].name
             file = disk.append(self.path(name))
             size = file.size_bytes()
