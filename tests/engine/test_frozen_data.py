@@ -67,7 +67,7 @@ def test_a_write_in_the_transaction_that_pauses_replaces_an_expired_key(client):
 def test_a_paused_replica_applies_its_primarys_write_to_an_expired_key(client):
     FREEZES["replica"](client)
     FREEZES["pause"](client)
-    client.client.brings_own_data = True
+    client.client.is_replay_source = True
     client.engine.state.hides_expired = False
     assert client.answer("INCR", "k") == 2
 

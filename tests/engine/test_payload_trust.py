@@ -38,7 +38,7 @@ def test_the_setting_and_the_user_decide(mode: int, words: list[str], own_data: 
     client.engine.limits.sanitize_dump_payload = mode
     client.call("ACL", "SETUSER", "bob", "on", "nopass", "+@all", "~*", *words)
     client.call("AUTH", "bob", "x")
-    client.client.brings_own_data = own_data
+    client.client.is_replay_source = own_data
     assert restored(client) == taken
 
 

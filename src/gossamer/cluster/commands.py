@@ -229,7 +229,7 @@ def set_config_epoch(client: Caller, argv: list[bytes]) -> None:
 def failover(client: Caller, argv: list[bytes]) -> None:
     """FAILOVER [FORCE | TAKEOVER]"""
     core = core_of(client)
-    if len(argv) == 5 and argv[3].lower() == b"replicaid" and client.brings_own_data:
+    if len(argv) == 5 and argv[3].lower() == b"replicaid" and client.is_replay_source:
         # A Valkey primary that shuts down names its successor in the replication stream.
         if argv[4] == core.state.myself.node_id and core.state.myself.primary is not None:
             manual_failover.begin(core, True)

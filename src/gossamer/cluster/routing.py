@@ -134,7 +134,7 @@ class Router(ClusterRouting):
     def record_cost(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
     ) -> None:
-        if client.brings_own_data:
+        if client.is_replay_source:
             return
         is_exec: bool = command.name == b"exec"
         slot: i64 = self.request_slot

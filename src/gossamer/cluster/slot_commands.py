@@ -212,7 +212,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     """
     core = core_of(client)
     state = core.state
-    obeys: bool = client.brings_own_data  # the command comes from this replica's primary
+    obeys: bool = client.is_replay_source  # the command comes from this replica's primary
     if state.myself.is_replica() and not obeys:
         raise CommandError(b"ERR Please use SETSLOT only with masters.")
     slot: i64 = slot_argument(argv[2])

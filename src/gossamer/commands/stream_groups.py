@@ -52,7 +52,7 @@ _HELP: Final = (
     b"DESTROY <key> <groupname>",
     b"    Remove the group with its consumers.",
     b"SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-    b"    Say beyond which id the group reads on.",
+    b"    Set the ID after which the group continues to read.",
     b"HELP",
     b"    This text.",
 )

@@ -179,7 +179,7 @@ class Client(Session):
         self.transport: ClientTransport = ClientTransport()
         self.flags: i64 = 0
         self.authenticated: bool = True
-        self.brings_own_data: bool = False  # replays a file, or is the link to the primary
+        self.is_replay_source: bool = False  # replays a file, or is the link to the primary
         self.user: User = user
         self.name: bytes = b""
         self.library_name: bytes = b""
@@ -299,11 +299,11 @@ class Client(Session):
         mode: i64 = self.limits.sanitize_dump_payload
         if mode != SANITIZE_CLIENTS:
             return mode == SANITIZE_ALWAYS
-        return not self.brings_own_data and self.user.sanitize != SKIP_SANITIZE
+        return not self.is_replay_source and self.user.sanitize != SKIP_SANITIZE
 
     def longest_string_bytes(self) -> i64:
         limit: i64 = self.limits.proto_max_bulk_len_bytes
-        if self.brings_own_data and limit < REPLAYED_BULK_BYTES:
+        if self.is_replay_source and limit < REPLAYED_BULK_BYTES:
             return REPLAYED_BULK_BYTES
         return limit
 

@@ -137,7 +137,7 @@ class Cron:
                     self.log.warning(closing_text(client, "closed for overcoming of output buffer limits."))
                     client.transport.close()
                     continue
-            if client.is_subscribed() or client.is_replica or client.brings_own_data:
+            if client.is_subscribed() or client.is_replica or client.is_replay_source:
                 continue
             if self.timeout_s and client.blocked_command is None:
                 if now_us - client.last_interaction_us > self.timeout_s * 1_000_000:

@@ -385,7 +385,7 @@ class Engine:
     def execute_muted(self, client: Client, argv: list[bytes]) -> None:
         """Run a request and discard its reply, for CLIENT REPLY OFF or SKIP and for replicas."""
         mark: i64 = len(client.reply.out)
-        if client.brings_own_data and self.backends.cluster is not None:
+        if client.is_replay_source and self.backends.cluster is not None:
             self.backends.cluster.run_imported(client, argv)
             return
         if client.is_replica:
@@ -440,7 +440,7 @@ class Engine:
         """
         if (
             self.server_flags.bits != SERVER_MAXMEMORY
-            or client.brings_own_data
+            or client.is_replay_source
             or client.is_replica
             or client.monitor
         ):
@@ -496,7 +496,7 @@ class Engine:
         if (
             self.state.importing
             and not self.server_flags.bits & (SERVER_LOADING | SERVER_BUSY)
-            and not client.brings_own_data
+            and not client.is_replay_source
         ):
             self.state.hides_expired = not client.is_import_source
 

@@ -91,7 +91,7 @@ class KeyspaceEvents(KeyspaceListener):
         clients."""
         running = self.loop_state.running
         if running is not None:
-            self.own_expiring.record_written(key, db_index, not running.brings_own_data)
+            self.own_expiring.record_written(key, db_index, not running.is_replay_source)
 
     def on_removed_by_server(self, key: bytes, db_index: i64, evicted: bool) -> None:
         if self.effects.feeds:

@@ -68,7 +68,7 @@ class IncomingStream:
         """Prepare for a link that will deliver the stream from this server's offset."""
         engine = self.engine
         client = engine.new_client()
-        client.brings_own_data = True
+        client.is_replay_source = True
         client.authenticated = True
         client.act_as(engine.acl.default, True)
         client.set_flag(CLIENT_ACL_RESTRICTED, False)

@@ -287,7 +287,7 @@ def scalar(kind: i64, line: bytes) -> object:
         return None
     if kind == 35:  # #
         if line != b"t" and line != b"f":
-            raise ProtocolError(b"a truth that is neither t nor f")
+            raise ProtocolError(b"a boolean that is neither t nor f")
         return line == b"t"
     if kind == 44:  # ,
         return double_of(line)

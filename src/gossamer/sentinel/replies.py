@@ -161,7 +161,7 @@ HELP: Final = (
     b"INFO-CACHE <master-name>",
     b"    The last INFO of the primary and of its replicas.",
     b"IS-MASTER-DOWN-BY-ADDR <ip> <port> <current-epoch> <runid>",
-    b"    Whether this Sentinel holds the primary for down; a run id asks for its vote.",
+    b"    Whether this Sentinel considers the primary down; a run ID requests its vote.",
     b"MASTER <master-name>",
     b"    Everything about one watched primary.",
     b"MASTERS",

@@ -77,7 +77,7 @@ class Connection(ExportLink):
         self.target, self.target_life = target, target.life
         self.closed = False
         self.sends = False
-        self.brings_own_data = False
+        self.is_replay_source = False
         self.due_ms = 0
         self.later(self.target, self.establish)
 

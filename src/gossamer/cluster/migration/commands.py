@@ -180,7 +180,7 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
     """SYNCSLOTS ESTABLISH | FINISH | ACK | SNAPSHOT-EOF | PAUSED | FAILOVER-GRANTED"""
     jobs = router_of(client).slot_jobs
     word = argv[2].lower()
-    if word == b"discard" and len(argv) > FIRST_WORD + 1 and not client.brings_own_data:
+    if word == b"discard" and len(argv) > FIRST_WORD + 1 and not client.is_replay_source:
         discard(client, argv)
         return
     client.propagate_nothing()  # replicas are notified separately
@@ -188,11 +188,11 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
         word = b"capa handover"
     if word == b"establish":
         establish(client, argv)
-    elif word == b"capa" and not client.brings_own_data:  # sent by a tool
+    elif word == b"capa" and not client.is_replay_source:  # sent by a tool
         client.reply.bulk_array([b"handover"])
     elif word == b"conf" and client.state.is_replaying():
         read_task(client, argv)
-    elif word == b"keys-from" and len(argv) == FIRST_WORD + 1 and not client.brings_own_data:
+    elif word == b"keys-from" and len(argv) == FIRST_WORD + 1 and not client.is_replay_source:
         router_of(client).key_sources.register(argv[FIRST_WORD], client)
         client.reply.ok()
     elif word == b"finish":
@@ -228,7 +228,7 @@ def discard(client: Caller, argv: list[bytes]) -> None:
 
 def establish(client: Caller, argv: list[bytes]) -> None:
     """ESTABLISH SOURCE id NAME name SLOTSRANGE first last [first last ...]"""
-    from_primary: bool = client.brings_own_data  # this is a replica, and its primary is announcing an import
+    from_primary: bool = client.is_replay_source  # this is a replica, and its primary is announcing an import
     if not from_primary:
         check_ready(client)
         if client.engine.loop_state.depth > 0:
@@ -288,7 +288,7 @@ def request_for(jobs: SlotJobs, job: MigrationJob) -> MigrationJob | None:
 
 def finish(client: Caller, argv: list[bytes]) -> None:
     """FINISH STATE state NAME name [MESSAGE message]: from a primary to its replicas."""
-    if not client.brings_own_data:
+    if not client.is_replay_source:
         raise CommandError(b"ERR CLUSTER SYNCSLOTS FINISH should only be used by slot migration clients")
     jobs = router_of(client).slot_jobs
     words = {argv[index].lower(): argv[index + 1] for index in range(FIRST_WORD, len(argv) - 1, 2)}

@@ -231,12 +231,12 @@ class SlotJobs:
     def establish(self, client: Client, job: MigrationJob) -> None:
         """Start an import: a source has sent ESTABLISH, or this replica's primary has forwarded it."""
         self.add(job)
-        if client.brings_own_data:
+        if client.is_replay_source:
             job.state = ON_PRIMARY
         else:
             job.client = client
             job.target = self.core.state.myself.node_id
-            client.brings_own_data = True
+            client.is_replay_source = True
             client.set_reply_mode(REPLY_OFF)
             self.core.backend.delete_keys(sorted(job.slots))  # leftovers of an earlier migration
             self.notify_replicas(job.establish_words())

@@ -256,7 +256,7 @@ HELP: Final = (
     b"DRYRUN <username> <command> [<arg> ...]",
     b"    Whether the user may run a command, which is not run.",
     b"GENPASS [<bits>]",
-    b"    A password that nobody can guess, of 256 bits unless told.",
+    b"    Generate a random password (256 bits by default).",
     b"GETUSER <username>",
     b"    The rules of a user.",
     b"LIST",

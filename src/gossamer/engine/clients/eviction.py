@@ -91,7 +91,7 @@ class ClientMemory:
             self.update(client)
 
     def is_evictable(self, client: Client) -> bool:
-        return self.limit_bytes > 0 and not (client.no_evict or client.is_replica or client.brings_own_data)
+        return self.limit_bytes > 0 and not (client.no_evict or client.is_replica or client.is_replay_source)
 
     def account(self, client: Client, size: i64) -> None:
         self.total_bytes += size - client.accounted_bytes

@@ -19,7 +19,7 @@ def client_type(client: Client) -> bytes:
     """`normal`, `master`, `slave` or `pubsub`, as the filters of CLIENT LIST and KILL name it."""
     if client.is_replica:
         return b"slave"
-    if client.brings_own_data:
+    if client.is_replay_source:
         return b"master"
     return b"pubsub" if client.is_subscribed() else b"normal"
 
@@ -30,7 +30,7 @@ def client_flags(client: Client) -> bytes:
         flags += b"O"
     if client.is_replica:
         flags += b"S"
-    if client.brings_own_data:
+    if client.is_replay_source:
         flags += b"M"
     if client.is_subscribed():
         flags += b"P"

@@ -127,7 +127,7 @@ class Admission:
         """None if the command may run now; otherwise QUEUED, PAUSED, IGNORED or the error for the client."""
         if client.flags & CLIENT_CLOSING:
             return IGNORED
-        if not client.brings_own_data:
+        if not client.is_replay_source:
             flags: i64 = request_flags(self.functions, client, command, argv)
             refusal = self.refusal_of_client(client, command, argv, flags)
             if refusal is None and self.reply_hold.is_on:

@@ -168,7 +168,7 @@ MEMORY_HELP: Final = (
     b"    Where memory goes, in figures.",
     b"USAGE <key> [SAMPLES <count>]",
     b"    The bytes that a key and its value take. Of a large value so many elements are",
-    b"    looked at (5 unless told, 0 for all).",
+    b"    looked at (5 by default, 0 for all).",
     b"HELP",
     b"    This text.",
 )

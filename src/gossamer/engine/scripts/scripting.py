@@ -367,7 +367,7 @@ class Scripts:
     def begin(self, caller: Client, argv: list[bytes], name: bytes, flags: i64, is_function: bool) -> None:
         """Prepare to run a script; raises CommandError if it may not run now."""
         running = ScriptRun(caller, argv, name, flags, self.loop_state.now_us, is_function)
-        if not caller.brings_own_data:  # a script from the primary must run, whatever this server's state
+        if not caller.is_replay_source:  # a script from the primary must run, whatever this server's state
             self.check_server_state(running)
         client = self.client
         client.caller = caller
@@ -477,7 +477,7 @@ class Scripts:
             return compat.signed(NOT_ALLOWED) if compat.pluggable_script_engines else NOT_ALLOWED
         if running.flags & NO_WRITES and (flags & WRITE or command.name in REPLICATED_READS):
             return READ_ONLY
-        if command.needs_replica_support and not running.caller.brings_own_data:
+        if command.needs_replica_support and not running.caller.is_replay_source:
             unsupported = self.backends.replication.refusal(command, argv)
             if unsupported is not None:
                 return b"-" + unsupported + b"\r\n"
@@ -488,14 +488,14 @@ class Scripts:
         ):
             if self.backends.cluster is None:
                 return b""  # neither the server's state nor the user's rights forbid it
-        if not running.caller.brings_own_data:
+        if not running.caller.is_replay_source:
             refusal = self.refusal_by_state(running, flags)
             if refusal is None and running.out_of_memory and flags & DENYOOM and not running.wrote:
                 refusal = OUT_OF_MEMORY
             if refusal is not None:
                 return b"-" + refusal + b"\r\n"
         denied = refusal_in_script(self.acl, running.caller, command, argv, self.client.db.index, True)
-        if denied is None and self.backends.cluster is not None and not running.caller.brings_own_data:
+        if denied is None and self.backends.cluster is not None and not running.caller.is_replay_source:
             denied = self.backends.cluster.refusal(self.client, command, argv)
         if denied is not None:
             return b"-" + denied + b"\r\n"

@@ -137,7 +137,7 @@ def damage_lines(findings: RdbFindings) -> list[str]:
         )
     elif damage.at_checksum:
         lines.append(
-            "every key can be read, but some byte of the file has changed, and which one nobody can tell"
+            "every key can be read, but some byte of the file has changed, and the checksum cannot show which"
         )
     return lines
 
