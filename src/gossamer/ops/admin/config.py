@@ -151,11 +151,11 @@ def run_set(session: ClusterSession, target: Target, wanted: Settings) -> int:
             steps = [(server, rest) for server in changed if rest]
             if switch is not None:
                 switches = [(server, {"durability": wanted["durability"]}) for server in switch.servers]
-                steps = steps + switches if switch.is_on else switches + steps  # it needs the AOF
+                steps = steps + switches if switch.is_on else switches + steps  # a quorum needs the AOF
             change_all(session, steps, before)
         elif session.options.dry_run:
             return 0
-        # Even without a change: an earlier run may have been killed here.
+        # Rewrite the files even if nothing changed: an earlier run may have been killed at this point.
         unsaved = sum(write_file(session, server, wanted) for server in opened.servers if plan[str(server)])
         if switch is not None:
             switch.wait()
@@ -231,7 +231,7 @@ def change_all(
 
 
 def set_together(server: InspectedServer, settings: Settings) -> None:
-    """One CONFIG SET: a certificate and its key are valid only together."""
+    """Apply all settings in one CONFIG SET, because a certificate and its key are valid only together."""
     try:
         server.call("CONFIG", "SET", *(word for pair in settings.items() for word in pair))
     except Refused as error:
@@ -266,7 +266,7 @@ def write_file(session: ClusterSession, server: InspectedServer, wanted: Setting
 
 
 def wait_for_append_only_file(session: ClusterSession, server: InspectedServer) -> None:
-    """Wait until the file holds all keys. Raises Stop if it is not written: the server would start empty."""
+    """Wait until the AOF holds all keys. Raises Stop if it is not written, because the server would restart empty."""
     fields = server.info("persistence")
 
     def is_written() -> bool:

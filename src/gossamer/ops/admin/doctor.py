@@ -143,7 +143,7 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
 
 
 def open_slots_of(connection: Connection) -> list[int]:
-    """A node reports only its own open slots, so each one is asked."""
+    """The migrating and importing slots of one node. A node reports only its own."""
     try:
         nodes = parse_nodes(text_of(connection.call("CLUSTER", "NODES")), connection.address)
     except Refused as error:
@@ -223,7 +223,7 @@ def host_of(node: NodeSample) -> str:
 
 
 def has_replicas(node: NodeSample) -> bool:
-    """Readers of the replication stream, such as `backup follow`, have no port and do not count."""
+    """Whether a node has replicas. Stream readers such as `backup follow` announce no port and do not count."""
     readers = sum(name.startswith("slave") and ",port=0," in value for name, value in node.fields.items())
     return node.number("connected_slaves") > readers
 

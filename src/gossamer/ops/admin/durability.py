@@ -1,7 +1,7 @@
 """`config set durability`: which servers are switched, in which order, and when a switch is refused.
 
-A primary is switched before its replicas. When switching to `quorum`, it serves as before until two of them have
-the directive. When switching to `async`, it would lose its majority if they went first.
+A primary is switched before its replicas. When switching to `quorum`, it serves as before until two replicas have
+the directive. When switching to `async`, it would lose its majority if the replicas were switched first.
 """
 
 from __future__ import annotations
@@ -14,7 +14,11 @@ from gossamer.ops.common.quorum import MEMBERS_MIN
 
 
 class DurabilitySwitch:
-    """Raises Stop, before anything has changed, if a shard could not serve afterwards or might lose writes."""
+    """The plan for changing `durability` on the servers of a system.
+
+    The constructor raises Stop, before anything has changed, if a shard could not serve afterwards or might lose
+    writes.
+    """
 
     def __init__(self, session: ClusterSession, opened: OpenSystem, wanted: dict[str, str]) -> None:
         self.session = session
@@ -69,7 +73,7 @@ class DurabilitySwitch:
                 )
 
     def wait(self) -> None:
-        """Wait until the guarantees hold."""
+        """Wait until each primary serves with all its expected members."""
         for primary, count in self.groups:
             wait_for_members(self.session, primary, count)
             self.session.print_line(f">>> {primary}: {describe_quorum(primary)}")

@@ -2,7 +2,7 @@
 
 Owns the choice of the new primary and the order of the steps, for each topology. The servers do the failover
 themselves (FAILOVER, CLUSTER FAILOVER, SENTINEL FAILOVER). The tool then makes the other replicas follow the
-new primary, and each server write its new role to its configuration file. If Sentinels watch the system, they
+new primary, and has each server write its new role to its configuration file. If Sentinels watch the system, they
 must do the failover: they would undo one that they did not start.
 
 `to` names the server that will be the primary. With `steps_down`, the server at the target will not be a
@@ -135,7 +135,7 @@ def is_in_sync(replica: InspectedServer | Member) -> bool:
 
 
 def intact(replica: Replica) -> Replica:
-    """Raises Stop for a replica that failed to apply a write: promoting it would lose that write."""
+    """Return the replica, or raise Stop if it failed to apply a write: promoting it would lose that write."""
     if reason := divergence_in(replica.info("replication")):
         raise Stop(
             f"[ERR] {replica} has diverged from its primary and needs a full resynchronization: {reason}"
@@ -146,7 +146,9 @@ def intact(replica: Replica) -> Replica:
 def check_rejections(
     session: ClusterSession, successor: InspectedServer | Member, request: FailoverRequest
 ) -> None:
-    """A primary that steps down is about to stop, and the same replica would then be promoted with missing
+    """Raise Stop if the successor has rejected writes of its primary; with --force or --step-down, only warn.
+
+    A primary that steps down is about to stop, and the same replica would then be promoted anyway, with missing
     writes.
     """
     if reason := rejected_writes(successor):
@@ -172,7 +174,7 @@ def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
 
 
 def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Replica]:
-    """Under `durability quorum`, only the members."""
+    """The replicas that may be promoted: under `durability quorum`, only the members."""
     if not any(quorum_of(primary).group for primary in primaries):
         return replicas
     return [replica for replica in replicas if quorum_of(replica).is_member]
@@ -181,7 +183,7 @@ def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Repl
 def chosen(
     session: ClusterSession, opened: OpenSystem, shard: Shard, request: FailoverRequest
 ) -> InspectedServer:
-    """The named replica; else, of those that may become a primary, the one with most of the stream."""
+    """The named replica; else the most up-to-date of those that may become a primary."""
     if request.to is not None:
         found = opened.find(request.to)
         if found is None:
@@ -233,7 +235,7 @@ def direct_failover(
             f"[ERR] {successor} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."
         )
     if quorum_of(successor).group:
-        for other in others:  # it needs their votes
+        for other in others:  # the successor needs their votes
             other.call("REPLICAOF", place.host, place.port)
         wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - begun_s:.1f} s.")
@@ -454,7 +456,7 @@ def by_sentinels(session: ClusterSession, target: Target, request: FailoverReque
 
 
 def confirm_serving(session: ClusterSession, target: Target, place: Address) -> None:
-    """`wait_until_serving` on a new connection, again if that is lost: a Sentinel may close all of them."""
+    """Run `wait_until_serving` on a new connection. Retries if that is lost: a Sentinel may close all connections."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
             with session.connect(place, target.access) as connection:
@@ -531,7 +533,7 @@ def switch(session: ClusterSession, target: Target, sentinel: Connection, before
                         f"[ERR] {before} is still the primary: the log of {sentinel.address} says why."
                     )
                 after = primary_by(sentinel, name)
-                # Else it would accept the paused writes.
+                # Otherwise the old primary would accept the paused writes.
                 send_with_retry(session, target, before, "REPLICAOF", after.host, after.port)
                 return after
         time.sleep(RETRY_S)
@@ -563,7 +565,7 @@ def writes_held(session: ClusterSession, target: Target, place: Address) -> Iter
 
 
 def send_with_retry(session: ClusterSession, target: Target, place: Address, *words: str | int) -> None:
-    """Send a command on a new connection, again if that is lost: a Sentinel may close all of them at any moment."""
+    """Send a command on a new connection. Retries if that is lost: a Sentinel may close all connections at any time."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
             with session.connect(place, target.access) as connection:

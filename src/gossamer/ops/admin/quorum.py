@@ -148,7 +148,11 @@ def run_force(session: ClusterSession, target: Target) -> int:
 
 
 def choose_survivor(group: QuorumGroup) -> Participant:
-    """A primary keeps its role, which Sentinels would restore. It fetches a longer log from its replicas."""
+    """The server that founds the new group.
+
+    A current primary is preferred, because Sentinels would restore its role. If a replica has a longer log, the
+    primary fetches it.
+    """
     best = group.best()
     primaries = [
         e for e in group.participants if e.status.is_unavailable and e.status.group == best.status.group
@@ -197,7 +201,7 @@ def force_group(session: ClusterSession, group: QuorumGroup, is_cluster: bool) -
 
 
 def send_force(session: ClusterSession, survivor: InspectedServer) -> str:
-    """Repeated only after a refusal, which means that it did not run."""
+    """Send REPLCONF QUORUM FORCE. It is repeated only after an error reply, which means that it did not run."""
     replies: list[str] = []
 
     def is_accepted() -> bool:

@@ -45,7 +45,7 @@ class QuorumGroup:
         return [each for each in self.participants if each.status.member_id in ids]
 
     def missing(self) -> list[QuorumMember]:
-        """The members that do not answer, or have lost their identity."""
+        """The members that do not answer, or have lost their member ID."""
         ids = [each.status.member_id for each in self.participants]
         return [member for member in self.best().status.members if member.member_id not in ids]
 
@@ -79,7 +79,7 @@ def groups_in(session: ClusterSession, target: Target, opened: OpenSystem) -> li
 
 
 def add_unlisted(session: ClusterSession, target: Target, opened: OpenSystem, group: QuorumGroup) -> None:
-    """Without their primary, the replicas know each other only from the membership."""
+    """Add servers that discovery missed: without their primary, replicas know each other only from the member list."""
     name = group.best().status.group
     tried = [node.address for node, _ in opened.absent]
     seeds = () if opened.system.sentinels else target.seeds

@@ -28,7 +28,10 @@ class StaleLogin:
 def stale_logins(
     system: System, settings: Mapping[str, Mapping[str, str]], access: Access, connect: Connect
 ) -> Iterator[StaleLogin]:
-    """`settings`: CONFIG GET by address. A login that differs from `requirepass` is tried: ACLs may accept it."""
+    """Yield the servers whose `masterauth` is refused. `settings` is the CONFIG GET reply of each address.
+
+    A login that differs from `requirepass` is tried before it is reported, because an ACL user may accept it.
+    """
     for shard in system.shards:
         primary = shard.primary.address
         pairs = [(replica.address, primary) for replica in shard.replicas]

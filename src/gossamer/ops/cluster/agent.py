@@ -56,8 +56,8 @@ THREADS: Final = 32  # most of them wait on addresses that no longer have a node
 REASONS_SHOWN: Final = 3
 NAME: Final = "gossamer-join"
 T = TypeVar("T")
-TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, they use addresses that we cannot check
-STABLE_S: Final = 90.0  # longer than a pod takes from stepping down to its end
+TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, assume NAT: their addresses cannot be checked
+STABLE_S: Final = 90.0  # longer than a pod takes to step down and terminate
 STALE_ADDRESS_S: Final = 1.0
 WARN_AFTER_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
 
@@ -73,7 +73,7 @@ class Joining:
 
 
 class Agent:
-    """Holds everything that is remembered between rounds."""
+    """Runs the rounds, and holds the state that is kept between them."""
 
     def __init__(self, session: ClusterSession, joining: Joining) -> None:
         self.session = session
@@ -97,7 +97,7 @@ class Agent:
         try:
             self.listed = self.joining.lookup.addresses()
             self.silence = ""
-        except NoAnswer as error:  # keep the last answer: the nodes are not gone because DNS is
+        except NoAnswer as error:  # keep the last answer: a DNS outage does not mean that nodes are gone
             self.silence = f"; DNS does not answer: {error}"
         gossiped = {
             node.address
@@ -182,11 +182,11 @@ class Agent:
         silent = self.lasting("silent", [place for place in self.listed if place not in self.members])
         self.state.silent = [place for place, for_s in silent.items() if for_s < grace_s]
         self.state.absent_s = self.lasting("absent", absent_nodes(self.state.members))
-        for node_id in self.state.absent_s:  # the nodes have known it for longer than a new agent
+        for node_id in self.state.absent_s:  # the nodes may have noticed the absence before the agent started
             last_received_ms = max(
                 n.last_received_ms for m in self.state.members for n in m.known if n.node_id == node_id
             )
-            if last_received_ms:  # a node that restarts counts from its start, so the agent may know better
+            if last_received_ms:  # a restarted node counts from its own start, so keep the longer time
                 self.state.absent_s[node_id] = max(
                     self.state.absent_s[node_id], time.time() - last_received_ms / 1000
                 )
@@ -219,6 +219,7 @@ class Agent:
         return not others
 
     def let_others(self) -> None:
+        """Give up the right to make changes."""
         for member in self.state.members:
             with suppress(Unreachable, Refused):  # a lost connection has lost its name too
                 member.call("CLIENT", "SETNAME", NAME)
@@ -267,7 +268,9 @@ class Agent:
                 member.cluster("SET-CONFIG-EPOCH", epoch)
 
     def reasons(self) -> str:
-        """Why nodes from DNS are missing. Else a wrong password would look like a pod that is not ready."""
+        """Why nodes listed in DNS do not answer, so that a wrong password is not mistaken for a pod that is not
+        ready.
+        """
         missing = sorted(
             place for place in self.listed if place not in self.members and place in self.problems
         )

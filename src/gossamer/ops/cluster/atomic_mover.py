@@ -20,7 +20,11 @@ HANDOVER: Final = "slot handover"
 
 
 def uses_atomic(session: ClusterSession, view: ClusterView, source: Member, target: Member) -> bool:
-    """By default only if every node of both shards fences its slots. Others resume writes after a timeout."""
+    """Whether to use atomic slot migration between these nodes.
+
+    By default it is used only if every node of both shards fences its slots: it refuses writes to them until the
+    handover is decided. Other servers resume writes after a timeout.
+    """
     wanted = session.options.atomic
     if wanted is False or (wanted is None and session.options.pipeline):
         return False
@@ -49,7 +53,7 @@ def uses_atomic(session: ClusterSession, view: ClusterView, source: Member, targ
 
 
 def fences_slots(member: Member) -> bool:
-    if "gossamer_version" not in member.info("server"):  # Valkey would not reply to the question
+    if "gossamer_version" not in member.info("server"):  # Valkey would not reply to SYNCSLOTS CAPA
         return False
     reply = member.connection.call_each([["CLUSTER", "SYNCSLOTS", "CAPA"]])[0]
     return isinstance(reply, list) and b"handover" in reply
@@ -87,7 +91,10 @@ def activity(member: Member) -> str:
 
 
 def wait_until_idle(session: ClusterSession, *members: Member) -> None:
-    """The servers end a stalled transfer after repl-timeout. A handover has no timeout, so it gets --timeout here."""
+    """Wait until the nodes have no migration running.
+
+    The servers end a stalled transfer after repl-timeout. A handover has no timeout, so --timeout limits the wait.
+    """
     for member in members:
         reported_s = transferred_s = time.monotonic()
         while doing := activity(member):

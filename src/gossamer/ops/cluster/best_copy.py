@@ -20,7 +20,7 @@ def why_worse_than(node: ServerInfo, others: Iterable[ServerInfo]) -> str:
     """Why the node's data must not replace that of one of the others; empty if it may."""
     for other in others:
         if other is not node:
-            theirs = info_of(other)  # first, so that a node in sync is not behind it
+            theirs = info_of(other)  # read first, so that a node in sync does not appear to be behind
             if reason := would_lose(info_of(node), theirs):
                 return f"{node} would replace the data of {other}, but {reason}"
     return ""

@@ -155,7 +155,10 @@ def report_open_slots(session: ClusterSession, view: ClusterView, findings: Find
 
 
 def report_quorums(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
-    """Not a part of `check`, which other verbs require to pass: `add-node` is how such a shard is repaired."""
+    """Report the quorum of each shard.
+
+    This is separate from `check`, which must pass before `add-node` runs: `add-node` is how a quorum is repaired.
+    """
     statuses = {member.node_id: quorum_of(member) for member in view.members}
     if not any(status.state for status in statuses.values()):
         return

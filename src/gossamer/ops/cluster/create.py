@@ -137,7 +137,7 @@ def is_empty(member: Member) -> bool:
 
 
 def design_of(begun: dict[str, object], view: ClusterView) -> Design | None:
-    """The planned roles from an earlier run's journal, if that run had exactly the same nodes."""
+    """The planned roles from `begun`, the journal of an earlier run, if that run had exactly the same nodes."""
     slots, primary_of = begun.get("slots"), begun.get("primary_of")
     if not isinstance(slots, dict) or not isinstance(primary_of, dict):
         return None
@@ -204,7 +204,9 @@ def zone_of(session: ClusterSession, member: Member) -> str:
 def spread(
     primaries: Sequence[Member], others: Sequence[Member], zones: dict[str, str]
 ) -> list[tuple[Member, Member]]:
-    """Give each primary equally many of the other nodes, on other hosts and in other zones if possible."""
+    """Distribute the other nodes evenly as replicas, if possible on other hosts and in other zones than their
+    primaries. Returns (replica, primary) pairs.
+    """
     places = [(other, primaries[index % len(primaries)]) for index, other in enumerate(others)]
 
     def cost(index: int, replica: Member) -> int:
@@ -266,7 +268,7 @@ def report_design(session: ClusterSession, view: ClusterView, design: Design) ->
     session.document["plan"] = plan
 
 
-# -- the building -------------------------------------------------------------------------------------------
+# -- building the cluster -----------------------------------------------------------------------------------
 
 
 def build(session: ClusterSession, view: ClusterView, design: Design) -> None:

@@ -106,7 +106,10 @@ def run_set_timeout(session: ClusterSession, timeout_ms: int) -> int:
 
 
 def run_backup(session: ClusterSession, directory: Path) -> int:
-    """Save a snapshot of each primary, and the description of the cluster. Fails afterwards if slots are missing."""
+    """Save a snapshot of each primary, and the description of the cluster.
+
+    If some slots have no owner, it saves the rest and then fails.
+    """
     with session.view() as view:
         findings = check(session, view)
         if session.options.dry_run:

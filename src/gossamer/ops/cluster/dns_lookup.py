@@ -25,7 +25,7 @@ class NoAnswer(Exception):
 
 
 class Lookup:
-    """One name, which is looked up again and again."""
+    """A DNS name that is resolved repeatedly."""
 
     def __init__(self, name: str, resolver: str = "") -> None:
         self.place = parse_address(name, DEFAULT_PORT)
@@ -80,7 +80,7 @@ class Lookup:
         assert self.resolver is not None
         try:
             answer = self.resolver.resolve(name, kind, search=True)
-        except dns.resolver.NoNameservers:  # it may refuse the search domains, and know the name itself
+        except dns.resolver.NoNameservers:  # a server may refuse the search domains but know the bare name
             answer = self.resolver.resolve(name, kind, search=False)
         return {record.to_text() for record in answer}
 

@@ -20,7 +20,7 @@ PONGS: Final = "cluster_stats_messages_pong_received"
 
 
 def could_undo_failover(view: ClusterView, primary: Member) -> bool:
-    """Whether it would take a new epoch, and its shard has a replica and a Redis or Valkey node."""
+    """Whether the primary would take a new epoch, and its shard has both a replica and a Redis or Valkey node."""
     replicas = view.replicas_of(primary.node_id)
     if not replicas or 0 < primary.figure("cluster_my_epoch") == primary.figure("cluster_current_epoch"):
         return False
@@ -50,7 +50,9 @@ def require_contact(view: ClusterView, primary: Member) -> None:
 
 
 def require_epoch_known(view: ClusterView, primary: Member) -> None:
-    """Raise Stop unless the other primaries learn its new epoch: only then does every election outrank it."""
+    """Raise Stop unless the other primaries learn this primary's new epoch: only then does a later election get a
+    higher one.
+    """
     epoch = primary.figure("cluster_my_epoch")
     if not wait_for(lambda: is_seen(view, primary, epoch), CONTACT_TIMEOUT_S):
         raise Stop(

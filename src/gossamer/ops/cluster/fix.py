@@ -75,8 +75,11 @@ class Fixer:
         return not self.session.options.dry_run
 
     def count(self, member: Member, slots: Sequence[int]) -> dict[int, int]:
-        """The node's keys in the slots. Redis 8 hides those of a slot that it neither owns nor imports, so such a
-        slot is set to importing, and stays so if it has keys."""
+        """The number of keys that the node has in each slot.
+
+        Redis 8 hides the keys of a slot that it neither owns nor imports. Such a slot is therefore set to importing,
+        and is left in that state if it has keys.
+        """
         product, version, _ = product_of(member)
         others = [other for other in self.view.primaries() if other is not member]
         if (
@@ -96,14 +99,17 @@ class Fixer:
         return found
 
     def check_roles(self) -> None:
-        """Raise Stop after a failover: the counts of a former primary say nothing about its successor."""
+        """Raise Stop after a failover: the key counts of a former primary do not apply to its successor."""
         self.view.reread()
         for member in self.primaries:
             if not member.is_primary and all(member.me.primary != other.node_id for other in self.primaries):
                 raise Stop(f"[ERR] {member} has failed over meanwhile; run the same command again.")
 
     def collect_strays(self) -> bool:
-        """Find keys in closed slots of other nodes, as a failover in a move leaves them. False if some stay."""
+        """Move stray keys to the owners of their slots. Returns False if the user declines.
+
+        A stray key is on a node that neither owns nor imports its slot, as after a failover during a migration.
+        """
         owners = self.view.owners()
         strays: set[int] = set()
         for member in self.view.primaries():
@@ -276,7 +282,7 @@ class Fixer:
                 self.move_keys_to_owner(slot, owner, strays)
 
     def replace_lost(self, node: DiscoveredNode) -> None:
-        """Promote a replica of a dead primary. This is the best way to cover the slots: it has the keys."""
+        """Promote a replica of a dead primary: the best way to cover the slots, because the replica has the keys."""
         best = best_replica(self.view, node.node_id)
         if best is None:
             return

@@ -85,7 +85,7 @@ class Import:
         self.writing = writing
         self.scope = scope
         self.source = reading.link(reading.owners[0])
-        self.ledger = Ledger()
+        self.ledger = Ledger()  # counts what happened to each key
         self.copied = copied  # the digest of each key when it was copied
         self.left_out = ""  # why the other databases were not imported
 
@@ -170,6 +170,7 @@ class Import:
                 raise DataError(f"key {key_text(name[1])} keeps changing; use `gossamer restore --follow`")
 
     def try_remove(self, names: list[Name]) -> bool:
+        """Update the keys in the cluster and delete them from the source. False if a client changed one meanwhile."""
         db_index, keys = self.scope.source_db(names[0][0]), [key for _, key in names]
         self.reading.call(db_index, b"", "WATCH", *keys)
         watching = self.source.open()  # a new connection would have no WATCH
@@ -179,7 +180,7 @@ class Import:
         return isinstance(watching.call("EXEC"), list)
 
     def update(self, names: list[Name], source_db: int) -> None:
-        """Give the cluster what has changed in the source since the copy."""
+        """Copy to the cluster the keys that have changed in the source since they were first copied."""
         writer = KeyWriter(self.writing, Ledger(), True)
         ours = KeyReader(self.reading).read([(source_db, key) for _, key in names])
         absent = set(KeyReader(self.writing).absent(names))

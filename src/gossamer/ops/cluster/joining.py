@@ -88,7 +88,7 @@ def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayou
 
 @dataclass
 class Family:
-    """Nodes that belong together: it is enough if one node knows the other."""
+    """Nodes that know each other, directly or indirectly. It is enough if one of two nodes knows the other."""
 
     members: list[Member]
     ids: set[str]
@@ -208,7 +208,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
         takers = [member for member in ordered if member in empty][:lacking]
     leaving = surplus(primaries, -lacking) if lacking < 0 and wanted.scales_in else []
     if lacking < 0 and not leaving:
-        return None  # more shards than wanted, but the user did not allow to remove any
+        return None  # more shards than wanted, but --scale-in was not given
     count = len(primaries) + len(takers) - len(leaving)
     fair = SLOTS / count
     is_starved = any(p.me.slot_count() < fair / 2 for p in primaries if p not in leaving)
@@ -257,7 +257,10 @@ def gone_for_good(state: State, members: Sequence[Member]) -> set[str]:
 
 
 def best_replica(state: State, replicas: Sequence[Member]) -> Member:
-    """One that may replace all others. Offsets alone mislead: after a restart, they count another history."""
+    """The replica that can replace all others without losing data.
+
+    Offsets alone are misleading: after a restart, they belong to another replication history.
+    """
 
     def copy_of(member: Member) -> Copy:
         history = state.histories.get(member.node_id, Copy(0))
@@ -272,12 +275,12 @@ def best_replica(state: State, replicas: Sequence[Member]) -> Member:
 
 
 def orphaned(state: State, members: Sequence[Member]) -> Step | None:
-    """Replace a primary that lost its volume. A replica that has restarted since holds no election by itself."""
+    """Replace a primary that lost its volume. A replica that has restarted since then starts no election by itself."""
     absent, gone = absent_nodes(members), gone_for_good(state, members)
     owners = {node_id for node_id, node in absent.items() if node.slots}
     has_majority = len(serving(members)) > len(owners)
     if not has_majority and not owners <= gone:
-        return None  # they may return, and vote
+        return None  # the absent primaries may still return and vote
     for node_id in sorted(owners & gone):
         replicas = [member for member in members if member.me.primary == node_id]
         is_one_missing = any(node.primary == node_id and other not in gone for other, node in absent.items())

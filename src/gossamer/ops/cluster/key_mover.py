@@ -28,7 +28,7 @@ from gossamer.resp.reply_reader import ErrorReply
 
 BATCH_S: Final = 0.02  # how long one MIGRATE may block its server at full speed
 BATCH_KEYS_MAX: Final = 1000
-BATCH_KEYS_MIN: Final = 10  # at full speed, however busy the machine is
+BATCH_KEYS_MIN: Final = 10  # the minimum without a latency limit, however busy the machine is
 REST_MAX_S: Final = 0.1
 CONVERTED_AT_ONCE: Final = 50
 CONVERSION_PAUSE_MS: Final = 5000  # ends by itself if the tool is killed
@@ -123,10 +123,12 @@ class KeyMover:
 
     @cached_property
     def forms_differ(self) -> bool:
-        """Whether MIGRATE could send a value that crashes the target; see datatypes/back_lengths.py."""
+        """Whether the servers may differ in how they encode listpack back lengths, so that MIGRATE could crash the
+        target; see datatypes/back_lengths.py.
+        """
         infos = [member.info("server") for member in (self.source, self.target)]
         if any("gossamer_version" in info for info in infos):
-            return False  # it reads both forms, and asks which one to send
+            return False  # Gossamer reads both forms, and asks the target which one to send
         forms = {
             form_of_server({k.encode(): v.encode(errors="replace") for k, v in info.items()})
             for info in infos
@@ -204,7 +206,9 @@ class KeyMover:
             keep(self.session, slot, self.target, key, doubled[key][1])
 
     def return_to_owner(self, slot: int) -> None:
-        """Move stray keys to the target, which owns the slot, and close it. Here the target's copies win."""
+        """Move stray keys to the target, which owns the slot, and close the slot. The target's copies take
+        precedence.
+        """
         stray, owner = self.source, self.target
         owner.cluster("SETSLOT", slot, "STABLE")  # else it redirects requests for missing keys
         stray.cluster("SETSLOT", slot, "IMPORTING", owner.node_id)  # else it refuses requests for the slot
@@ -254,7 +258,10 @@ def migrate_words(
 
 
 def keep(session: ClusterSession, slot: int, member: Member, key: bytes, payload: bytes) -> None:
-    """Write a copy to a file, for RESTORE, before it is replaced. Raises Stop on failure: no key is lost."""
+    """Append a key's DUMP payload to the kept-keys file before the key is replaced.
+
+    Raises Stop if that fails, so that no value is lost.
+    """
     given = session.options.journal
     path = journal_directory("" if given == "none" else given) / KEPT_FILE
     entry = {

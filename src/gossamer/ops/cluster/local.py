@@ -61,7 +61,7 @@ def run_up(session: ClusterSession, directory: Path, shards: int, first_port: in
 
 
 def durability_directives(session: ClusterSession, directory: Path, is_new: bool, server: str) -> list[str]:
-    """A cluster keeps the durability that it was created with. A file in its directory marks `quorum`."""
+    """The server arguments for the durability that the cluster was created with. A marker file records `quorum`."""
     marker, wanted = directory / QUORUM_MARKER, session.options.durability
     if is_new and wanted == "quorum":
         refuse_few_replicas(session.options.replicas)

@@ -150,7 +150,7 @@ def give_functions(session: ClusterSession, member: Member, new: Member) -> None
     if "number_of_libraries" not in member.info("memory"):
         return
     if quorum_of(new).is_unavailable:
-        return  # it gets them with its first slot
+        return  # the functions are copied when it gets its first slot
     session.print_line(">>> Getting functions from cluster")
     session.print_line(f">>> Send FUNCTION LIST to {new} to verify there is no functions in it")
     if not set(libraries_of(new)) <= set(libraries_of(member)):
@@ -291,7 +291,7 @@ def known_node(view: ClusterView, node_id: str) -> DiscoveredNode:
 
 
 def dead_nodes(view: ClusterView) -> list[DiscoveredNode]:
-    """Nodes that do not answer us, and that most members see as failed."""
+    """Nodes that do not answer, and that most members see as failed."""
     dead = []
     for node in view.absent:
         words = [n for member in view.members for n in member.known if n.node_id == node.node_id]

@@ -16,7 +16,7 @@ from gossamer.ops.data.server_info import libraries_of, number_in, subfields
 
 MEMORY_MARGIN: Final = 1.25  # sizes are estimates, and an eviction cannot be undone
 BUFFER_BYTES: Final = 1 << 20
-READS_ALL: Final = 1000
+READS_ALL: Final = 1000  # in place of an RDB version: the server loads every version
 # What a move itself sends, and common commands that cannot remove a key.
 KEEPS_KEYS: Final = frozenset((
     "asking", "auth", "client", "cluster", "dump", "exists", "get", "hello", "hset", "incr", "info", "migrate", "ping",

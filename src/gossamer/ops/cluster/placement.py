@@ -101,6 +101,7 @@ def roles_step(
 
 
 def attach_apart(replicas: Sequence[Member], primaries: Sequence[Member]) -> Attach:
+    """Attach one of the replicas to one of the primaries, on different machines if possible."""
     pairs = [(replica, primary) for replica in replicas for primary in primaries]
     return attach(*min(pairs, key=lambda pair: pair[0].machine == pair[1].machine))
 
@@ -119,7 +120,10 @@ def vacate(members: Sequence[Member], kept: Sequence[Member], shards: Shards) ->
 
 
 def spread_step(shards: Shards) -> Step | None:
-    """Undo what failovers and rescheduling pile up on one machine. Only for nodes that name their machine."""
+    """The next step to spread out nodes that failovers and rescheduling have put on one machine.
+
+    Applies only if all nodes announce their machine.
+    """
     if not all(member.named_machine for primary, replicas in shards for member in [primary, *replicas]):
         return None
     for primary, replicas in shards:

@@ -108,14 +108,14 @@ def journal_directory(given: str) -> Path:
 
 
 class Journal:
-    """What one command line intends to do. Runs with the same `words` share a journal."""
+    """The stored plan of one command line. Runs with the same `words` share a journal."""
 
     def __init__(self, verb: str, words: Sequence[str], directory: str = "") -> None:
         key = hashlib.sha256("\0".join([verb, *words]).encode("utf-8", "surrogateescape")).hexdigest()[:16]
         self.path = None if directory == "none" else journal_directory(directory) / f"{verb}-{key}.json"
 
     def read(self) -> dict[str, object]:
-        """The content that the previous run left; empty if that run was completed."""
+        """The content that the previous run left; empty if that run was completed. `begun` is when it was written."""
         if self.path is None:
             return {}
         try:

@@ -52,7 +52,10 @@ def wait_for_members(session: ClusterSession, primary: ServerInfo, count: int) -
 
 
 def refuse_non_member(successor: ServerInfo, others: Iterable[ServerInfo]) -> None:
-    """`others`: its primary, or the other replicas if that is down."""
+    """Raise Stop if the shard has a quorum group and the successor is not a member.
+
+    `others` is the successor's primary or, if that is down, the other replicas.
+    """
     if not quorum_of(successor).is_member and any(quorum_of(other).group for other in others):
         raise Stop(
             f"[ERR] {successor} is not a member of the shard's quorum, so it may lack acknowledged writes. "
@@ -82,7 +85,7 @@ def wait_for_spare_member(session: ClusterSession, view: ClusterView, member: Me
 
 
 def refuse_needed_member(session: ClusterSession, view: ClusterView, member: Member) -> None:
-    """Raise Stop unless the shard can do without this running node for good."""
+    """Raise Stop unless this running node can be removed from the shard's quorum permanently."""
     primary = primary_of(view, member)
     if primary is None or not primary.me.slots or not quorum_of(member).is_member:
         return
@@ -102,7 +105,7 @@ def wait_for_removal(session: ClusterSession, view: ClusterView, member_id: str)
         )
 
     for primary in view.primaries() if member_id else ():
-        with suppress(Refused):  # it has become a replica, and loads
+        with suppress(Refused):  # it has become a replica and is loading a snapshot
             if primary.me.slots and not wait_for_status(session, primary, is_removed):
                 raise Stop(
                     f"[ERR] {primary} still counts the removed node as a member: {describe_quorum(primary)}."

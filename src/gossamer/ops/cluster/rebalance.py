@@ -158,7 +158,9 @@ def by_slots(shares: list[Share]) -> list[list[Move]]:
 
 
 def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
-    """Heavy slots first, each to the node that lacks most, while this brings both closer to their shares."""
+    """Plan moves by load: the heaviest slots first, each to the node furthest below its share, as long as the move
+    brings both nodes closer to their shares.
+    """
     moves: list[Move] = []
     for giver in sorted(shares, key=lambda share: -share.surplus()):
         for slot in sorted(giver.member.slots(), key=lambda slot: (-loads.get(slot, 0.0), slot)):
@@ -179,7 +181,7 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
     return list(batches.values())
 
 
-# -- what a slot weighs -------------------------------------------------------------------------------------
+# -- the load of a slot -------------------------------------------------------------------------------------
 
 
 def measure(session: ClusterSession, view: ClusterView) -> dict[int, float]:

@@ -221,7 +221,7 @@ def carry_out(
 
 
 def replace_primary(session: ClusterSession, view: ClusterView, old: Member, heir: Member) -> None:
-    """The old primary serves until the new one has all data, then hands over."""
+    """Wait until the new primary has all data, then fail over to it. The old primary serves until then."""
     wait_for_data(session, heir, old)
     wait_for_membership(session, heir, old)
     refuse_rejecting(heir)

@@ -81,7 +81,7 @@ def moves_left(session: ClusterSession, view: ClusterView, journal: Journal) -> 
 
 
 def after_failovers(view: ClusterView, owners: dict[int, list[Member]], move: Move) -> Move:
-    """A planned move between the nodes that have the roles now."""
+    """The planned move, adjusted for failovers that have happened since it was planned."""
     target = view.find(move.target)
     target_id = move.target if target is None or target.is_primary else target.me.primary
     others = [owner.node_id for owner in owners.get(move.slot, []) if owner.node_id != target_id]

@@ -1,4 +1,4 @@
-"""Warns where search indexes stop answering: they do so only in a shard that serves all slots."""
+"""Warns of changes that disable search indexes, which work only in a shard that serves all slots."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def indexes_of(member: Member) -> str:
 
 
 def warn(session: ClusterSession, text: str) -> None:
-    """Once in a run, and in the JSON document too."""
+    """Print a warning once per run, and add it to the JSON document."""
     warnings = session.document.setdefault("warnings", [])
     assert isinstance(warnings, list)
     if text not in warnings:
@@ -54,7 +54,7 @@ def warn_before_new_shard(session: ClusterSession, view: ClusterView) -> None:
 
 
 def warn_before_assigning(session: ClusterSession, member: Member, slot_count: int) -> None:
-    """The member is about to own this many slots."""
+    """Warn if the member has search indexes and is about to own only `slot_count` of the slots."""
     if slot_count < SLOTS and (indexes := indexes_of(member)):
         warn(session, f"{member} has {indexes}, which cannot be queried: {RULE}.")
 

@@ -1,4 +1,4 @@
-"""The common parts of all verbs of `gossamer cluster`: options, output and questions.
+"""The common parts of all verbs (subcommands) of `gossamer cluster`: options, output and questions.
 
 Owns the wording: lines that users' scripts search for are the same as redis-cli's, or valkey-cli's if
 requested. With `--json`, the lines go to standard error, and one document to standard output.
@@ -24,7 +24,7 @@ SETTLE_S: Final = 3.0
 
 
 class Stop(Exception):
-    """Ends the verb; the text, if there is one, says why."""
+    """Ends the subcommand. The text, if there is one, is the error message."""
 
     def __init__(self, text: str = "", status: int = 1, to_stderr: bool = False) -> None:
         super().__init__(text)
@@ -80,7 +80,7 @@ class ClusterOptions:
 
 
 class ClusterSession:
-    """One run of one verb."""
+    """The options, output and prompts of one run of a subcommand."""
 
     def __init__(
         self, options: ClusterOptions, connect: Connect = Connection, output: TextIO | None = None

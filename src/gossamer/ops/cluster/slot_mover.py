@@ -30,7 +30,7 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.resp.reply_reader import ErrorReply
 
 SLOTS_AT_ONCE: Final = 32
-SLOTS_AT_ONCE_GENTLY: Final = 512  # every change of slots makes a node wait for its disk
+SLOTS_AT_ONCE_GENTLY: Final = 512  # with a latency limit: each batch makes the nodes fsync nodes.conf
 REPORT_EVERY_S: Final = 5.0
 AGREE_TIMEOUT_S: Final = 15.0
 
@@ -115,9 +115,9 @@ class Mover:
         self.settle(slots, source, target)
 
     def move_batch(self, slots: Sequence[int], keys: KeyMover) -> None:
-        """Move slots key by key. Each node gets SETSLOT for all of them at once, and so syncs nodes.conf once."""
+        """Move slots key by key. Each node gets all SETSLOT commands together, so it syncs nodes.conf only once."""
         source, target = keys.source, keys.target
-        taken = target.slots()  # by an interrupted run, before the source was updated
+        taken = target.slots()  # an interrupted run may have updated only the target
         check_target([slot for slot in slots if slot not in source.me.migrating], source, target)
         balance = Balance(slots, source, target, merges=True)
         demand(

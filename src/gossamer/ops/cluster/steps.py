@@ -30,7 +30,7 @@ class State:
 
     members: Sequence[Member]  # the nodes that answer
     places: dict[Address, str] = field(default_factory=dict)  # address that answers -> id of its node
-    is_translated: bool = False  # the nodes use addresses that do not work from here
+    is_translated: bool = False  # the nodes use addresses that the agent cannot reach (NAT)
     silent: Sequence[Address] = ()  # in DNS, but not answering yet
     with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys
     has_lived: bool = False  # a cluster has been seen before

@@ -1,7 +1,7 @@
 """Lets a replica take over from its primary with CLUSTER FAILOVER.
 
-An attempt that fails pauses the shard's writes for seconds. So it first waits for enough primaries that would vote,
-and none is made while the replica's last election is too recent.
+An attempt that fails pauses the shard's writes for seconds. An attempt therefore starts only when enough primaries
+would vote, and not while the replica's last election is too recent.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ RETRY_MIN_S: Final = 4.0
 
 
 def rejected_writes(replica: ServerInfo) -> str:
-    """Why a replica of Redis or Valkey may lack writes; else empty. Their count outlasts a full sync."""
+    """Why a Redis or Valkey replica may lack writes; else empty. A full sync does not reset its error count."""
     fields = info_of(replica)
     count = 0 if "gossamer_version" in fields else number_in(fields, "unexpected_error_replies")
     if not count:
@@ -87,8 +87,8 @@ def has_later_epoch(voter: Member, successor: Member) -> bool:
 
 
 def share_of_votes(view: ClusterView, successor: Member) -> float:
-    """The share of the reachable primaries that would get the successor's request, grant it, and get their
-    vote back.
+    """The fraction of the reachable primaries that would receive the successor's vote request, grant it, and be able
+    to deliver their vote.
     """
     voters = voters_of(view)
     willing = [
@@ -103,7 +103,10 @@ def share_of_votes(view: ClusterView, successor: Member) -> float:
 
 
 def wait_for_voters(session: ClusterSession, view: ClusterView, successor: Member) -> None:
-    """An attempt follows in any case: with `cluster-voters`, other nodes decide."""
+    """Wait until all primaries, or else a majority, would vote for the successor.
+
+    A timeout is not an error: with `cluster-voters`, other nodes decide the election.
+    """
     if not wait_for(
         lambda: share_of_votes(view, successor) == 1, min(MANUAL_FAILOVER_S, session.options.wait_s)
     ):
@@ -130,7 +133,7 @@ def election_delay_s(successor: Member) -> float:
 
 
 def replica_for_s(successor: Member) -> int:
-    """For how long a node has been a replica at least. No server reports when it was last elected."""
+    """A lower bound on the seconds for which a node has been a replica. No server reports its last election."""
     fields = successor.info("replication")
     if fields.get("master_link_status") != "up":
         return max(number_in(fields, "master_link_down_since_seconds") - 1, 0)
@@ -144,7 +147,10 @@ def replica_for_s(successor: Member) -> int:
 
 
 class Takeover:
-    """The delays between elections have a time limit of their own, which is also --wait."""
+    """Repeats CLUSTER FAILOVER until it succeeds or --wait has passed.
+
+    The delays between elections are counted separately, and may add up to another --wait.
+    """
 
     def __init__(
         self, session: ClusterSession, view: ClusterView, member: Member, successor: Member, is_forced: bool
@@ -158,9 +164,9 @@ class Takeover:
         self.spare_s = session.options.wait_s  # what is left of the limit for delays
 
     def run(self) -> None:
-        # Redis keeps the votes of a won election for the first half of the delay. Asked then, it declares
-        # itself the primary without a new epoch, and the writes that it accepts are lost. A forced attempt
-        # pauses no writes.
+        # Redis keeps the votes of a won election for the first half of the delay. If it gets CLUSTER FAILOVER
+        # in that time, it declares itself the primary without a new epoch, and the writes that it accepts are lost.
+        # A forced attempt pauses no writes, so it waits for that half only.
         delay_s = election_delay_s(self.successor) / (2 if self.is_forced else 1)
         if delay_s and self.wait_for_election(delay_s - replica_for_s(self.successor)):
             return
@@ -193,7 +199,7 @@ class Takeover:
         return wait_for(self.is_done, delay_s)
 
     def ask(self) -> bool:
-        """Whether the successor has begun an attempt."""
+        """Send CLUSTER FAILOVER to the successor. Returns whether it has begun an attempt."""
         try:
             self.successor.cluster("FAILOVER", *(["FORCE"] if self.is_forced else []))
         except Refused as error:  # a replica that has just restarted has no link yet

@@ -82,8 +82,8 @@ class Member:
     me: DiscoveredNode
     # all nodes as this one sees them, itself included
     known: list[DiscoveredNode] = field(default_factory=list)
-    database: int = 0  # that the connection has selected
-    named_machine: str = ""  # where its pod runs, if the node says so
+    database: int = 0  # the database that the connection has selected
+    named_machine: str = ""  # the machine on which its pod runs, if the node announces it
 
     @property
     def machine(self) -> str:
@@ -177,9 +177,10 @@ def join_member(address: Address, access: Access, connect: Connect) -> Member:
 
 
 class ClusterView:
-    """The members: first the node that was asked first, the others in its order.
+    """The nodes of a cluster.
 
-    `absent`: nodes that do not answer.
+    `members` are the nodes that answer: the seed node first, then the others in the order of its CLUSTER NODES.
+    `absent` are the nodes that do not answer.
     """
 
     def __init__(self, members: Sequence[Member], access: Access, connect: Connect) -> None:
