@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from support.clusters import ClusterOfProcesses
-from support.quorum import AOF, QUORUM, await_group
+from support.quorum import AOF, QUORUM, await_group, lose_disk
 from support.servers import ServerProcess, wait_until
 
 SLOT = 3300  # of {b}, in the first shard
@@ -161,3 +161,13 @@ def test_a_replica_without_the_directive_is_not_elected():
         await_reply(plain, ("CLUSTER", "REPLICATE", node_id(first[0])), b"OK")
         plain.wait_for_info(master_link_status="up")
         assert b"not a member" in plain.value("CLUSTER", "FAILOVER", "FORCE")
+
+
+def test_a_primary_is_replaced_when_a_new_node_appears_at_its_address():
+    with ClusterOfProcesses(["gossamer"], 3, 2, [*QUORUM, *OPTIONS]) as cluster:
+        primary, *replicas = (cluster.nodes[index] for index in cluster.members(0))
+        await_group(primary)
+        assert primary.value("SET", "{b}1", "one") == b"OK"
+        lose_disk(primary)
+        primary.start()
+        wait_until(lambda: b"one" in [each.value("GET", "{b}1") for each in replicas], 20, "a failover")

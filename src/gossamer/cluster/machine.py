@@ -368,6 +368,9 @@ class Cluster:
                     return
             elif node.node_id != message.sender:
                 membership.lose_address(core, node)
+                if core.group.exists() and not node.is_failed():
+                    # Without an address it is never pinged or suspected, so its shard would not fail over.
+                    failure.mark_failed(core, node)
                 return
         if sender is not None:
             self.on_member(link, message, sender)
