@@ -44,7 +44,7 @@ TAGS: Final = SlotTags()
 
 
 def cursor_at(fingerprint: bytes, slot: i64, place: i64) -> bytes:
-    """The cursor that resumes at this position in the slot."""
+    """The cursor that resumes at position `place` in the slot."""
     return b"%b-{%b}-%d" % (fingerprint if place else START, TAGS.tag(slot), place)
 
 

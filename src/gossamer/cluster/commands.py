@@ -118,7 +118,7 @@ def count_failure_reports(client: Caller, argv: list[bytes]) -> None:
 
 
 def check_length(argv: list[bytes], most: i64) -> None:
-    """Reject more than `most` arguments, which the command table's arity allows. Raises CommandError."""
+    """Raise CommandError for more than `most` arguments: the arity in the command table sets no upper limit."""
     if len(argv) > most:
         raise CommandError(wrong_shape(argv[1], b"CLUSTER"))
 

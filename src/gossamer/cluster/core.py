@@ -1,4 +1,4 @@
-"""What all parts of the cluster state machine share: state, backend, time, and the work left for settle().
+"""What all parts of the cluster state machine share: state, backend, time, and deferred work.
 
 Owns opening and closing links, saving, and the header of every message. Makes no protocol decisions.
 
@@ -80,13 +80,13 @@ class Core:
         self.backend: ClusterBackend = backend
         self.event_log: EventLog = event_log
         self.group: ShardGroup = ShardGroup()
-        self.is_restoring: bool = False  # a new leader does not know all nodes that its log names
-        self.unanswered: dict[bytes, tuple[Link, Message]] = {}  # handover questions that wait for a commit
+        self.is_restoring: bool = False  # a new quorum leader does not yet know all nodes named in its log
+        self.unanswered: dict[bytes, tuple[Link, Message]] = {}  # handover requests that wait for a commit
         self.now_ms: i64 = 0
         self.started_ms: i64 = 0
         self.late_ms: i64 = 0  # how late the next tick is, after a short stall
         self.in_minority_ms: i64 = 0  # when a majority of primaries was last unreachable
-        self.refused_until_ms: i64 = 0  # do not serve until then: reported as replaced (succession.py)
+        self.refused_until_ms: i64 = 0  # reported as replaced: do not serve until then (succession.py)
         self.election: Election = Election()
         self.manual: ManualFailover = ManualFailover()
         self.pace: Pace = Pace()
@@ -97,7 +97,7 @@ class Core:
         self.suspect_entries: bytes = b""  # their gossip entries; empty: to be rebuilt
         self.random: Random64 = Random64(1)  # picks nodes to ping and gossip about; start() seeds it
         self.packets: i64 = 0  # gossip packets sent so far
-        self.left_slots: set[int] = set()  # lost by this replica's primary, which may not know yet
+        self.left_slots: set[int] = set()  # slots that this replica's primary lost (left_keys.py)
         self.granted: tuple[i64, bytes] = (0, b"")  # the last epoch granted for a handover, and the node
         # Work left for settle().
         self.unsaved: bool = False
@@ -155,7 +155,7 @@ class Core:
         return (self.is_durable and not self.unsaved) or self.save_now()
 
     def save(self) -> bool:
-        """Write the state. Votes and claims are synced at once; the rest later, since gossip can restore it."""
+        """Write the state. Votes and claims are synced at once, other changes later: gossip can restore those."""
         state = self.state
         promised = (state.last_vote_epoch, state.myself.config_epoch)
         return self.write(promised != self.durable_epochs)

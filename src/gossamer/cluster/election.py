@@ -5,7 +5,7 @@
 
 voting.py is the voter's side. Invariants: a vote counts only for the epoch in which it was requested; a
 replica whose data is too old requests no votes. A manual failover needs neither the delay nor a failed
-primary.
+primary. The scenes that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -278,8 +278,9 @@ def win(core: Core) -> None:
 def inherit_claims(core: Core, old: Node) -> None:
     """Continue the handovers in which the old primary had claimed the slots.
 
-    It claimed them only after this replica had the keys. It may also have finished and accepted writes, which
-    arrived by replication while the bus lagged. Aborting would lose them (scene a_replica_misses_the_end).
+    The old primary claimed them only after this replica had the keys. It may also have finished the handover and
+    accepted writes, which arrived by replication while the bus lagged. Aborting would lose those writes (scene
+    a_replica_misses_the_end).
     """
     if core.backend.offset() and has_recent_data(core):
         for record in core.state.handovers.values():

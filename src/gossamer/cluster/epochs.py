@@ -5,6 +5,8 @@
 
 Two primaries can get the same config epoch, since some changes are made without a vote (CLUSTER SETSLOT,
 TAKEOVER). Exactly one of them then moves to a new epoch, so that they do not collide again.
+
+The scenes that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -67,9 +69,9 @@ def bump(core: Core) -> bool:
 
 
 def wins_collision(myself: Node, sender: Node, claimed: bytes) -> bool:
-    """An elected successor beats the primary that it replaced, which has older data.
+    """Whether this node wins a config epoch collision, and so moves to a new epoch.
 
-    Otherwise the smaller id wins.
+    An elected successor beats the primary that it replaced, which has older data. Otherwise the smaller id wins.
     """
     is_elected: bool = myself.term == myself.config_epoch
     if sender.term != NO_TERM and is_elected != (sender.term == sender.config_epoch):

@@ -7,6 +7,8 @@
 
 A primary that returns from a minority partition waits before it accepts writes: it may have been failed over,
 and the new owner's claim needs time to arrive (scene a_replaced_primary_returns).
+
+The scenes that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations

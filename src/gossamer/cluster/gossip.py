@@ -5,6 +5,8 @@ node has failed, and membership.py which nodes may join.
 
     a packet has entries for max(3, N / 10) random nodes, and for every node flagged PFAIL
     a PONG that another node received counts as received here, so a large cluster sends few PINGs
+
+The scenes that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -217,7 +219,7 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
 
 
 def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
-    """Apply a packet's gossip. That of an unknown `sender` is ignored (scene a_new_node_reuses_an_address)."""
+    """Apply a packet's gossip, unless the sender is unknown (scene a_new_node_reuses_an_address)."""
     if sender is None:
         return
     state = core.state
@@ -267,7 +269,7 @@ def record_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
 
 
 def read_group(message: Message, sender: Node) -> None:
-    """Record the sender's quorum group. It identifies a shard in every compat mode, which the shard ID does not."""
+    """Record the sender's quorum group. Unlike the shard ID, it identifies a shard in every compat mode."""
     if not sender.is_in_group:
         if sender.groups:
             sender.groups = []

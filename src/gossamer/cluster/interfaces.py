@@ -32,7 +32,7 @@ class ShardGroup:
         return b""
 
     def lineage(self) -> bytes:
-        """The text of EXT_QUORUM_GROUP."""
+        """The group's ID and, for a forced group, the former group's ID, as sent in EXT_QUORUM_GROUP."""
         return b""
 
     def contains(self, node: Node) -> bool:
@@ -40,14 +40,14 @@ class ShardGroup:
         return False
 
     def is_leading(self) -> bool:
-        """Whether it is the elected leader, and has restored its slots from the log."""
+        """Whether this node is the elected leader, and has restored its slots from the log."""
         return False
 
     def has_lease(self) -> bool:
         return False
 
     def may_assign_slots(self) -> bool:
-        """False while the log would overrule it."""
+        """Whether this node may change its slots now: False while the group's log would override the change."""
         return True
 
     def is_committed(self) -> bool:

@@ -1,6 +1,6 @@
 """Leftover keys: if a primary loses slots and dies before deleting their keys, its successor deletes them.
 
-Owns `Core.left_slots`. A promoted replica cannot simply delete all keys in other nodes' slots: its primary
+Owns the list `Core.left_slots`. A promoted replica cannot simply delete all keys in other nodes' slots: its primary
 may have been importing them, and then this is the only copy. So the replica records the slots that it sees
 its primary lose, and drops them from the list at the first sign that the primary has handled the loss. If
 unsure, it keeps the keys.
@@ -23,7 +23,10 @@ MOVING: Final = frozenset((b"del", b"unlink", b"restore", b"restore-asking"))
 
 @final
 class StreamWatch(WriteFeed):
-    """Drops a slot from the list as soon as the primary deletes or imports a key in it; a tick may be too late."""
+    """Drops a slot from `Core.left_slots` as soon as the primary deletes or imports a key in it.
+
+    The next tick could be too late.
+    """
 
     def __init__(self, core: Core, effects: Effects) -> None:
         self.core: Core = core

@@ -1,12 +1,12 @@
-"""The slots of a shard with `durability quorum`, as its replicated log has them.
+"""The slots of a shard with `durability quorum`, as recorded in its replicated log.
 
-nodes.conf and the bus are asynchronous, so a member that is promoted may know less than its data set implies. The
-leader therefore writes the shard's slot state into the log, and each new leader starts from that:
+nodes.conf and the bus are asynchronous, so a member that is promoted may have slot state that is older than its data.
+The leader therefore writes the shard's slot state into the log, and each new leader starts from that:
 
     OWNED-RANGES;OPEN-SLOTS;PEER-ID:ITS-GROUP,...;ARRIVING-RANGES;HANDOVER-RECORD|HANDOVER-RECORD
 
-Invariants: a shard serves only slots that its log owns. No claim of another shard makes it delete keys or leave its
-group. A handover advances, and an imported slot is announced, only after the log has committed that state.
+Invariants: a shard serves only slots that it owns in the log. No claim of another shard makes it delete keys or leave
+its group. A handover advances, and an imported slot is announced, only after the log has committed that state.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def encode(state: State, arriving: frozenset[int]) -> bytes:
 
 @final
 class LoggedSlots:
-    """The reverse of encode()."""
+    """The slot state parsed from a log entry: the reverse of encode()."""
 
     def __init__(self, text: bytes) -> None:
         parts = text.split(b";")
@@ -118,7 +118,7 @@ def is_undecided(state: State, slot: int) -> bool:
 
 
 def follow_peers(core: Core) -> None:
-    """Open slots continue with the present primary of the other shard, also after a failover that this node missed."""
+    """Point migrating and importing slots at the other shard's current primary, even after a missed failover."""
     state = core.state
     for peer in {*state.migrating.values(), *state.importing.values()}:
         successor = peer.primary
@@ -163,7 +163,10 @@ def reclaim(core: Core) -> None:
 
 
 def follow_successor(core: Core) -> None:
-    """At every tick: a shard has one primary. A second one would keep slots that it can never serve."""
+    """At every tick: follow the shard's newer primary, if there is one.
+
+    A shard must have one primary: a second one would keep slots that it can never serve.
+    """
     state = core.state
     myself = state.myself
     primary = state.my_primary()

@@ -227,8 +227,8 @@ class Cluster:
             elif node.ping_sent_ms == 0 and now_ms - node.pong_received_ms > timeout_ms // 2:
                 gossip.send_heartbeat(core, link, self.greeting(node))
             elif node.ping_sent_ms and now_ms - link.pinged_ms > timeout_ms // 2:
-                # The PING or its PONG was dropped. The node's own PINGs keep the link from being replaced,
-                # and only a PONG clears a suspicion.
+                # The PING or its PONG was dropped, so ping again. The link is not replaced while the node's own
+                # PINGs arrive, and only a PONG clears PFAIL.
                 gossip.send_heartbeat(core, link, PING)
             elif core.manual.replica is node and core.manual.end_ms:
                 gossip.send_heartbeat(core, link, PING)
@@ -252,7 +252,8 @@ class Cluster:
     def greeting(self, node: Node) -> i64:
         """PING, or MEET for a member that has never connected to this node, and so may not know it.
 
-        A node that has stopped connecting may have run CLUSTER FORGET, which a MEET would undo.
+        A member that connected once but has stopped gets no MEET: it may have run CLUSTER FORGET, which a MEET would
+        undo.
         """
         if not node.knows_me and self.core.now_ms - node.created_ms > membership.handshake_ms(self.core) * 2:
             return MEET

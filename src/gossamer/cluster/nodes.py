@@ -92,7 +92,7 @@ class Node:
         self.flags: i64 = flags
         self.link: Link | None = None  # the link that this node opened
         self.ping_sent_ms: i64 = 0  # time of the oldest unanswered PING
-        self.pong_received_ms: i64 = 0  # by this node, or by another according to gossip
+        self.pong_received_ms: i64 = 0  # when this node or, according to gossip, another got its PONG
         self.gossiped: i64 = 0  # the number of the last packet that gossiped about it
         self.slot_count: i64 = 0
         self.reports: Reports | None = None  # failure reports from other nodes
@@ -134,8 +134,8 @@ class Node:
         self.voters_mark: bytes = b""  # the hash of its cluster-voters, from its last packet
         self.supports_extensions: bool = False
         self.supports_handover: bool = False
-        self.is_in_group: bool = False  # of `durability quorum`, as of its last packet
-        self.groups: list[bytes] = []  # of its last EXT_QUORUM_GROUP
+        self.is_in_group: bool = False  # whether it is in a quorum group, as of its last packet
+        self.groups: list[bytes] = []  # the group IDs in its last EXT_QUORUM_GROUP
         self.term: i64 = 0  # see succession.py; NO_TERM for Redis and Valkey nodes
         self.replaced_epoch: i64 = 0  # epoch of the failover that replaced it, until it has noticed
         self.sent_extensions: i64 = 0  # a bit for each extension type that it has sent
@@ -246,7 +246,7 @@ class State:
         self.unix_offset_ms: i64 = 0  # Unix time minus monotonic time
         self.myself: Node = myself
         self.nodes: dict[bytes, Node] = {}
-        self.order: list[Node] = []
+        self.order: list[Node] = []  # the same nodes, in the order in which they were added
         self.numbered: list[Node | None] = []  # by Node.number
         self.owners: list[Node | None] = [None] * SLOT_COUNT
         self.not_claimed: set[i64] = set()  # slots that their owner has stopped claiming and no other claims
@@ -258,7 +258,7 @@ class State:
         self.imported: dict[bytes, set[int]] = {}  # see imported.py: node id -> slots it may still claim
         # logged_slots.py
         self.unannounced: bytes = NO_SLOTS  # imported slots whose new owner the log has not committed yet
-        self.reclaimable: set[int] = set()  # importing slots that the log owns: their present claim is stale
+        self.reclaimable: set[int] = set()  # importing slots that are this shard's according to the log
         self.current_epoch: i64 = 0
         self.last_vote_epoch: i64 = 0
         self.is_ok: bool = False
@@ -393,7 +393,7 @@ class State:
         return not self.myself.owns(slot) and self.handover_of(slot) is None
 
     def keep_reclaimable(self, slot: int, claimant: Node) -> None:
-        """Another shard claims a slot whose keys are here."""
+        """Another shard claims a slot whose keys are here: keep them, and mark the slot to be claimed back."""
         if self.handover_of(slot) is None:
             self.importing[slot] = claimant
             self.reclaimable.add(slot)

@@ -8,6 +8,8 @@
 
 A primary that loses its last slot becomes a replica of the new owner; one that loses only some slots deletes
 their keys. For the slots of a handover, both are deferred until it ends (migration/handover.py).
+
+The scenes that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -115,7 +117,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
         if state.handover_of(slot) is not None:
             continue
         if owner is my_primary and node.slot_count == 0 and slot not in state.migrating:
-            # A successor, even if it was last seen in the other shard.
+            # The claimant succeeds this shard's primary, even if it was last seen in the other shard.
             for record in state.handovers.values():
                 record.peers.discard(node.node_id)
         if core.group.exists():

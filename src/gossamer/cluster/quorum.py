@@ -11,6 +11,8 @@ nodes with different lists, and with Redis and Valkey, which have no list (scene
   primaries with slots, which that primary may be counting.
 - No node votes for a replica if that replica, or its primary, has a different list.
 - After a change, a majority of the previous list is also needed until most of its nodes know of the change.
+
+The scenes that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ def read_role(core: Core, message: Message, sender: Node) -> None:
 
 
 def give_up_slots(core: Core, message: Message, sender: Node, primary: Node | None) -> None:
-    """A primary has become a replica: assign its slots to its new primary, without waiting for that one's claim."""
+    """A primary has become a replica: assign its slots to its new primary, without waiting for a claim."""
     state = core.state
     if primary is None or primary is state.myself or primary is sender:
         for slot in slots_of(sender.slots):
@@ -87,7 +87,7 @@ def follow(core: Core, primary: Node) -> None:
 
 
 def follow_in_shard(core: Core, successor: Node) -> None:
-    """In a quorum group: the successor restores from the log whatever slots this node still has."""
+    """Become a replica of the successor in this quorum group, which restores the shard's slots from the log."""
     state = core.state
     core.log(LOG_WARNING, b"Reconfiguring myself as a replica of %b, of my shard" % successor.node_id)
     for slot in slots_of(state.myself.slots):

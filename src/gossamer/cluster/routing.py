@@ -259,7 +259,9 @@ class Router(ClusterRouting):
         return b"MOVED " + self.place(client, slot, owner)
 
     def is_fenced(self, slot: i64, command: Command, writes: bool) -> bool:
-        """Whether a handover stops a request. At first writes are paused instead, and routed again afterwards."""
+        """Whether a handover rejects a request. Early in a handover, writes are paused instead and routed again
+        later.
+        """
         record = self.core.state.handover_of(slot)
         if record is None:
             return False

@@ -50,7 +50,7 @@ def slot_argument(text: bytes) -> i64:
 
 
 def checked(core: Core, slots: list[int], taking: bool) -> list[int]:
-    """The slots, if every one may change. Raises CommandError."""
+    """Return the slots if all can be added or, with `taking`, deleted. Raises CommandError otherwise."""
     seen: set[int] = set()
     for slot in slots:
         is_free: bool = core.state.owners[slot] is None

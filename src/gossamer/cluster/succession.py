@@ -5,10 +5,12 @@ While partitioned, it can reach any config epoch without a vote: by SETSLOT NODE
     term        the epoch in which a node last won a vote, took over or became a replica; its packets carry it
     replaced    the epoch of the failover in which this node saw another one lose all its slots
 
-Until its term reaches that epoch or it drops the claim, the replaced node wins no slot from an owner whose
-epoch is at least the failover's. It gets an UPDATE that stops it from serving, and the owner moves to a
+A replaced node wins no slot from an owner whose epoch is at least the failover's. This lasts until its term reaches
+the failover's epoch, or it drops the claim. It gets an UPDATE that stops it from serving, and the owner moves to a
 greater epoch, which settles the conflict on all nodes. Both numbers are in nodes.conf. Redis and Valkey nodes
-have no term, so only their config epochs count. The scenes are in tests/sim/cluster/succession_scenes.py.
+have no term, so only their config epochs count.
+
+The scenes that comments name are simulator tests in tests/sim/cluster/succession_scenes.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Grants or refuses this node's vote. election.py is the candidate's side; quorum.py counts.
 
 Invariant: a node votes once in an epoch, and the vote is in nodes.conf before it is sent. The scenes that
-comments name are in tests/sim/cluster/.
+comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations

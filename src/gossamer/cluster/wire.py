@@ -113,14 +113,14 @@ EXT_HOSTNAME: Final = 0
 EXT_HUMAN_NAME: Final = 1
 EXT_FORGOTTEN: Final = 2
 EXT_SHARD_ID: Final = 3
-EXT_CLIENT_IPV4: Final = 4  # of Valkey; Redis 8 sends a secret under the same number
+EXT_CLIENT_IPV4: Final = 4  # Valkey only; Redis 8 sends a secret under the same number
 EXT_CLIENT_IPV6: Final = 5
 EXT_CLIENT_PORT: Final = 6
 EXT_CLIENT_TLS_PORT: Final = 7
 EXT_ZONE: Final = 8
-EXT_HANDOVER: Final = 0x4700  # of Gossamer (migration/rounds.py)
+EXT_HANDOVER: Final = 0x4700  # Gossamer only (migration/rounds.py)
 EXT_HANDOVER_ANSWER: Final = 0x4701
-EXT_QUORUM_GROUP: Final = 0x4702  # its ID, and for a forced group also that of the former one
+EXT_QUORUM_GROUP: Final = 0x4702  # the group's ID and, for a forced group, the former group's ID
 
 
 @final

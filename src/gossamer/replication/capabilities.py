@@ -56,7 +56,10 @@ class Capabilities:
         return True
 
     def guard_commands(self) -> list[bytes]:
-        """Have admission check the commands that a replica may lack. Returns the names of module commands."""
+        """Mark the commands that a replica may lack, so that they are checked before they run.
+
+        Returns the names of the module commands.
+        """
         modules: list[bytes] = []
         for command in self.engine.commands.by_name.values():
             if requirements.is_module_command(command.name):

@@ -29,7 +29,7 @@ ID_PREFIX_LENGTH: Final = 8
 class SnapshotHeader(Visitor):
     def __init__(self) -> None:
         self.aux: dict[bytes, bytes] = {}
-        self.keys: i64 = 0  # a lower bound: those of the first database
+        self.keys: i64 = 0  # a lower bound: only the first database's keys are counted
 
     def on_aux(self, name: bytes, value: bytes) -> None:
         self.aux[name] = value
@@ -46,7 +46,7 @@ class FileGuard:
     def __init__(self, persistence: Persistence, history: History) -> None:
         self.persistence: Persistence = persistence
         self.history: History = history
-        self.is_snapshot_of_group: bool = False  # the one that was read last has a quorum membership
+        self.is_snapshot_of_group: bool = False  # the last snapshot read has a quorum membership
         persistence.prefers_snapshot = self.prefers_snapshot
         persistence.check_unused_aof = self.check_unused_aof
         persistence.snapshots.before_replacing = self.keep_better_snapshot
@@ -55,7 +55,9 @@ class FileGuard:
         return self.persistence.config.settings.safe_start_guard
 
     def read_snapshot(self) -> Copy | None:
-        """None if there is no snapshot, or none that a server could load. Raises OSError."""
+        """The snapshot's key count and history; None if there is no snapshot that a server could load. Raises
+        OSError.
+        """
         persistence = self.persistence
         file = persistence.disk.open(persistence.snapshots.file_name())
         if file is None:
@@ -80,8 +82,8 @@ class FileGuard:
     def prefers_snapshot(self, loading: AofLoading | None) -> bool:
         """With `appendonly yes`: whether to load the snapshot instead of this AOF, if there is one.
 
-        A primary does not choose, because an operator may have truncated the AOF on purpose. Raises LoadingFailed,
-        OSError.
+        A primary refuses to start rather than choose, because an operator may have truncated the AOF on purpose.
+        Raises LoadingFailed, OSError.
         """
         snapshot = self.read_snapshot() if self.is_on() else None
         if snapshot is None or loading is None:
@@ -148,9 +150,10 @@ class FileGuard:
         return copy_in_file(fields)
 
     def keep_better_snapshot(self) -> None:
-        """Before a save replaces the snapshot: rename it if the data set is a worse copy. Raises OSError.
+        """Before a save replaces the snapshot: rename the snapshot if it is a better copy than the data set.
 
-        Refusing the save would stop writes, and a second server in the directory would cause that again and again.
+        Refusing the save instead would stop writes, and would do so repeatedly if a second server used the same
+        directory. Raises OSError.
         """
         existing = self.read_snapshot() if self.is_on() else None
         reason = "" if existing is None else sync_objection(self.history.offered(), existing, False)

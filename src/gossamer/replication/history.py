@@ -3,8 +3,8 @@
     500 <id> 5120 restart:<id>:4000 failover:<id>:900 rival:<id> empty
     keys, id and offset; ancestors and their ends, oldest first; conflicts; whether it began empty
 
-A snapshot has the text as an auxiliary field, an AOF as annotations. The position in an AOF is a lower bound that
-is only compared: an AOF can be edited, so no partial resync starts from it.
+A snapshot has the text as an auxiliary field, an AOF as annotations. The position in an AOF is a lower bound, used
+only to compare copies: an AOF can be edited, so no partial resync starts from it.
 """
 
 from __future__ import annotations
@@ -139,8 +139,11 @@ class History(WriteFeed):
             unchanged.add_rival(replication_id)
 
     def stored(self) -> Copy:
-        """The copy to record in files. A start that no replica has seen is omitted, so a crash loop evicts no
-        ancestor."""
+        """The copy to record in files.
+
+        A replication ID that no replica has seen is omitted, so that a crash loop does not push older ancestors out
+        of the history.
+        """
         return self.offered() if self.is_shared else self.held()
 
     def aux(self) -> list[tuple[bytes, bytes]]:
@@ -167,8 +170,8 @@ class History(WriteFeed):
 def sync_objection(primary: Copy, replica: Copy, is_reassigned: bool) -> str:
     """Why a full sync from this primary must not replace the replica's data set; empty if it may.
 
-    A primary that began empty cannot hold the data of an unrelated replica, however many keys it has gained. That
-    is a lost disk, unless a command has just pointed the replica to it.
+    A primary that began empty cannot hold the data of an unrelated replica, however many keys it has gained. Such a
+    primary is assumed to have lost its disk, unless a command has just pointed the replica to it.
     """
     reason = objection(primary, replica)
     if reason or is_reassigned or not primary.began_empty or relation(primary, replica) != UNRELATED:

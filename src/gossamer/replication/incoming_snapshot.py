@@ -137,7 +137,7 @@ class IncomingSnapshot(LinkBackend):
         self.replaced: bool = False  # the old data set is gone
         self.stepping: bool = False  # a piece is being loaded, perhaps waiting for bytes
         self.kept: list[bytes] = []  # bytes received from the primary while a command ran
-        self.lost_because: str = ""  # set if the connection was lost after those
+        self.lost_because: str = ""  # set if the connection was lost after the bytes in `kept`
         self.inherit_moves: Callable[[dict[bytes, bytes]], None] = ignore_moves
 
     # -- the connection -----------------------------------------------------------------------------------

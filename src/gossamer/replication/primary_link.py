@@ -103,7 +103,7 @@ class PrimaryLink:
         self.buffer: bytes = b""  # bytes that have arrived and are not parsed yet
         self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
-        self.has_data: bool = False  # holds the primary's data as of the link's loss or later
+        self.has_data: bool = False  # it has the primary's data, at least up to when the link was lost
         self.asks_to_take_over: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
         self.take_over_answered: Callable[[bool], None] = no_failover_handler
@@ -167,7 +167,10 @@ class PrimaryLink:
         return (self.engine.loop_state.now_us - since_us) // 1000
 
     def is_electable(self) -> bool:
-        """A quorum member may be promoted however old its data is: it fetches what it lacks before it serves."""
+        """Whether this is a quorum member, which may be promoted however old its data is.
+
+        It fetches the writes that it lacks before it serves.
+        """
         return self.knows_history and self.replicas.quorum.has_group()
 
     def label(self) -> str:
@@ -419,7 +422,7 @@ class PrimaryLink:
         self.log.notice("Successful partial resynchronization with master.")
         if replication_id and replication_id != stream.replication_id:
             stream.promote(replication_id)
-            # So that they learn the new replication ID when they reconnect.
+            # This server's own replicas learn the new replication ID when they reconnect.
             self.replicas.disconnect_replicas()
             self.log.notice(f"Master replication ID changed to {replication_id.decode()}")
         self.replicas.keep_stream()
@@ -498,7 +501,7 @@ class PrimaryLink:
         self.engine.own_expiring.forget()
 
     def snapshot_loaded(self, succeeded: bool, database: i64) -> None:
-        """Loading has finished: successfully (`succeeded`), with `database` selected in the stream, or with a failure.
+        """Loading has succeeded or failed. On success, `database` is the one selected in the stream.
 
         With diskless loading, it may fail before the whole snapshot has arrived.
         """

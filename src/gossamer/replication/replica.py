@@ -41,7 +41,7 @@ class Replica:
         self.back_lengths: i64 = UNKNOWN
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
-        self.keys: i64 = -1  # as its INFO reports, if it was asked
+        self.keys: i64 = -1  # the key count from its INFO; -1 if it was not asked
         self.copy: Copy | None = None  # what it holds, if it has safe-start-guard
         self.quorum_log: bytes = b""  # its position, if it has `durability quorum`
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything

@@ -167,7 +167,7 @@ class Replicas(ReplicationBackend):
         if objection:
             client.reply.error(b"NOMASTERLINK Quorum: " + objection.encode())
             return
-        # A quorum candidate may still fetch.
+        # A quorum candidate may fetch writes from this replica even while its link is down.
         if not self.serves and not (replica.quorum_log and self.quorum.has_group()):
             client.reply.error(b"NOMASTERLINK Can't SYNC while not connected with my master")
             return
@@ -455,7 +455,7 @@ class Replicas(ReplicationBackend):
                 replica.client.transport.close()  # otherwise it would stall the other replicas forever
             elif replica.state in (WAIT_END, BULK) and self.is_withheld(replica):
                 replica.withheld_seconds += 1
-                if replica.withheld_seconds > WITHHELD_MAX_S:  # its child blocks the members' full syncs
+                if replica.withheld_seconds > WITHHELD_MAX_S:  # its snapshot would block members' full syncs
                     self.log.notice(f"Disconnecting {replica.label()}: its snapshot has uncommitted writes")
                     replica.version = 0
                     replica.client.transport.close()

@@ -26,7 +26,7 @@ BACK_LENGTHS: Final = b"back-lengths"  # the replica's back-length encoding is k
 FORMS: Final[dict[int, bytes]] = {
     LONG: b"back-lengths-long",
     SHORT: b"back-lengths-short",
-}  # it reads that one
+}  # the replica reads that encoding
 NONE: Final[list[bytes]] = []
 
 # The releases that have each command, as marks of base/compat.py.
@@ -104,7 +104,7 @@ def of_write(name: bytes, argv: list[bytes]) -> list[bytes]:
         return NONE
     version = argv[3][-PAYLOAD_FOOTER_BYTES]
     found = _of_payload(argv[3]) + ([rdb_version(version)] if version > VERSION_OLDEST_WRITTEN else NONE)
-    form: int = form_of_payload(argv[3])  # only a payload from further up a chain can have one
+    form: int = form_of_payload(argv[3])  # set only for a payload forwarded from this server's primary
     return [*found, FORMS[form]] if form in FORMS else found
 
 

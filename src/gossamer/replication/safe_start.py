@@ -57,7 +57,7 @@ class SafeStart:
         self.reported: set[bytes] = set()  # the replicas that have reported during the wait
         self.refused: dict[bytes, str] = {}  # the replicas that have more, and their histories
         self.expected: frozenset[bytes] = frozenset()  # endpoints of a cluster node's former replicas
-        self.asked: dict[bytes, i64] = {}  # the end offset of each that sent PSYNC
+        self.asked: dict[bytes, i64] = {}  # by endpoint: the PSYNC offset of each replica that has more
         self.since_us: i64 = engine.loop_state.now_us
         self.asked_us: i64 = 0  # when a refused replica last retried
 
@@ -73,7 +73,7 @@ class SafeStart:
             self.advance()
 
     def advance(self) -> None:
-        """Writes are delayed for `safe-start-delay`, and refused if the wait takes longer."""
+        """End the wait when it is over. Writes are delayed for `safe-start-delay`, and refused after that."""
         if self.holding and self.engine.backends.cluster is not None:
             self.holds_for_cluster()  # checked here too: a node without slots is never asked
         if not self.waiting:
@@ -94,7 +94,10 @@ class SafeStart:
             self.enter(True, False)
 
     def expects_replicas(self, waited_us: i64) -> bool:
-        """A first start and a lost disk look the same from here: only replicas can tell them apart."""
+        """Whether a server that started empty must keep waiting for its replicas.
+
+        A first start and a lost disk look the same to the server: only its replicas can tell them apart.
+        """
         if self.engine.keyspace.size() > 0 or self.history.held().offset > 0:
             return False
         if self.engine.config.settings.safe_start_replicas > 0:
@@ -223,7 +226,7 @@ class SafeStart:
     # -- cluster mode -------------------------------------------------------------------------------------
 
     def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
-        """Without the directive: whether a former replica has a history that is not ours, or more of it."""
+        """Without `safe-start-guard`: whether a former replica has another history, or is ahead of this node."""
         is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > CLUSTER_GUARD_US
         if self.decided or is_late or endpoint not in self.expected:
             return False  # writes accepted here in the meantime take precedence

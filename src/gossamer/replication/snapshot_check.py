@@ -39,7 +39,7 @@ class DiscardingTarget(LoadTarget):
 
 @final
 class SnapshotCheck:
-    """Holds one value in memory at a time."""
+    """Parses a snapshot in steps, holding one value in memory at a time."""
 
     def __init__(self, engine: Engine, file: InputFile) -> None:
         self.engine: Engine = engine

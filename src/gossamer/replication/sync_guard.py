@@ -63,8 +63,11 @@ class SyncGuard:
         self.primary_is_outdated = False
 
     def protected(self) -> Copy:
-        """The copy to protect. A node that the cluster reassigned, perhaps to another shard, protects only a known
-        conflict."""
+        """The copy that a full sync must not replace with a worse one.
+
+        A node that the cluster has reassigned, perhaps to another shard, protects its data only if a conflict is
+        known.
+        """
         own = self.history.held()
         if self.is_reassigned and self.engine.backends.cluster is not None and not own.rivals:
             return Copy(0, own.replication_id, 0)
@@ -81,7 +84,7 @@ class SyncGuard:
         return [b"REPLCONF", COPY_OPTION, text]
 
     def read_copy(self, line: bytes) -> bool:
-        """Whether the reply to that request is the primary's copy."""
+        """Parse the reply to REPLCONF copy. Returns whether it is the primary's copy."""
         self.primary = decode(line[1:]) if line.startswith(b"+") else None
         return self.primary is not None
 
@@ -134,7 +137,11 @@ class SyncGuard:
         self.refused_us = self.engine.loop_state.now_us
 
     def record_promotion(self, former_id: bytes) -> None:
-        """After a primary has lost data, the best replica may come late. Its extra writes must not be dropped."""
+        """If this replica had refused its primary, record the promotion like a restart.
+
+        After a primary has lost data, a replica with more writes may connect late, and those writes must not be
+        dropped.
+        """
         if self.refusal:
             stream = self.history.stream
             stream.past = stream.past.at(0, "", 0)

@@ -84,7 +84,10 @@ def check_ready(client: Caller) -> None:
 
 
 def check_leading(client: Caller) -> None:
-    """The requests of a source pass no admission, so they could write to a node that is not elected."""
+    """Raise CommandError unless this node may write under `durability quorum`.
+
+    A source's requests bypass the admission checks, so they could otherwise write to a primary that is not elected.
+    """
     engine = client.engine
     group = core_of(client).group
     if engine.server_flags.bits & SERVER_NO_QUORUM and not engine.reply_hold.is_serving:

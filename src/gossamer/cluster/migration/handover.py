@@ -14,7 +14,7 @@ Invariants: no timeout lifts a fence. A shard serves the slots again only under 
 shards have accepted. A copy of the keys is deleted only after another primary has reported that it serves
 them. The new epoch is won by a vote, so a primary that has been replaced cannot get one.
 
-The scenes that comments name are in tests/sim/cluster/handover_scenes.py.
+The scenes that comments name are simulator tests in tests/sim/cluster/handover_scenes.py.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ CLAIMING_STAGES: Final = frozenset((PREPARED, ELECTING, CLAIMED, CONFIRMED))
 
 
 def begin(core: Core, name: bytes, slots: list[int], peer: Node, is_source: bool) -> Handover:
-    """Create the record: on the source once writes have stopped, on the target once the last has arrived."""
+    """Create the record: on the source once writes have stopped, on the target once the last write has arrived."""
     peers = {node.node_id for node in [peer, *peer.replicas]}
     record = Handover(name, is_source, OFFERED if is_source else PREPARED, bitmap_of(slots), peers)
     record.since_ms = core.now_ms
@@ -66,7 +66,7 @@ def begin(core: Core, name: bytes, slots: list[int], peer: Node, is_source: bool
 
 
 def cancel(core: Core, record: Handover) -> None:
-    """The migration has failed. An offer binds nobody and is dropped; any later stage must be aborted."""
+    """The migration has failed. Drop the record if it is only OFFERED; any later stage must be aborted."""
     if record.stage == OFFERED:
         core.state.handovers.pop(record.name, None)
     else:
@@ -332,7 +332,7 @@ def release_part(core: Core, record: Handover) -> None:
 
 
 def delete_copy(core: Core, record: Handover) -> None:
-    """The replicas know the outcome. Keep the record until they have the deletions too."""
+    """Delete the released keys once the replicas know the outcome. Keep the record until they have the deletions."""
     myself = core.state.myself
     slots = [slot for slot in record.slots if not myself.owns(slot) and core.backend.holds_keys(slot)]
     if slots:

@@ -83,8 +83,8 @@ class MigrationJob:
         self.ack_sent_ms: i64 = 0  # when the last ACK was sent
         self.state: bytes = WAITING_FOR_ACK if is_import else CONNECTING
         self.message: bytes = b""
-        self.client: Client | None = None  # of an import: the source's connection
-        self.link: ExportLink | None = None  # of an export
+        self.client: Client | None = None  # for an import: the source's connection
+        self.link: ExportLink | None = None  # for an export: the connection to the target
         self.asked_ms: i64 = 0  # when the target asked for the pause
         self.pause_ends_ms: i64 = 0
         self.grant_is_due: bool = False  # the target has asked for the slots

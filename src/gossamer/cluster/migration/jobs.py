@@ -65,7 +65,7 @@ if TYPE_CHECKING:
 
 ACK_EVERY_MS: Final = 1000
 PAUSE_MS: Final = 10_000  # for the target to receive PAUSED and answer
-GRANTED_MS: Final = 2000  # at least, for the new owner's claim to arrive
+GRANTED_MS: Final = 2000  # the minimum pause after a grant, for the new owner's claim to arrive
 DRAIN_MS: Final = 1000  # pause after this time, even if the send buffer is still large
 REPLICAS_MS: Final = 2000  # for the target's replicas to have everything
 HANDOVER_PAUSE_MS: Final = 1000  # after this time only the slots of the handover refuse writes

@@ -30,7 +30,9 @@ class KeySources:
         self.clients[group] = client
 
     def close_all(self) -> None:
-        """A new term begins here. The sources may have registered with another leader meanwhile."""
+        """Close all connections when a new term begins: the sources may have registered with another leader
+        meanwhile.
+        """
         for client in self.clients.values():
             if not client.closed:
                 client.transport.close()

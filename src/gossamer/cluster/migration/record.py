@@ -25,8 +25,8 @@ RELEASED: Final = b"released"  # the other shard serves the slots: this copy of 
 NO_RECORD: Final = b"none"  # only in answers
 STAGES: Final = frozenset((FENCED, PREPARED, ABORTED, ELECTING, CLAIMED, CONFIRMED, RELEASED))
 EPOCH_DIGITS_MAX: Final = 18
-# With `durability quorum`, a node serves reads of the slots for so long after its record began. The other side
-# waits longer before it goes on without a failed node.
+# With `durability quorum`, a node serves reads of the slots for READS_MS after its record began. The other side
+# waits for EXCUSED_AFTER_MS, which is longer, before it continues without a failed node.
 READS_MS: Final = 1000
 EXCUSED_AFTER_MS: Final = 1250
 

@@ -165,7 +165,7 @@ def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
 
 
 def answer_deferred(core: Core) -> None:
-    """The log has committed the records that the answers reveal."""
+    """Send the answers that were held back until the quorum log had committed the records that they report."""
     unanswered = core.unanswered
     core.unanswered = {}
     for link, message in unanswered.values():
@@ -177,8 +177,8 @@ def answer_deferred(core: Core) -> None:
 def name_owners(core: Core, link: Link, candidate: Node, record: Handover) -> None:
     """Send the slots' owners to a candidate before voting.
 
-    The slots may have moved to a node that is down, and the candidate would win them back with stale keys
-    (scene the_slot_moves_on).
+    The slots may have moved to a node that is down, and the candidate would win them back with stale keys (simulator
+    test the_slot_moves_on).
     """
     owning = owners(core, record)
     for node in core.state.order:

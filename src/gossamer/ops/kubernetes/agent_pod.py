@@ -33,7 +33,7 @@ def may_shrink(members: Sequence[Member], pods: int, wanted: int) -> bool:
 
 
 class AgentPod:
-    """`statefulset` is empty if the user scales it."""
+    """Runs the agent, and scales the StatefulSet. `statefulset` is empty if the user scales it instead."""
 
     def __init__(self, release: Release, joining: Joining, statefulset: str) -> None:
         self.release = release
@@ -58,7 +58,7 @@ class AgentPod:
             time.sleep(ROUND_S if self.status.unready else self.agent.joining.interval_s)
 
     def round(self) -> str:
-        """Returns why the cluster is not as wanted."""
+        """Run one round. Returns why the cluster is not as wanted; empty if it is."""
         self.credentials.own_passwords()
         is_due = time.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
         if is_due and (not self.credentials.is_current() or self.status.unready):

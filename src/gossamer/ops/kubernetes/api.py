@@ -17,7 +17,7 @@ TIMEOUT_S: Final = 5.0
 
 
 class ApiError(Exception):
-    """`status` is that of HTTP; 0 if there was no reply."""
+    """A request has failed. `status` is the HTTP status, or 0 if there was no reply."""
 
     def __init__(self, text: str, status: int = 0) -> None:
         super().__init__(f"Kubernetes API: {text}")
@@ -28,7 +28,7 @@ class Api:
     """The objects of the pod's own namespace."""
 
     def request(self, method: str, group: str, path: str, body: object = None) -> Any:
-        """A body that is a list is a JSON patch, any other a merge patch. Raises ApiError."""
+        """Send a request. A list body is sent as a JSON patch, any other as a merge patch. Raises ApiError."""
         try:
             host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
             headers = {
@@ -54,7 +54,7 @@ class Api:
         return document
 
     def label(self, pod: str, key: str) -> str:
-        """Empty if the pod or its label does not exist."""
+        """The value of a pod's label; empty if the pod or the label does not exist."""
         try:
             return str(
                 self.request("GET", "api/v1", f"pods/{pod}")["metadata"].get("labels", {}).get(key, "")
@@ -65,7 +65,7 @@ class Api:
             return ""
 
     def set_label(self, pod: str, key: str, value: str) -> None:
-        """An empty value removes it."""
+        """Set a pod's label. An empty value removes it."""
         self.request("PATCH", "api/v1", f"pods/{pod}", {"metadata": {"labels": {key: value or None}}})
 
     def replicas(self, statefulset: str) -> int:
@@ -76,7 +76,7 @@ class Api:
         )
 
     def scale(self, statefulset: str, before: int, after: int) -> None:
-        """Fails if the number has changed since it was read."""
+        """Set the number of pods to `after`. Fails if it is no longer `before`."""
         patch = [{"op": "add", "path": "/spec/replicas", "value": after}]
         if before:
             patch.insert(0, {"op": "test", "path": "/spec/replicas", "value": before})

@@ -17,7 +17,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, 
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Access, Address
 from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log, words_of
 
-PREVIOUS: Final = "_PREVIOUS"  # the suffix of the key with a password that is still valid
+PREVIOUS: Final = "_PREVIOUS"  # suffix of the Secret key that holds an old, still valid password
 RETIRE_AFTER_S: Final = 300.0  # the kubelet updates a mounted Secret within about 90 s
 EVERYTHING: Final = ("~*", "&*", "+@all")
 # What an application's user may do on a Sentinel, which does not know the commands in its rules.
@@ -28,7 +28,7 @@ DISCOVERY: Final = (
 )
 THREADS: Final = 16
 
-Users = dict[str, list[str]]  # the ACL rules of each
+Users = dict[str, list[str]]  # ACL rules by user name
 
 
 def login_rules(passwords: Sequence[str]) -> list[str]:
@@ -52,7 +52,7 @@ class Credentials:
         return [password for password in found if password]
 
     def own_passwords(self) -> list[str]:
-        """Those of the release's user, the newest first."""
+        """The valid passwords of the release's own user, the newest first."""
         now_s = time.monotonic()
         listed = [*self.passwords(PASSWORD_VARIABLE), self.outgoing]
         self.seen_s = {each: at_s for each, at_s in self.seen_s.items() if now_s - at_s < RETIRE_AFTER_S}
@@ -110,7 +110,10 @@ class Credentials:
         return False
 
     def add_own_user(self, connection: Connection, password: str) -> None:
-        """A pod of the 0.2.0 manifests has only the default user. A pod of another release is left alone."""
+        """Add the release's user to a pod of the 0.2.0 manifests, which has only the default user.
+
+        A pod of another release is left unchanged.
+        """
         name = announced_name(connection, self.release)
         pods = self.release.sentinels if is_sentinel(connection, self.release) else self.release.servers
         if pods.ordinal(name) >= 0:

@@ -1,6 +1,6 @@
 """The decisions that keep a Sentinel group's data while its pods stop and start. No I/O.
 
-Invariants: a server without data does not start as the primary while a peer has data, or may have. A replica that may
+Invariants: a server without data does not start as the primary while a peer has or may have data. A replica that may
 lack writes is not promoted while the primary may still return with them.
 """
 
@@ -41,7 +41,7 @@ Peers = Mapping[str, Peer | None]  # by name; None for one that does not answer
 
 
 def majority_of(answers: Sequence[str], count: int) -> str:
-    """The answer of more than half of `count`; else empty."""
+    """The answer given by more than half of `count` voters; else empty."""
     return next((answer for answer, votes in Counter(answers).items() if 2 * votes > count), "")
 
 
@@ -85,7 +85,7 @@ def first_primary(
 ) -> tuple[int, str] | None:
     """The configuration epoch and the primary for a Sentinel without a file; None if it must wait.
 
-    `known` are those of the running Sentinels. `servers` begins with the first pod.
+    `known` has the epoch and primary of each running Sentinel. `servers` begins with the first pod.
     """
     if known:
         return max(known)

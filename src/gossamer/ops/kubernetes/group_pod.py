@@ -24,7 +24,7 @@ from gossamer.ops.kubernetes.server_pod import ReplicatedPod
 from gossamer.ops.kubernetes.supervisor import LINGER_S, NotYet, Pod
 
 PRIORITY: Final = 100
-BEHIND_S: Final = 3.0  # without a link to a primary that serves; longer than it takes to reconnect
+BEHIND_S: Final = 3.0  # time without a link before a replica counts as behind; longer than a reconnect
 HANDOVER_STEP_S: Final = 15.0  # Sentinels read a replica's priority every 10 s
 
 
@@ -42,7 +42,9 @@ class GroupPod(ReplicatedPod):
         self.label = RoleLabel(self.observer, Api(), pod, self.local) if pod.role_label else None
 
     def replicas(self) -> list[Address]:
-        """The other servers. A StatefulSet that is scaled by hand has more than the ConfigMap says."""
+        """The other servers, including those that only the Sentinels know: the StatefulSet may have been scaled by
+        hand.
+        """
         names = {address.host for address in self.release.server_addresses()}
         names |= {name for name in self.known if self.pods.ordinal(name) >= 0}
         return [Address(name, self.local.port) for name in sorted(names - {self.pod.name})]
@@ -110,7 +112,7 @@ class GroupPod(ReplicatedPod):
         return self.label.problem() if self.label is not None else ""
 
     def remove_members(self) -> None:
-        """With `durability quorum`, a pod that a scale-down has removed would count for the majority for ever."""
+        """Remove pods from the quorum group after a scale-down, or they would count towards the majority forever."""
         for member in absent_members(self.info("replication")):
             if self.pods.ordinal(member.rpartition(":")[0]) >= self.release.number("servers"):
                 try:

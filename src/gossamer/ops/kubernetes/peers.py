@@ -28,7 +28,7 @@ def in_parallel(function: Callable[[Address], T], addresses: Sequence[Address]) 
 
 
 def is_in_sync(fields: dict[str, str]) -> bool:
-    """With `durability quorum`, a replica must also count for the majority."""
+    """Whether a replica is linked and has not diverged. With `durability quorum`, it must also be a member."""
     is_member = fields.get("quorum_is_member") != "0"
     return fields.get("master_link_status") == "up" and not divergence_in(fields) and is_member
 
@@ -98,7 +98,7 @@ def addresses_of(name: str) -> set[str]:
 
 
 class Observer:
-    """The questions of one pod. A peer that does not answer, or is another pod than its name says, gives None."""
+    """Queries a pod's peers. The result is None if a peer does not answer, or another pod answers at its name."""
 
     def __init__(self, credentials: Credentials) -> None:
         self.credentials = credentials

@@ -1,4 +1,4 @@
-"""What a pod knows of its release: the names of its peers, and the files of its ConfigMap and Secret.
+"""What a pod knows of its Helm release: the names of its peers, and the files of its ConfigMap and Secret.
 
 The files are read at every use: Kubernetes replaces them in a running pod.
 """
@@ -18,7 +18,7 @@ from gossamer.base.text_files import plain_text
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address, Tls
 
-CONNECT_S: Final = 2.0  # the cached address of a deleted pod answers nothing
+CONNECT_S: Final = 2.0  # short, because nothing answers at the cached address of a deleted pod
 REPLY_S: Final = 5.0
 
 
@@ -60,7 +60,7 @@ class Pods:
         return self.pattern.replace("{}", str(ordinal))
 
     def ordinal(self, name: str) -> int:
-        """-1 for a name that is not of this StatefulSet."""
+        """The ordinal in a pod's name; -1 if the name does not belong to this StatefulSet."""
         found = re.fullmatch("([0-9]{1,6})".join(map(re.escape, self.pattern.split("{}"))), name)
         return int(found[1]) if found else -1
 
@@ -73,7 +73,7 @@ class Release:
     """The options that all pods of a release share."""
 
     topology: str  # standalone, sentinel or cluster
-    user: str  # its name is unique to the release, so the pods of another one refuse it
+    user: str  # the ACL user; its name is unique, so the pods of another release refuse it
     servers: Pods
     sentinels: Pods
     config_directory: Path
@@ -128,7 +128,7 @@ class Release:
         return Tls(str(directory / "ca.crt"), str(directory / "tls.crt"), str(directory / "tls.key"))
 
     def certificate(self) -> bytes:
-        """Changes when the certificate or its CA is renewed."""
+        """The contents of the certificate and CA files, to detect a renewal."""
         tls = self.tls()
         return b"" if tls is None else Path(tls.cert_file).read_bytes() + Path(tls.ca_file).read_bytes()
 

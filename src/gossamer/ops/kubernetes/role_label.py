@@ -1,6 +1,6 @@
 """Keeps a pod's label equal to its server's role. The Services for the primary and the replicas select by it.
 
-It runs in a thread of its own, so that neither a slow API nor a slow peer delays the other.
+It runs in a thread of its own, so that a slow API does not delay the pod's checks, nor a slow peer the label.
 
 Invariant: a pod labels itself as the primary only if a majority of the Sentinels names it. It then removes that label
 from the others, since the old primary's node may be unable to.
@@ -63,7 +63,7 @@ class RoleLabel:
             time.sleep(POLL_S)
 
     def call(self, *words: str) -> list[object]:
-        """Empty if the server does not answer."""
+        """Send a command to the local server. Returns an empty list if it does not answer."""
         try:
             self.connection = self.connection or connect(self.local, self.observer.credentials.access())
             return as_list(self.connection.call(*words))

@@ -19,7 +19,7 @@ from gossamer.ops.kubernetes.peers import SentinelView
 from gossamer.ops.kubernetes.release import Release, log
 from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, NotYet, Pod, Supervisor, write_private
 
-SLOT_S: Final = 15  # Sentinels reset or restart one at a time, each in its own period of the clock
+SLOT_S: Final = 15  # Sentinels reset or restart one at a time, each in its own time slot
 
 
 class SentinelPod(Supervisor):
@@ -56,7 +56,7 @@ class SentinelPod(Supervisor):
         return ["sentinel", str(self.path)]
 
     def qualified(self, word: str | int) -> str | int:
-        """Older files have host names without the namespace."""
+        """Add the namespace to a pod's host name, which older files lack. Other words are unchanged."""
         for pods in (self.release.servers, self.release.sentinels):
             name = ".".join([str(word), *pods.pattern.split(".")[2:]])
             if pods.ordinal(name) >= 0:
@@ -80,7 +80,7 @@ class SentinelPod(Supervisor):
 
     def check(self) -> str:
         self.call("PING")
-        if not self.has_joined:  # later, it is needed most while the primary is down
+        if not self.has_joined:  # checked only once: a Sentinel must stay ready while the primary is down
             view = self.view()
             if view is None or not view.is_primary_up():
                 return "the primary is not reached yet"
@@ -102,7 +102,7 @@ class SentinelPod(Supervisor):
         return slot % count == self.pods.ordinal(self.pod.name) and into_s < SLOT_S / 3
 
     def prune(self) -> None:
-        """Forget the pods that a scale-down has removed: a Sentinel that is remembered counts for the majority."""
+        """Forget the pods that a scale-down has removed: a known Sentinel counts towards the majority."""
         view = self.view()
         wanted = {peer.host for peer in self.peers()}
         if view is None or not all(map(view.reaches, wanted)):
@@ -117,7 +117,7 @@ class SentinelPod(Supervisor):
         self.call("SENTINEL", "CONFIG", "SET", "sentinel-pass", password)
 
     def use_new_certificate(self) -> None:
-        """A Sentinel has no CONFIG SET."""
+        """Restart the Sentinel, because it has no CONFIG SET."""
         view = self.view()
         if self.is_own_slot() and (view is None or not view.is_failing_over()):
             log("restarting for the renewed certificate")

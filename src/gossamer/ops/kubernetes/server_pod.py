@@ -42,7 +42,7 @@ class ServerPod(Supervisor):
         return [("maxmemory", self.pod.maxmemory_bytes)]
 
     def directives(self) -> list[Directive]:
-        """Those of the topology. Raises NotYet."""
+        """The directives for this topology. Raises NotYet."""
         return []
 
     def prepare(self) -> list[str]:
@@ -96,7 +96,7 @@ class ReplicatedPod(ServerPod):
         raise NotImplementedError
 
     def hand_over(self, successor: Address) -> None:
-        """One attempt. Raises Unreachable and Refused."""
+        """Make one attempt to fail over to `successor`. Raises Unreachable and Refused."""
         raise NotImplementedError
 
     def stop_replica(self, end_s: float) -> None:
@@ -110,7 +110,7 @@ class ReplicatedPod(ServerPod):
         )
 
     def stop_primary(self) -> None:
-        """The server's own shutdown pauses writes until the replicas have them all."""
+        """Prepare to stop as the primary. By default, the server's own shutdown waits for its replicas."""
 
     def drain(self, end_s: float) -> None:
         log_problem = StatusLog()
@@ -190,7 +190,10 @@ class ClusterPod(ReplicatedPod):
             log(f"handed over to {successor.hostname}")
 
     def stop_primary(self) -> None:
-        """The node's own shutdown would promote a replica that is stopping too, which then accepts writes alone."""
+        """Pause writes, wait for the replicas, and disable the failover at shutdown.
+
+        That failover would promote a replica that is stopping too, which would then accept writes alone.
+        """
         self.call("CLIENT", "PAUSE", int(1000 * self.pod.stop_within_s), "WRITE")
         replicas = self.replicas()
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from gossamer.ops.kubernetes.decisions import RUNNING, WAITING
 
-SILENT_S: Final = 15.0  # a server that has not answered for so long is not ready
+SILENT_S: Final = 15.0  # a server that has not answered for this long is not ready
 HUNG_S: Final = 300.0
 
 

@@ -1,7 +1,7 @@
 """The lifecycle of a pod with a server or a Sentinel: wait until it is safe to start, start, watch, prepare
 the stop.
 
-Owns the child process, the connection to it, and its users. Subclasses decide.
+Owns the child process, the connection to it, and its users. Subclasses make the decisions.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class Supervisor:
             except (Unreachable, Refused, ReleaseError) as error:
                 if not (isinstance(error, Refused) and error.code() == "BUSY"):
                     self.status.unready = str(error)
-            except Exception:  # the end of this process would kill the server
+            except Exception:  # keep running: if this process exits, the server is killed
                 self.log_problem(traceback.format_exc())
             log_readiness(f"not ready: {self.status.unready}" if self.status.unready else "ready")
         if self.child.poll() is None:
@@ -118,7 +118,7 @@ class Supervisor:
         return 128 - status if status < 0 else status
 
     def start(self) -> bool:
-        """False if the pod is stopped before it may start."""
+        """Wait until it is safe, then start the child. False if the pod is stopped first."""
         log_reason = StatusLog()
         while True:
             try:
@@ -149,7 +149,7 @@ class Supervisor:
         return [address for address in everybody if address.host != self.pod.name]
 
     def check_address(self) -> None:
-        """While DNS has this address cached for a deleted peer, the others would mistake this pod for that one."""
+        """Raise NotYet while DNS has this address cached for a deleted peer: others would mistake this pod for it."""
         siblings = [peer for peer in self.peers() if peer.port == self.local.port]
         for peer, found in zip(siblings, in_parallel(lambda a: addresses_of(a.host), siblings), strict=True):
             if self.pod.ip in found:
@@ -175,7 +175,7 @@ class Supervisor:
             self.log_problem(f"a change is not applied: {error}")
 
     def call(self, *words: Word) -> Reply:
-        """A request to the child; again on a new connection, since a Sentinel may close all of them."""
+        """Send a request to the child. Retries on a new connection, since a Sentinel may close all connections."""
         was_connected = self.connection is not None
         try:
             if self.connection is None:

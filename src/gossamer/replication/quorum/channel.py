@@ -22,7 +22,7 @@ STATUS_LINE_MAX_BYTES: Final = 4096
 
 @final
 class Channel(OutgoingHandler):
-    """One attempt. Its owner reads `lines`, and makes another one once `is_closed`."""
+    """One connection attempt. Its owner reads `lines`, and creates a new Channel once `is_closed` is set."""
 
     def __init__(self, greeting: Callable[[], list[list[bytes]]]) -> None:
         self.greeting: Callable[[], list[list[bytes]]] | None = greeting  # the first requests

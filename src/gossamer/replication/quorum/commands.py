@@ -41,7 +41,7 @@ def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) ->
 
 
 def check_permission(client: Caller) -> None:
-    """Replicas and backup users may run REPLCONF too, so changing the members also needs the right to REPLICAOF."""
+    """Require the permission for REPLICAOF to change members: replicas and backup users may also run REPLCONF."""
     engine = client.engine
     argv = [b"REPLICAOF", b"NO", b"ONE"]
     command = engine.commands.find(argv)
@@ -52,7 +52,7 @@ def check_permission(client: Caller) -> None:
 
 
 def force(service: QuorumService) -> bytes:
-    """Found a new group, and return what may be lost by it."""
+    """Create a new group, and return a text that describes which writes may be lost."""
     machine = service.machine
     position = machine.position()
     membership = machine.membership

@@ -1,4 +1,4 @@
-"""What the rest of replication asks of `durability quorum`. This base class is a server without it."""
+"""The interface of `durability quorum` to the rest of replication. This base class is a server without it."""
 
 from typing import Final
 
@@ -24,7 +24,7 @@ class QuorumHooks:
         """The link has the new primary's address."""
 
     def on_promoted(self) -> None:
-        """This server follows nobody any more. It writes only after `Role.start_writing()`."""
+        """This server no longer follows a primary. It writes only after `Role.start_writing()`."""
 
     def introduction(self) -> list[bytes]:
         """The request by which a replica states its position before PSYNC."""
@@ -35,7 +35,7 @@ class QuorumHooks:
         return ""
 
     def visible_offset(self) -> i64:
-        """How much replicas without the directive and archivers may be sent: only what cannot be undone."""
+        """The committed offset: archivers and replicas without `durability quorum` get the stream only up to it."""
         return EVERYTHING
 
     def on_marker(self, text: bytes) -> None:

@@ -21,7 +21,7 @@ def state_name(machine: Quorum) -> bytes:
 
 
 def member_state(machine: Quorum, member: Member) -> bytes:
-    """A member that is `syncing` is attached, but confirms no writes yet."""
+    """A member's state for INFO. `syncing` means that it is attached, but confirms no writes yet."""
     if member.member_id == machine.vote.member_id:
         return b"self"
     if machine.state == FOLLOWER:

@@ -30,7 +30,7 @@ class Log:
         self.last_offset: i64 = 0
         self.last_id: bytes = b""
         self.last_database: i64 = 0
-        # Of the last batch in the AOF
+        # As recorded with the last batch in the AOF
         self.written_membership: Membership | None = None
         self.written_offset: i64 = 0
         self.written_id: bytes = b""

@@ -6,7 +6,7 @@ chooses the primary by pointing replicas at it. This machine decides whether tha
     FOLLOWER --become_primary()--> CANDIDATE --votes of a majority--> LEADER --a higher term--> CANDIDATE
 
 Must not know sockets, files, clocks or the keyspace: events come in as calls, and effects leave through QuorumBackend.
-Timeouts are counted in ticks, so a process that was suspended does not blame its peers. Only the lease uses the clock.
+Timeouts are counted in ticks, so a suspended process does not time out its peers. Only the lease uses the clock.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from gossamer.replication.quorum.messages import (
 TICK_MS: Final = 100
 MEMBERS_MIN: Final = 3
 MEMBERS_MAX: Final = 9
-PROMISE_US: Final = 500_000  # after a leader's Status, a member's vote for another node does not count
-LEASE_US: Final = 400_000  # what the leader relies on: less, because clocks differ in rate
-TIMEOUT_TICKS: Final = 30  # without a report, or without progress of the commit offset
-GRACE_TICKS: Final = 10  # a candidate with enough votes waits so long for a member that may have more
+PROMISE_US: Final = 500_000  # for this long after a leader's Status, a vote for another node does not count
+LEASE_US: Final = 400_000  # the leader's read lease: shorter, because clocks differ in rate
+TIMEOUT_TICKS: Final = 30  # how long to wait for a report, or for the commit offset to advance
+GRACE_TICKS: Final = 10  # a candidate with enough votes waits this long for a member that may have more
 REPEAT_TICKS: Final = 5
 VACANT: Final = b"vacant"  # begins the ID of a member that is being replaced; no node has such an ID
 FOREVER_US: Final = i64(0x3FFFFFFFFFFFFFFF)
@@ -56,7 +56,7 @@ class QuorumBackend:
         raise NotImplementedError
 
     def save(self, vote: Vote) -> bool:
-        """Return when it is on the disk; False if that failed."""
+        """Save the vote, and return once it is on the disk; False if that failed."""
         raise NotImplementedError
 
     def log_offset(self) -> i64:
@@ -87,11 +87,11 @@ class QuorumBackend:
         raise NotImplementedError
 
     def stop_writing(self) -> None:
-        """It appends nothing more."""
+        """This node no longer appends to the log."""
         raise NotImplementedError
 
     def fetch(self, source: Member | None) -> None:
-        """Replicate from that member, or stop doing so. It agrees or refuses by its `refusal_to_supply`."""
+        """Replicate from that member; None stops fetching. The member may refuse (`refusal_to_supply`)."""
         raise NotImplementedError
 
     def send_status(self, member_id: bytes, status: Status) -> None:
@@ -122,14 +122,17 @@ class Peer:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Quorum:
-    """The machine. A reply that depends on offset `o` at time `t` may leave once `committed >= o` and
-    `lease_until_us > t`, provided that `is_serving` has been true ever since."""
+    """The state machine of one node.
+
+    A reply that depends on offset `o` at time `t` may be sent once `committed >= o` and `lease_until_us > t`,
+    provided that `is_serving` has been true ever since.
+    """
 
     def __init__(self, backend: QuorumBackend) -> None:
         self.backend: QuorumBackend = backend
         self.state: i64 = OFF
         self.vote: Vote = Vote(b"", 0, b"", 0)
-        self.address: bytes = b""  # address of this node; the server keeps both up to date
+        self.address: bytes = b""  # the server keeps this and `cluster_node` up to date
         self.cluster_node: bytes = b""
         self.membership: Membership | None = None  # the last entry of the log in memory
         self.durable: LogPosition = no_position()  # the end of the log on the disk
@@ -145,7 +148,7 @@ class Quorum:
         self.is_asking: bool = False
         self.was_promoted: bool = False  # it became a primary by a failover, not by a restart
         self.grace_ticks: i64 = 0
-        self.source: Member | None = None  # from which it fetches
+        self.source: Member | None = None  # the member from which it fetches writes
         self.source_ticks: i64 = 0
         self.passed_over: bytes = b""  # a source that did not deliver
         # As a leader
@@ -173,7 +176,7 @@ class Quorum:
         return membership is not None and membership.find(member_id) is not None
 
     def store(self, term: i64, voted_for: bytes, log_term: i64) -> bool:
-        """R1: a vote is on the disk before anything depends on it. Else a restart would allow a second one."""
+        """Save the vote. R1: it is on the disk before it is used, or a restart would allow a second vote."""
         vote = Vote(self.vote.member_id, term, voted_for, log_term)
         if not self.backend.save(vote):
             return False
@@ -240,7 +243,7 @@ class Quorum:
         self.broadcast()
 
     def become_primary(self, had_no_group: bool) -> None:
-        """It was promoted. `had_no_group`: a moment ago its primary was still serving without a group."""
+        """This node was promoted. `had_no_group`: until a moment ago, its primary was serving without a group."""
         self.was_promoted = not had_no_group or self.membership is not None
         if self.was_promoted:
             self.enter(CANDIDATE)
@@ -266,7 +269,7 @@ class Quorum:
         self.committed = 0
 
     def apply(self, membership: Membership | None) -> None:
-        """An entry has arrived in the stream, or a snapshot with this one as its last has replaced the data set."""
+        """Apply a membership entry from the stream, or the last one in a snapshot that has replaced the data set."""
         if membership is None:
             self.forget_group()
             return
@@ -294,10 +297,10 @@ class Quorum:
                 self.backend.send_acknowledgement(position.term, position.offset)
 
     def acknowledged(self) -> i64:
-        """R5: only a log of the promised term counts.
+        """The offset that this node acknowledges. R5: only a log that ends in the node's current term counts.
 
-        A leader of an older term could commit a write that its successor has already been elected without. And an
-        older term's entries alone could still be overwritten, by a node that led a term in between.
+        Otherwise a leader of an older term could commit a write that its elected successor lacks. And until an entry
+        of the current term follows them, older entries can be overwritten by a node that led a term in between.
         """
         return self.durable.offset if self.durable.term == self.vote.term else i64(0)
 
@@ -321,7 +324,7 @@ class Quorum:
     # -- as a follower ------------------------------------------------------------------------------------
 
     def on_status(self, status: Status) -> None:
-        """From the server that this one is configured to follow."""
+        """Handle a Status from the server that this one is configured to follow."""
         if self.state != FOLLOWER:
             return
         self.upstream = status
@@ -340,7 +343,7 @@ class Quorum:
         self.backend.send_report(self.report())
 
     def on_upstream_lost(self) -> None:
-        """R7: a timestamp is echoed only on the connection that brought it. The next primary has another clock."""
+        """Forget the primary's Status. R7: its timestamp must not be echoed to a primary with another clock."""
         self.upstream = None
         self.stamp_us = 0
 
@@ -415,7 +418,7 @@ class Quorum:
         self.peers.pop(member_id, None)
 
     def is_of_group(self, report: Report) -> bool:
-        """Whether a peer has this group's log, or is a founder that has not received it yet."""
+        """Whether a peer has this group's log, or is a founding member that has not received it yet."""
         group = report.position.group
         return group == self.position().group if group else self.is_member(report.sender.member_id)
 
@@ -436,7 +439,7 @@ class Quorum:
     # -- as a primary without a group ---------------------------------------------------------------------
 
     def find_group(self) -> None:
-        """Fetch the log of the group that the replicas belong to, or found one if none of them has any."""
+        """Fetch the log of the group that the replicas belong to, or create a group if none of them has one."""
         reports = [peer.report for peer in self.peers.values()]
         grouped = [each for each in reports if each.position.group]
         if grouped:
@@ -461,9 +464,10 @@ class Quorum:
             self.lead(Membership(self.backend.new_id(), self.vote.term, members, no_position()))
 
     def may_adopt(self, grouped: list[Report]) -> bool:
-        """Whether the group's log may replace this data set: it must not be the only copy of something else.
+        """Whether the group's log may replace this data set, which must not be the only copy of other data.
 
-        A promoted replica is no exception: it may have left this group when it was switched off, and gone on since.
+        This also applies to a promoted replica: it may have left the group when `durability quorum` was switched off,
+        and received writes since.
         """
         is_named: bool = any([each.names_primary for each in grouped])
         return is_named or self.source is not None or not self.backend.has_keys()
@@ -527,7 +531,9 @@ class Quorum:
             self.broadcast()
 
     def is_promised_elsewhere(self, report: Report) -> bool:
-        """Whether this node can get no vote from that one in the present term, or it has a later term's log."""
+        """Whether the report's sender cannot vote for this node in the current term, or has a log of this or a later
+        term.
+        """
         term: i64 = self.vote.term
         if report.position.term >= term:
             return True
@@ -540,7 +546,8 @@ class Quorum:
         resigned = [b"", me, *[each.sender.member_id for each in voters]]
         votes: i64 = 0
         for voter in voters:
-            # R6: the candidate has all that the voter has. One of any majority has every acknowledged write.
+            # R6: the candidate must have all that the voter has. Every majority includes a node that has all
+            # acknowledged writes.
             if voter.position.exceeds(mine):
                 continue
             # R7: the former leader answers reads until its lease ends, unless it has voted in this election too.
@@ -550,7 +557,7 @@ class Quorum:
         return votes
 
     def fetch_from(self, sources: list[Report]) -> None:
-        """Replicate from the most advanced of them. One that is not linked in time makes way for the next."""
+        """Replicate from the most advanced source. If its link does not come up in time, try the next one."""
         current = self.source
         if current is not None and any([each.sender.member_id == current.member_id for each in sources]):
             if self.backend.is_linked() or self.source_ticks < TIMEOUT_TICKS or len(sources) == 1:
@@ -574,7 +581,7 @@ class Quorum:
             self.backend.fetch(None)
 
     def force(self) -> None:
-        """Found a new group from this node's data, without a majority of the old one. Raises CommandError."""
+        """Create a new group from this node's data, without a majority of the old one. Raises CommandError."""
         membership = self.membership
         if membership is None:
             raise CommandError(b"ERR This server belongs to no quorum group")
@@ -617,7 +624,7 @@ class Quorum:
         self.membership = membership
         self.backend.append(membership)
         self.membership_offset = self.backend.log_offset()
-        self.lease_until_us = 0  # R9: it was given by a majority of other members
+        self.lease_until_us = 0  # R9: the lease came from a majority of the previous membership
         if not self.is_serving:
             self.serves_from = self.membership_offset
 
@@ -713,10 +720,11 @@ class Quorum:
                 return
 
     def admit(self, joining: Member, members: list[Member], absent: list[Member]) -> bool:
-        """Append the next entry towards making it a member; False if the group is full.
+        """Append the next entry towards making `joining` a member; False if the group is full.
 
-        It replaces a member in two steps, by way of a vacancy, so the majority keeps its size. Adding it first would
-        make every commit depend on it: a second loss of the same disk would stop the group for good.
+        It replaces an absent member in two steps, by way of a vacancy, so the majority keeps its size. If it were
+        added first, every commit would depend on it, and a second loss of the same disk would stop the group
+        permanently.
         """
         for member in absent:
             if member.member_id.startswith(VACANT):
@@ -769,7 +777,7 @@ class Quorum:
         return False
 
     def repeat_entry(self) -> None:
-        """A replica that was switched on in the middle of the stream learns of the group from the next entry."""
+        """Append the membership again, for a replica that enabled `durability quorum` after the last entry."""
         if any([peer.report.is_linked and not peer.report.position.group for peer in self.peers.values()]):
             self.backend.append(self.membership)
 

@@ -19,7 +19,7 @@ from gossamer.replication.position import NO_OFFSET, offset_of
 
 # The states of a node.
 OFF: Final = 0  # `durability` is not `quorum`
-PENDING: Final = 1  # a running primary was switched on, and serves as before until its replicas are too
+PENDING: Final = 1  # switched on at a running primary, which serves as before until its replicas have it too
 FOLLOWER: Final = 2
 CANDIDATE: Final = 3  # a primary that has not been elected
 LEADER: Final = 4
@@ -28,7 +28,7 @@ UNKNOWN_NODE: Final = b"?"
 
 
 class MalformedMessage(GossamerError):
-    """A text is not the message that it should be."""
+    """A message cannot be parsed."""
 
 
 @final
@@ -86,7 +86,10 @@ def read_position(words: Words) -> LogPosition:
 
 @final
 class Member:
-    """`member_id` names one disk's log and votes. The other two fields only say which member replaces which."""
+    """A member of a group. `member_id` identifies one disk's log and votes.
+
+    The address and the cluster node ID are used only to recognize which member replaces which.
+    """
 
     def __init__(self, member_id: bytes, address: bytes, cluster_node: bytes) -> None:
         self.member_id: bytes = member_id
@@ -113,7 +116,7 @@ class Membership:
         self.group: bytes = group
         self.term: i64 = term
         self.members: list[Member] = members
-        self.origin: LogPosition = origin  # of a forced group: the survivor's position in the former one
+        self.origin: LogPosition = origin  # for a forced group: the survivor's position in the former group
         self.slots: bytes = b""  # in a cluster, the shard's slot state as one word (cluster/logged_slots.py)
 
     def find(self, member_id: bytes) -> Member | None:
@@ -147,7 +150,7 @@ def decode_membership(text: bytes) -> Membership:
 
 @final
 class Vote:
-    """What a node must remember beside its log."""
+    """The state that a node keeps on disk in addition to its log."""
 
     def __init__(self, member_id: bytes, term: i64, voted_for: bytes, log_term: i64) -> None:
         self.member_id: bytes = member_id
@@ -222,9 +225,9 @@ class Status:
         self.sender: bytes = sender
         self.state: i64 = state
         self.position: LogPosition = position
-        self.term: i64 = 0  # that it leads, or in which it asks for votes; else 0
+        self.term: i64 = 0  # the term that it leads, or in which it asks for votes; else 0
         self.committed: i64 = 0
-        self.stamp_us: i64 = 0  # its own clock, which only it compares
+        self.stamp_us: i64 = 0  # the sender's clock; receivers only echo it
         self.origin: LogPosition = no_position()
         self.primary: bytes = b""  # host:port that the receiver should follow instead
 

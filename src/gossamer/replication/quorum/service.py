@@ -58,7 +58,7 @@ from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
 
 NEEDS_AOF: Final = "durability quorum requires appendonly yes"
-UNCOMMITTED_MAX_BYTES: Final = 32 << 20  # of the stream; beyond it, commands wait
+UNCOMMITTED_MAX_BYTES: Final = 32 << 20  # commands wait while more of the stream is uncommitted
 UNSUPPORTED_RETRY_TICKS: Final = 10
 RECENT_TICKS: Final = 20
 
@@ -104,9 +104,9 @@ class QuorumService(QuorumHooks):
         # A cluster node replaces these.
         self.has_left: Callable[[Member], bool] = never_left
         self.may_adopt_from: Callable[[Report], bool] = any_replica
-        self.when_changed: Callable[[], None] = no_listener  # the state, or whether it serves
+        self.when_changed: Callable[[], None] = no_listener  # called when the state or `is_serving` changes
         # As a primary
-        self.local_host: bytes = b""  # at which the last replica has reached this server
+        self.local_host: bytes = b""  # the local address to which the last replica connected
         self.controls: dict[bytes, Client] = {}  # the control connections, by member ID
         self.inbox: list[tuple[Client, Report | None, i64, i64]] = []  # a report, or a term and an offset
         # As a replica
@@ -416,10 +416,10 @@ class QuorumService(QuorumHooks):
             refusal = code + b"No quorum: " + self.problem()
             for client in list(engine.blocking.blocked_keys.clients.values()):
                 if not client.flags & CLIENT_NO_DATA_ACCESS:
-                    engine.blocking.end(client, refusal)  # a timeout would claim that there was nothing
+                    engine.blocking.end(client, refusal)  # a timeout would imply that there was no data
         hold.refusal = refusal
         hold.has_group = self.has_group()
-        # Then Sentinels replace a primary that they can reach and its replicas cannot.
+        # Failing PING makes Sentinels replace a primary that they can reach but its replicas cannot.
         hold.fails_ping = (
             is_refusing and engine.backends.cluster is None and (machine.is_stalled or machine.has_conflict())
         )
@@ -428,9 +428,9 @@ class QuorumService(QuorumHooks):
             engine.pausing.retry_requests()
 
     def close_waiting_clients(self) -> None:
-        """Requests that wait for this primary's election must not run on a replica, which would answer stale data.
+        """Close the clients that wait for this primary's election: as a replica, it would give them stale data.
 
-        A cluster node redirects them.
+        A cluster node redirects them instead.
         """
         engine = self.engine
         if engine.server_flags.bits & SERVER_NO_QUORUM and engine.backends.cluster is None:
@@ -475,7 +475,7 @@ class QuorumService(QuorumHooks):
         self.inbox.append((client, report, 0, 0))
 
     def own_address(self, local_host: bytes) -> bytes:
-        """Without a host, the primary fills in the one that it sees."""
+        """This server's host:port. If the host is empty, the primary fills in the one that it sees."""
         host = self.engine.config.settings.replica_announce_ip or local_host
         return as_word(host) + b":%d" % self.link.announced_port()
 
@@ -591,7 +591,9 @@ class QuorumService(QuorumHooks):
                 link.connect()  # commits may be waiting for this replica
 
     def watch_link(self) -> None:
-        """After a partition TCP can take minutes to resume a connection, while a new one works at once."""
+        """Reconnect a stuck link: after a partition TCP can take minutes to resume, while a new connection works at
+        once.
+        """
         link = self.link
         upstream = self.machine.upstream
         offset: i64 = link.incoming.read_offset()
