@@ -216,8 +216,6 @@ def test_convert_refuses_a_line_of_releases_with_both_forms(real_file, line, tmp
 
 
 def test_restore_command_reaches_a_replica_in_a_form_that_it_reads(theirs, ours):
-    if theirs[0].kind == "redis-server-6.2":
-        pytest.skip("it reads no payload of the default release")
     primary, replica = empty(ours[1]), empty(theirs[1])
     attach(replica, primary)
     with start("redis-server-8.8") as short, primary.client() as client:

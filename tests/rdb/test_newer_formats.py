@@ -10,6 +10,7 @@ import pytest
 
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
+from gossamer.ops.backup.archive import Window
 from gossamer.ops.backup.create import store_snapshot
 from gossamer.ops.backup.listing import Listed
 from gossamer.ops.backup.records import Manifest, ShardRecord, write_manifest
@@ -232,12 +233,8 @@ def test_an_unknown_format_is_neither_damaged_nor_restorable(name, tmp_path):
         output = fails(*words).replace(str(tmp_path), "")
         assert name in output and "damaged" not in output.lower()
     if name != "codec 2":  # replication does not compress without being asked
-
-        class Window:
-            def periods(self):
-                return [(1767225600000, 1767225660000)]
-
-        line = Listed(stored(tmp_path / "store", UNKNOWN[name]), Window(), []).line()
+        window = Window(1767225600000, 1767225660000, [], [])
+        line = Listed(stored(tmp_path / "store", UNKNOWN[name]), window, []).line()
         assert "format unknown" in line and "restorable" not in line and "DAMAGED" not in line
 
 
