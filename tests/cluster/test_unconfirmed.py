@@ -151,7 +151,7 @@ def test_the_file_keeps_the_claim_and_a_damaged_one_is_refused() -> None:
     state = read_file(text, 1)
     assert state is not None and state.is_verifying_claim()
     assert file_text(state).splitlines()[-1] == text.splitlines()[-1]
-    with pytest.raises(ConfigError, match="a claim that is none"):
+    with pytest.raises(ConfigError, match="an invalid claim"):
         read_file(text[:-100], 1)
 
 

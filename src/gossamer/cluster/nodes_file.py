@@ -231,7 +231,7 @@ def claim_of(text: bytes, number: int) -> UnconfirmedClaim:
     """Parse a claim that was unconfirmed when this node stopped, and now has to be verified."""
     words = text.split(b",")
     if len(words) < 3 or not read_bitmap(words[1]):
-        raise damaged(number, "a claim that is none")
+        raise damaged(number, "an invalid claim")
     claim = UnconfirmedClaim(epoch_of(words[0], number))
     claim.slots = read_bitmap(words[1])
     claim.sources = set(words[2:])
@@ -253,7 +253,7 @@ def read_variables(fields: list[bytes], epochs: dict[bytes, i64], number: int) -
 
 def epoch_of(text: bytes, number: int) -> i64:
     if not is_int64(text) or not 0 <= to_int64(text) <= EPOCH_MAX:
-        raise damaged(number, "an epoch that is none")
+        raise damaged(number, "an invalid epoch")
     return to_int64(text)
 
 
@@ -377,14 +377,14 @@ def read_relations(state: State, node: Node, fields: list[bytes], number: int) -
 
 def slot_of(text: bytes, number: int) -> i64:
     if not text.isdigit() or len(text) > 5 or int(text) >= SLOT_COUNT:
-        raise damaged(number, "a slot that is none")
+        raise damaged(number, "an invalid slot")
     return int(text)
 
 
 def other_node(state: State, node_id: bytes, number: int) -> Node:
     """A node that a line refers to. If it has no line of its own, only its id is known."""
     if not is_node_id(node_id):
-        raise damaged(number, "the id of a node that is none")
+        raise damaged(number, "an invalid node ID")
     node = state.nodes.get(node_id)
     if node is None:
         node = Node(node_id, 0, 0)

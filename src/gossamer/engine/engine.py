@@ -79,7 +79,7 @@ from gossamer.engine.server_flags import (
 )
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
-from gossamer.keyspace.own_expiry import OwnExpiringKeys
+from gossamer.keyspace.own_expiry import ReplicaWrittenExpiries
 from gossamer.keyspace.state import KeyspaceState
 from gossamer.resp.errors import wrong_arity
 from gossamer.resp.writer import ReplyWriter
@@ -120,7 +120,7 @@ class Engine:
         self.keyspace: Keyspace = Keyspace(self.state, databases)
         self.keyspace.modules.keyspace = self.keyspace
         self.module_versions: dict[bytes, int] = {}  # built-in module name -> version
-        self.own_expiring: OwnExpiringKeys = OwnExpiringKeys(self.keyspace, clock)
+        self.own_expiring: ReplicaWrittenExpiries = ReplicaWrittenExpiries(self.keyspace, clock)
         self.memory_checked: i64 = -1  # now_ms + dirty at the last successful memory check of a read
         self.is_replica: bool = False
         self.mode: bytes = b"standalone"  # or sentinel or cluster, for HELLO and INFO

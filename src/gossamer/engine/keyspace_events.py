@@ -21,7 +21,7 @@ from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.latency import LatencyMonitor
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.module_states import ModuleStates
-from gossamer.keyspace.own_expiry import OwnExpiringKeys
+from gossamer.keyspace.own_expiry import ReplicaWrittenExpiries
 from gossamer.keyspace.state import KeyspaceState
 
 
@@ -36,7 +36,7 @@ class KeyspaceEvents(KeyspaceListener):
         watches: Watches,
         tracking: Tracking,
         blocked_keys: BlockedKeys,
-        own_expiring: OwnExpiringKeys,
+        own_expiring: ReplicaWrittenExpiries,
         pubsub: PubSub,
         effects: Effects,
         latency: LatencyMonitor,
@@ -49,7 +49,7 @@ class KeyspaceEvents(KeyspaceListener):
         self.watches: Watches = watches
         self.tracking: Tracking = tracking
         self.blocked_keys: BlockedKeys = blocked_keys
-        self.own_expiring: OwnExpiringKeys = own_expiring
+        self.own_expiring: ReplicaWrittenExpiries = own_expiring
         self.pubsub: PubSub = pubsub
         self.effects: Effects = effects
         self.latency: LatencyMonitor = latency

@@ -22,7 +22,7 @@ STEP_KEYS: Final = 64
 
 
 @final
-class OwnExpiringKeys:
+class ReplicaWrittenExpiries:
     """The expiring keys that clients wrote on this replica, as (database, key) pairs across all databases."""
 
     def __init__(self, keyspace: Keyspace, clock: Clock) -> None:

@@ -79,7 +79,7 @@ class Walker:
         self.payload = table.found_payload()
         return True
 
-    def whole_value(self) -> bytes | Value:
+    def decoded_value(self) -> bytes | Value:
         """The value of the entry as a command would get it."""
         if self.value is not None:
             return self.value

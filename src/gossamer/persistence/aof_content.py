@@ -46,7 +46,7 @@ def write_database_commands(sink: Callable[[bytes], None], out: BytesWriter, dat
     while walker.next():
         key = walker.key
         expire_ms: i64 = walker.expire_ms
-        write_value_commands(out, key, walker.whole_value(), sink)
+        write_value_commands(out, key, walker.decoded_value(), sink)
         if expire_ms != 0:
             write_request(out, [b"PEXPIREAT", key, b"%d" % expire_ms])
         flush_if_large(sink, out)

@@ -386,7 +386,7 @@ class Measurer(RawValueHandler):
         size: i64 = len(packed)
         width: i64 = packed[0] if size >= 8 else 0
         if width != 2 and width != 4 and width != 8:
-            raise source.fail("intset has a header that is none")
+            raise source.fail("intset has an invalid header")
         stats.elements = (size - 8) // width
         if self.in_detail:
             position: i64 = 8

@@ -422,13 +422,13 @@ class Replicas(ReplicationBackend):
         is_partial = replica.state == BULK or (replica.state == WAIT_END and not self.backend.runs_to_disk())
         if not is_whole and not is_partial:
             return
-        lesson = self.versions.refuse(endpoint, replica.version, is_whole)
-        if lesson == OLDER_NEXT:
+        outcome = self.versions.refuse(endpoint, replica.version, is_whole)
+        if outcome == OLDER_NEXT:
             self.log.notice(
                 f"Replica {replica.label()} did not acknowledge a snapshot of RDB version {replica.version}: "
                 "the next one is older, if that holds the data set"
             )
-        elif lesson == NONE_OLDER:
+        elif outcome == NONE_OLDER:
             self.log.notice(
                 f"Replica {replica.label()} acknowledges no snapshot. If it is older than Redis 7.0 it cannot hold "
                 "function libraries and what streams remember: with rdb-version 9 it is sent the rest"

@@ -24,7 +24,7 @@ from gossamer.replication.outgoing_snapshots import ITERATION_BYTES, PIECE_BYTES
 from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
 from gossamer.replication.primary_link import CONNECTING, PrimaryLink
 from gossamer.replication.quorum.hooks import EVERYTHING
-from gossamer.replication.quorum.info import add_quorum_facts
+from gossamer.replication.quorum.info import add_quorum_info_fields
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, Replica
 from gossamer.replication.replicas import Replicas
@@ -247,7 +247,7 @@ class Replication:
         self.replicas.safe_start.add_info_fields(info_fields)
         self.link.add_info_fields(info_fields)
         if self.quorum.is_on():
-            add_quorum_facts(info_fields, self.quorum)
+            add_quorum_info_fields(info_fields, self.quorum)
         sync = self.sync
         if sync.loading is not None:
             beside = self.engine.server_flags.bits & SERVER_ASYNC_LOADING

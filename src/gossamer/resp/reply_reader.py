@@ -279,7 +279,7 @@ def scalar(kind: i64, line: bytes) -> object:
         return ErrorReply(line)
     if kind == 58:  # :
         if not is_int64(line):
-            raise ProtocolError(b"an integer that is none")
+            raise ProtocolError(b"an invalid integer")
         return int(to_int64(line))
     if kind == 95:  # _
         if line:
@@ -302,11 +302,11 @@ def double_of(line: bytes) -> float:
     try:
         return parse_double(line)
     except NotANumber:
-        raise ProtocolError(b"a double that is none") from None
+        raise ProtocolError(b"an invalid double") from None
 
 
 def big_number_of(line: bytes) -> int:
     digits = line[1:] if line[:1] == b"-" else line
     if not digits.isdigit() or len(digits) > BIG_NUMBER_MAX_DIGITS:
-        raise ProtocolError(b"a big number that is none")
+        raise ProtocolError(b"an invalid big number")
     return int(line)

@@ -22,7 +22,7 @@ from gossamer.ops.backup.origins import Choice, parts_of
 from gossamer.ops.backup.records import backups_in, open_shard
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access
-from gossamer.ops.data.dataset import Ledger, Scope
+from gossamer.ops.data.dataset import KeyTally, Scope
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.stores.stores import open_place
 from gossamer.rdb.entries import Entry, EntryReader
@@ -167,7 +167,7 @@ def test_a_restore_to_any_time_matches_the_history(tmp_path: Path) -> None:
     for at_ms in moments[: int(os.environ.get("GOSSAMER_MOMENTS", "2"))]:
         found = Collected()
         parts = parts_of(str(tmp_path), Access(), Choice(to_ms=at_ms), lambda line: None)
-        for entry in DataReader(parts, Scope(), Ledger(), Progress(sys.stderr, False)).entries():
+        for entry in DataReader(parts, Scope(), KeyTally(), Progress(sys.stderr, False)).entries():
             found.add_entry(entry)
         assert check(at_ms, found.content) < SECOND_MS
         assert found.content == played(tmp_path, window, at_ms)

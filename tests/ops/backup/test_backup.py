@@ -21,7 +21,7 @@ from gossamer.ops.backup.restore import BackupRestoreOptions as RestoreOptions
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target
-from gossamer.ops.data.dataset import DataError, Ledger
+from gossamer.ops.data.dataset import DataError, KeyTally
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.ops.stores.stores import Store, StoreError, open_place
@@ -48,7 +48,7 @@ def save(server: ServerProcess, place: Path | str, options: BackupOptions | None
     return create_backup(target, open_place(str(place)), options or BackupOptions(), lambda line: None)
 
 
-def bring(word: object, server: ServerProcess, **options: Any) -> Ledger | None:
+def bring(word: object, server: ServerProcess, **options: Any) -> KeyTally | None:
     target = parse_target(f"127.0.0.1:{server.port}")
     return restore(str(word), target, Access(), RestoreOptions(**options), quiet(), lambda line: None)
 

@@ -8,7 +8,7 @@ from typing import cast
 
 import pytest
 
-from gossamer.ops.cluster.create import over_hosts, spread
+from gossamer.ops.cluster.create import interleave_hosts, spread
 from gossamer.ops.cluster.key_mover import Pace
 from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json, moves_to_journal
 from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
@@ -53,7 +53,7 @@ def test_by_load_the_heavy_slots_are_shared_out_and_the_light_ones_stay() -> Non
 def test_replicas_are_placed_away_from_their_primary_and_each_other() -> None:
     hosts = {name: f"host{index % 3}" for index, name in enumerate("abcdefghi")}
     members = [member(name, host) for name, host in hosts.items()]
-    ordered = over_hosts(members)
+    ordered = interleave_hosts(members)
     assert len({node.address.host for node in ordered[:3]}) == 3
     for replica, primary in spread(ordered[:3], ordered[3:], dict.fromkeys(hosts, "")):
         assert replica.address.host != primary.address.host

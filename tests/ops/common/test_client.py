@@ -1,6 +1,6 @@
 """How the client sends a request."""
 
-from gossamer.ops.common.client import Connection, LargeWord
+from gossamer.ops.common.client import Connection, LargeArgument
 from gossamer.ops.common.targets import Address
 from support.servers import ServerProcess
 
@@ -10,6 +10,6 @@ def test_the_length_of_a_large_argument_is_sent_with_the_start_of_its_request(mo
     with ServerProcess("gossamer") as server, Connection(Address("127.0.0.1", server.port)) as connection:
         writes, send = [], connection.send_bytes
         monkeypatch.setattr(connection, "send_bytes", lambda data: (writes.append(data), send(data)))
-        assert connection.call_each([["SET", "key", LargeWord((b"ab", b"c")), "EX", 900]]) == [b"OK"]
+        assert connection.call_each([["SET", "key", LargeArgument((b"ab", b"c")), "EX", 900]]) == [b"OK"]
         assert next(filter(None, writes)).startswith(b"*5\r\n$3\r\nSET\r\n$3\r\nkey\r\n$3\r\n")
         assert connection.call("GET", "key") == b"abc" and connection.call_integer("TTL", "key") > 0

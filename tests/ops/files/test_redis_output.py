@@ -12,7 +12,7 @@ from support.wire import encode
 
 SET = encode(["SET", "a", "b"])
 STAMPED = b"#TS:3\r\n" + SET + b"#TS:9\r\n" + SET
-VERDICTS = re.compile(
+ABORT_ERRORS = re.compile(
     r"Start .*|.* is (?:not valid.*|valid|empty)|All AOF.*|Successfully.*|Truncate nothing.*|This will.*"
     r"|AOF analyzed: \S+ \S+ \S+|diff=\d+|Failed to truncate.*|has nothing before.*|Aborting.*"
 )
@@ -48,7 +48,7 @@ def test_check_aof_agrees_with_the_original(case, tmp_path, capsys, monkeypatch)
         for name, content in files.items():
             (tmp_path / name).write_bytes(content)
         status, output = run()
-        return status, VERDICTS.findall(output), [(tmp_path / name).read_bytes() for name in files]
+        return status, ABORT_ERRORS.findall(output), [(tmp_path / name).read_bytes() for name in files]
 
     def theirs():
         done = subprocess.run([original("check-aof"), *words], input=answer, capture_output=True, text=True)

@@ -17,7 +17,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError, CorruptError
 from gossamer.base.quoting import split_arguments
 from gossamer.engine.client import Client
-from gossamer.engine.scripts.lua import LuaFunction, LuaWorld, ScriptError, lua_constants
+from gossamer.engine.scripts.lua import LuaFunction, LuaSandbox, ScriptError, lua_constants
 from gossamer.engine.scripts.run import FLAG_NAMES, NO_WRITES
 from gossamer.engine.scripts.scripting import WRITES_IN_RO, EngineLuaHost, Registrar, Scripts
 from gossamer.rdb.functions import dump_functions, restore_functions
@@ -140,14 +140,14 @@ class Functions:
         self.functions: dict[bytes, Function] = {}  # by lower-case name
         self.codes: list[bytes] = []
         self.registrar: LibraryRegistrar = LibraryRegistrar()
-        self.made: LuaWorld | None = None  # the Lua runtime, once world() has created it
+        self.made: LuaSandbox | None = None  # the Lua runtime, once world() has created it
 
-    def world(self) -> LuaWorld:
+    def world(self) -> LuaSandbox:
         """The functions' Lua runtime, created on first use."""
         world = self.made
         if world is None:
             host = EngineLuaHost(self.scripts, self.registrar)
-            world = LuaWorld(host, lua_constants(self.scripts.limits.compat), True)
+            world = LuaSandbox(host, lua_constants(self.scripts.limits.compat), True)
             host.world = world
             self.made = world
         return world

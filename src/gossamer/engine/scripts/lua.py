@@ -33,11 +33,11 @@ RUN_FUNCTION: Final = 2
 LOAD_BRIDGE: Final = b"return package.loadlib(..., 'gossamer_lua_bridge')"
 LIBRARIES: Final = ("bit", "cjson", "cmsgpack", "math", "struct")
 
-# Results of LuaHost.tick: 0 to continue, or the index in VERDICTS of the error that aborts the script.
+# Results of LuaHost.tick: 0 to continue, or the index in ABORT_ERRORS of the error that aborts the script.
 KILLED: Final = 1
 FUNCTION_KILLED: Final = 2
 LOAD_TIMEOUT: Final = 3
-VERDICTS: Final = (
+ABORT_ERRORS: Final = (
     b"Script killed by user with SCRIPT KILL.",
     b"Script killed by user with FUNCTION KILL.",
     b"FUNCTION LOAD timeout",
@@ -137,7 +137,7 @@ class LuaHost:
         raise NotImplementedError
 
     def tick(self) -> int:
-        """Called periodically while a script runs. Returns 0, or the index in VERDICTS of the error that aborts it."""
+        """Called periodically while a script runs. Returns 0, or the index in ABORT_ERRORS that aborts it."""
         raise NotImplementedError
 
     def set_protocol(self, version: int) -> None:
@@ -192,7 +192,7 @@ def deny_attributes(value: object, name: object, is_setting: bool) -> str:
     raise AttributeError("no attribute of the host is open to scripts")
 
 
-class LuaWorld:
+class LuaSandbox:
     """One sandboxed Lua runtime. EVAL scripts and function libraries each have their own.
 
     `constants` are extra fields of the `redis` table, as `NAME=value` pairs.
@@ -217,13 +217,13 @@ class LuaWorld:
         replies = self.run_source("replies")
         bounds = self.run_source("bounds", *self.run_source("patterns"), self.run_source("conversions"))
         self.bridge: Any = None
-        entrance = self.build_bridge(luajit)
+        bridge_arguments = self.build_bridge(luajit)
         made = self.run_source(
             "sandbox",
             *replies,
             bounds,
             MEMORY_MAX_BYTES,
-            self.runtime.table_from(VERDICTS),
+            self.runtime.table_from(ABORT_ERRORS),
             host.source,
             host.call,
             host.call_many,
@@ -238,7 +238,7 @@ class LuaWorld:
             host.accepts,
             constants,
             for_functions,
-            *entrance,
+            *bridge_arguments,
         )
         self.run_script: Any = made[0]
         self.run_function: Any = made[1]

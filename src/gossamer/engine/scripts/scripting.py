@@ -38,7 +38,7 @@ from gossamer.engine.scripts.lua import (
     LuaDebugger,
     LuaFunction,
     LuaHost,
-    LuaWorld,
+    LuaSandbox,
     ScriptError,
     lua_constants,
 )
@@ -131,7 +131,7 @@ class EngineLuaHost(LuaHost):
     def __init__(self, scripts: Scripts, registrar: Registrar) -> None:
         self.scripts: Scripts = scripts
         self.registrar: Registrar = registrar
-        self.world: LuaWorld | None = None  # the runtime that this host serves
+        self.world: LuaSandbox | None = None  # the runtime that this host serves
 
     def register(self, name: bytes, callback: object, description: object, flags: bytes) -> bytes | None:
         return self.registrar.register(name, callback, description, flags)
@@ -257,19 +257,19 @@ class Scripts:
         self.cached_bytes: i64 = 0
         self.evicted: i64 = 0
         self.running: ScriptRun | None = None
-        self.made: LuaWorld | None = None  # the Lua runtime, once world() has created it
+        self.made: LuaSandbox | None = None  # the Lua runtime, once world() has created it
         self.parser: SyntaxChecker | None = None
         self.debugger: LuaDebugger | None = None  # while a client debugs
         self.load_until_us: i64 = 0  # deadline for the library being loaded
         self.client: Client = client  # runs the scripts' commands
         self.client.deny_blocking = True
 
-    def world(self) -> LuaWorld:
+    def world(self) -> LuaSandbox:
         """The runtime, created on first use."""
         world = self.made
         if world is None:
             host = EngineLuaHost(self, Registrar())
-            world = LuaWorld(host, lua_constants(self.limits.compat))
+            world = LuaSandbox(host, lua_constants(self.limits.compat))
             host.world = world
             self.made = world
         return world
@@ -543,7 +543,7 @@ class Scripts:
     # -- slow scripts -------------------------------------------------------------------------------------
 
     def tick(self) -> i64:
-        """Called while a script runs: serve other clients if it is slow. Returns 0, or the VERDICTS index that
+        """Called while a script runs: serve other clients if it is slow. Returns 0, or the ABORT_ERRORS index that
         aborts it."""
         running = self.running
         if running is None:

@@ -257,13 +257,13 @@ def follow(session: ClusterSession, successor: InspectedServer, others: list[Ins
     if not wait_for(all_linked, session.options.wait_s):
         raise Stop(f"[ERR] {successor} is the primary, but not all others have reached it: see their logs.")
     for server in [successor, *others]:
-        write_down(session, server)
+        save_role(session, server)
     session.document["primary"] = str(successor)
     if others:
         session.print_line(f"[OK] {', '.join(map(str, others))} follow{'s' if len(others) == 1 else ''} it.")
 
 
-def write_down(session: ClusterSession, server: InspectedServer) -> None:
+def save_role(session: ClusterSession, server: InspectedServer) -> None:
     """Write the new role to the configuration file, if there is one, so that it survives a restart."""
     try:
         server.call("CONFIG", "REWRITE")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Final
 
-from gossamer.ops.admin.failover import agreed, declined, write_down
+from gossamer.ops.admin.failover import agreed, declined, save_role
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
 from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_status
@@ -182,7 +182,7 @@ def force_group(session: ClusterSession, group: QuorumGroup, is_cluster: bool) -
         raise Stop(f"[ERR] {survivor} has not received the longest log, and nothing was forced: see its log.")
     session.print_line(f">>> {send_force(session, survivor)}")
     for server in [] if is_cluster else [survivor, *others]:
-        write_down(session, server)
+        save_role(session, server)
     count = sum(bool(each.status.state) for each in group.participants)
     if not wait_for_status(
         session, survivor, lambda s: s.online >= count and (s.is_serving or count < MEMBERS_MIN)

@@ -163,7 +163,7 @@ class Timeline:
             self.clock_ms = max(self.clock_ms, int(now_s * 1000))
             return self.clock_ms
 
-    def receive(self, receiver: Receiver, data: bytes, is_punctual: bool) -> None:
+    def receive(self, receiver: Receiver, data: bytes, is_on_time: bool) -> None:
         with self.arrived:
             at_ms = self.now_ms()
             self.moves.feed(receiver.index, data, at_ms)
@@ -171,7 +171,7 @@ class Timeline:
             receiver.offset += len(data)
             if len(data) != len(PING) or data.lower() != PING:
                 self.write_ms = at_ms
-                self.late_write_ms = self.late_write_ms if is_punctual else at_ms
+                self.late_write_ms = self.late_write_ms if is_on_time else at_ms
             self.arrived.notify()
 
     def advance(self, to_ms: int, late_ms: int) -> None:

@@ -21,7 +21,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.data.dataset import (
     DataError,
-    Ledger,
+    KeyTally,
     Part,
     PrintLine,
     loss_lines,
@@ -55,7 +55,7 @@ class Reporter:
         self.allows_loss = allows_loss
         self.reported: set[str] = set()
 
-    def report(self, ledger: Ledger) -> None:
+    def report(self, ledger: KeyTally) -> None:
         if ledger.losses.counts and not self.allows_loss:
             raise DataError(f"the target cannot hold everything: {'; '.join(loss_lines(ledger.losses))}")
         for title, losses in (("note", ledger.notes), ("lost", ledger.losses)):
@@ -101,7 +101,7 @@ class ShardCopy:
             copy.reading.target.access,
             copy.reading.connect,
         )
-        self.ledger = Ledger()
+        self.ledger = KeyTally()
         self.is_loaded = threading.Event()
         self.stopping = threading.Event()
         self.problem: BaseException | None = None

@@ -28,7 +28,7 @@ from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import (
     MARKER,
     DataError,
-    Ledger,
+    KeyTally,
     Name,
     PrintLine,
     loss_lines,
@@ -139,7 +139,7 @@ class LiveCopy:
         if not count or not scope.patterns:
             return count
         with live_side(self.target, scope, self.connect, self.print_line) as side:
-            return sum(1 for _ in DataReader(side.parts, scope, Ledger(), self.progress).entries())
+            return sum(1 for _ in DataReader(side.parts, scope, KeyTally(), self.progress).entries())
 
     # -- following ------------------------------------------------------------------------------------------
 

@@ -13,7 +13,7 @@ from gossamer.ops.backup.copy_shards import SourceChanged, SourceShards
 from gossamer.ops.common.client import Refused
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import (
-    Ledger,
+    KeyTally,
     Name,
     key_text,
     label,
@@ -68,7 +68,7 @@ class Mirror:
         self.applier.needs_repair |= not before.processes() <= self.info_snapshot.processes()
         self.applier.has_new_libraries |= before.processes() != self.info_snapshot.processes()
         if evictions := self.info_snapshot.evictions_since(before):
-            ledger = Ledger()
+            ledger = KeyTally()
             ledger.losses.add("target out of memory", evictions.encode())
             self.report(ledger)
 
@@ -91,7 +91,7 @@ class Mirror:
         linked: set[Name] = set()
         unwritten = {(self.scope.target_db(db_index), key) for db_index, key in names}
         writer = KeyWriter(
-            self.writing, Ledger(), True, lambda entry: unwritten.discard((entry.db_index, entry.key))
+            self.writing, KeyTally(), True, lambda entry: unwritten.discard((entry.db_index, entry.key))
         )
         self.shards.confirm_source()
         for (db_index, _), entry in KeyReader(self.reading).read(names):
@@ -116,7 +116,7 @@ class Mirror:
         nodes = self.reading.on_primaries(libraries_of).values()
         libraries = {library_name(code): code for codes in nodes for code in codes}
         self.shards.confirm_source()
-        ledger = Ledger()
+        ledger = KeyTally()
         carry_libraries(self.writing, libraries, self.scope, True, ledger)
         self.report(ledger)
         deleted, self.libraries = self.libraries - set(libraries), set(libraries)

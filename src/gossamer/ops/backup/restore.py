@@ -24,7 +24,7 @@ from gossamer.ops.data.dataset import (
     MARKER,
     TIME_MAX_MS,
     DataError,
-    Ledger,
+    KeyTally,
     Part,
     PrintLine,
     Scope,
@@ -116,9 +116,9 @@ def timed_entries(reader: DataReader, ttl: str) -> Generator[Entry]:
 
 def restore_to_file(
     parts: Sequence[Part], path: str, options: BackupRestoreOptions, progress: Progress
-) -> Ledger:
+) -> KeyTally:
     """Write all parts into one RDB file, in the version of the first part that has keys."""
-    ledger = Ledger()
+    ledger = KeyTally()
     reader = DataReader(parts, options.scope(), ledger, progress)
     with closing(timed_entries(reader, options.ttl)) as entries:
         first = list(islice(entries, 1))
@@ -236,14 +236,14 @@ class ServerRestore:
             if not reads:
                 databases.update(part.databases or ())
             else:
-                reader = DataReader([part], Scope(self.scope.patterns), Ledger(), self.progress)
+                reader = DataReader([part], Scope(self.scope.patterns), KeyTally(), self.progress)
                 databases.update(entry.db_index for entry in reader.entries())
         if is_single:
             self.scope.for_one_database(databases)
         if not self.scope.patterns:
             check_databases(self.router, self.scope, databases)
 
-    def run(self) -> Ledger:
+    def run(self) -> KeyTally:
         self.mark(self.done)
         for attempt in range(1, PASSES + 1):
             ledger, has_failed_over = self.write()
@@ -259,8 +259,8 @@ class ServerRestore:
         ledger.held -= self.marks
         return ledger
 
-    def write(self) -> tuple[Ledger, bool]:
-        ledger = Ledger()
+    def write(self) -> tuple[KeyTally, bool]:
+        ledger = KeyTally()
         reader = DataReader(self.parts, self.scope, ledger, self.progress)
         with closing(
             Destination(self.router, ledger, self.replaces, self.options.allows_loss)
@@ -339,7 +339,7 @@ def restore(
     progress: Progress,
     print_line: PrintLine,
     connect: Connect = Connection,
-) -> Ledger | None:
+) -> KeyTally | None:
     """Run the restore; a string as the destination is a path. Returns None if there was nothing to do."""
     try:
         parts = parts_of(word, access, options, print_line, connect, options.scope())

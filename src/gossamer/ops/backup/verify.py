@@ -13,7 +13,7 @@ from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
-from gossamer.ops.data.dataset import TIME_MAX_MS, Ledger, Part, Scope, key_text, loss_lines
+from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import load_libraries
 from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.indexes import carry_indexes
@@ -69,7 +69,7 @@ def prepare(entry: Entry) -> bool:
 
 
 def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progress, verdict: Verdict) -> None:
-    ledger = Ledger()
+    ledger = KeyTally()
     reader = DataReader(parts, Scope(), ledger, progress)
     opaque = foreign = 0
     with Router(server.address, SCRATCH, Connection) as router:
@@ -114,7 +114,7 @@ def verify_archive(
     end_ms = 0
     if window.periods():
         parts = replayed_parts(store, manifest, window, choice)
-        ledger = Ledger()
+        ledger = KeyTally()
         count = sum(1 for _ in DataReader(parts, Scope(), ledger, progress).entries())
         if any(part.missing for part in parts):
             verdict.problems += loss_lines(ledger.losses)

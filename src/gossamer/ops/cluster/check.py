@@ -262,11 +262,11 @@ def member_differences(view: ClusterView) -> list[str]:
         seen = [
             (member, next((n for n in member.known if n.node_id == node_id), None)) for member in view.members
         ]
-        ignorant = [str(member) for member, found in seen if found is None]
+        unaware = [str(member) for member, found in seen if found is None]
         failing = [str(member) for member, found in seen if found is not None and found.is_failing()]
         roles = {found.role for _, found in seen if found is not None}
-        if ignorant:
-            lines.append(f"{node.address} ({node_id[:8]}...) is not known to {listing(ignorant)}")
+        if unaware:
+            lines.append(f"{node.address} ({node_id[:8]}...) is not known to {listing(unaware)}")
         if failing:
             lines.append(f"{node.address} ({node_id[:8]}...) is failing according to {listing(failing)}")
         if len(roles) > 1:

@@ -164,7 +164,7 @@ def design_cluster(session: ClusterSession, view: ClusterView) -> Design:
             f"*** At least {PRIMARIES_MIN * (replicas + 1)} nodes are required."
         )
     session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
-    ordered = over_hosts(view.members)
+    ordered = interleave_hosts(view.members)
     primaries, others = ordered[:count], ordered[count:]
     design = Design()
     first = 0
@@ -182,7 +182,7 @@ def design_cluster(session: ClusterSession, view: ClusterView) -> Design:
     return design
 
 
-def over_hosts(members: Sequence[Member]) -> list[Member]:
+def interleave_hosts(members: Sequence[Member]) -> list[Member]:
     """Order the nodes: first one of each host, then a second one of each host, and so on."""
     hosts: dict[str, list[Member]] = {}
     for member in members:
@@ -215,8 +215,8 @@ def spread(
         near = SAME_HOST if host == primary.machine else 0
         zone = zones[replica.node_id]
         near += SAME_ZONE if zone and zone == zones[primary.node_id] else 0
-        sisters = [r for i, (r, p) in enumerate(places) if p is primary and i != index]
-        return near + SAME_HOST_AS_SIBLING * sum(sister.machine == host for sister in sisters)
+        siblings = [r for i, (r, p) in enumerate(places) if p is primary and i != index]
+        return near + SAME_HOST_AS_SIBLING * sum(sibling.machine == host for sibling in siblings)
 
     for _ in range(len(places)):
         improved = False
@@ -238,8 +238,8 @@ def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Memb
     if not attached:
         return
     beside = sum(replica.machine == primary.machine for replica, primary in attached)
-    sisters = len(attached) - len({(replica.machine, primary.node_id) for replica, primary in attached})
-    if not beside and not sisters:
+    siblings = len(attached) - len({(replica.machine, primary.node_id) for replica, primary in attached})
+    if not beside and not siblings:
         return
     session.print_line(f">>> Trying to optimize {session.replicas} allocation for anti-affinity")
     if beside:

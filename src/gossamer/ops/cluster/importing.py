@@ -21,7 +21,7 @@ from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target, Tls
-from gossamer.ops.data.dataset import DataError, Ledger, Name, Part, Scope, key_text, loss_lines
+from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import Destination, load_libraries
 from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.key_reader import KeyReader
@@ -85,7 +85,7 @@ class Import:
         self.writing = writing
         self.scope = scope
         self.source = reading.link(reading.owners[0])
-        self.ledger = Ledger()  # counts what happened to each key
+        self.ledger = KeyTally()  # counts what happened to each key
         self.copied = copied  # the digest of each key when it was copied
         self.left_out = ""  # why the other databases were not imported
 
@@ -181,7 +181,7 @@ class Import:
 
     def update(self, names: list[Name], source_db: int) -> None:
         """Copy to the cluster the keys that have changed in the source since they were first copied."""
-        writer = KeyWriter(self.writing, Ledger(), True)
+        writer = KeyWriter(self.writing, KeyTally(), True)
         ours = KeyReader(self.reading).read([(source_db, key) for _, key in names])
         absent = set(KeyReader(self.writing).absent(names))
         for name, (_, entry) in zip(names, ours, strict=True):

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.copies import Copy, objection
-from gossamer.ops.cluster.create import knows_all, over_hosts
+from gossamer.ops.cluster.create import interleave_hosts, knows_all
 from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.rebalance import Share, by_slots
@@ -54,7 +54,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         reason = reason_to_wait(state, members, wanted)
         if reason:
             return Wait(reason)
-    pairs = strange_pairs(state, members)
+    pairs = unconnected_pairs(state, members)
     if pairs:
         met = {other for _, other in pairs}
         names = ", ".join(str(member) for member in members if member.node_id in met)
@@ -110,7 +110,7 @@ def families(members: Sequence[Member]) -> list[Family]:
     return found
 
 
-def strange_pairs(state: State, members: Sequence[Member]) -> list[tuple[str, str]]:
+def unconnected_pairs(state: State, members: Sequence[Member]) -> list[tuple[str, str]]:
     """Pairs in which one node does not know the other, or has an old address of it; neighbours first."""
     known = [{node.node_id: node for node in member.known} for member in members]
     count = len(members)
@@ -158,7 +158,7 @@ def unowned(state: State, members: Sequence[Member], wanted: DesiredLayout) -> S
             return Wait("no primary of this cluster answers")
         taker = min(primaries, key=lambda member: member.me.slot_count())
         return Assign(f"slots {ranges_text(missing)}, which have no owner", {taker.node_id: missing})
-    chosen = over_hosts(
+    chosen = interleave_hosts(
         sorted((m for m in staying(members, wanted) if m.is_primary), key=lambda m: m.address)
     )[: wanted.shards]
     slots = {
@@ -204,7 +204,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
             return Wait(f"{len(members)} of {wanted.nodes()} nodes answer")
         if len(empty) < lacking:
             return release(members, wanted)
-        ordered = over_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
+        ordered = interleave_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
         takers = [member for member in ordered if member in empty][:lacking]
     leaving = surplus(primaries, -lacking) if lacking < 0 and wanted.scales_in else []
     if lacking < 0 and not leaving:
@@ -238,7 +238,7 @@ def surplus(primaries: Sequence[Member], count: int) -> list[Member]:
 # -- dead nodes ---------------------------------------------------------------------------------------------
 
 
-def gone_for_good(state: State, members: Sequence[Member]) -> set[str]:
+def removed_nodes_of(state: State, members: Sequence[Member]) -> set[str]:
     """Absent nodes whose pod was removed, or now runs a node with another id because it lost its volume."""
     names = {member.me.hostname: member.me.address.port for member in members}
     if len(names) < len(members) or min(map(ordinal, members)) < 0:
@@ -276,7 +276,7 @@ def best_replica(state: State, replicas: Sequence[Member]) -> Member:
 
 def orphaned(state: State, members: Sequence[Member]) -> Step | None:
     """Replace a primary that lost its volume. A replica that has restarted since then starts no election by itself."""
-    absent, gone = absent_nodes(members), gone_for_good(state, members)
+    absent, gone = absent_nodes(members), removed_nodes_of(state, members)
     owners = {node_id for node_id, node in absent.items() if node.slots}
     has_majority = len(serving(members)) > len(owners)
     if not has_majority and not owners <= gone:
@@ -292,7 +292,7 @@ def orphaned(state: State, members: Sequence[Member]) -> Step | None:
 
 def long_dead(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """Forget a node without slots that has been absent for the grace time. Until then it may come back."""
-    absent, gone = absent_nodes(members), gone_for_good(state, members)
+    absent, gone = absent_nodes(members), removed_nodes_of(state, members)
     for node_id, node in absent.items():
         absent_s = state.absent_s.get(node_id, 0.0)
         if not node.slots and node_id in gone:

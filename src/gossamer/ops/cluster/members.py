@@ -196,7 +196,7 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
             move_replicas(session, view, full_id)
             forget_everywhere(view, full_id)
             reset_removed(session, view, full_id, member, address)
-            stay_away(session, view, [full_id])
+            confirm_forgotten(session, view, [full_id])
             wait_for_removal(session, view, member_id)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
@@ -275,7 +275,7 @@ def run_forget(session: ClusterSession, node_ids: list[str]) -> int:
                 member = view.find(node.node_id)
                 if member is not None:
                     reset_removed(session, view, node.node_id, member, "")
-            is_gone = stay_away(session, view, [node.node_id for node in doomed])
+            is_gone = confirm_forgotten(session, view, [node.node_id for node in doomed])
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
         session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
@@ -311,7 +311,7 @@ def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNo
         raise Stop(f"[ERR] Node {place(node.address)} is still the {session.primary} of {replicas}")
 
 
-def stay_away(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
+def confirm_forgotten(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
     """Watch until gossip cannot bring the nodes back.
 
     That takes QUIET_S if all nodes have run CLUSTER FORGET. Otherwise it lasts until the 60-second ban has expired.

@@ -19,14 +19,14 @@ from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import (
     NOT_EMPTY,
+    interleave_hosts,
     is_empty,
-    over_hosts,
     replicate,
     spread,
     wait_to_join,
     zone_of,
 )
-from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
+from gossamer.ops.cluster.members import confirm_forgotten, connect_new, forget_everywhere, reset_removed
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
@@ -130,7 +130,7 @@ def plan(session: ClusterSession, view: ClusterView, new: Sequence[Member]) -> l
     problems = sorted({problem for old in primaries for one in new if (problem := cannot_load(old, one))})
     if problems:
         raise Stop("\n".join(f"[ERR] {problem}" for problem in problems))
-    ordered = over_hosts(new)
+    ordered = interleave_hosts(new)
     heirs, others = ordered[: len(primaries)], ordered[len(primaries) :]
     zones = {member.node_id: zone_of(session, member) for member in new}
     attached = spread(heirs, others, zones)
@@ -285,6 +285,6 @@ def retire(session: ClusterSession, view: ClusterView, begun: dict[str, object],
         member_id = quorum_of(member).member_id if member is not None else ""
         reset_removed(session, view, node_id, member, str(address), "HARD")
         wait_for_removal(session, view, member_id)  # several at once could be a majority
-    stay_away(session, view, list(old))
+    confirm_forgotten(session, view, list(old))
     for member in gone:
         member.connection.close()

@@ -38,11 +38,11 @@ REPLY_LIMIT_BYTES: Final = 1 << 30
 LOGIN_REFUSED: Final = "login refused"
 
 
-class LargeWord(tuple[bytes, ...]):
+class LargeArgument(tuple[bytes, ...]):
     """An argument of the last request of `call_each`, in pieces that are sent without being joined."""
 
 
-Word = bytes | str | int | float | LargeWord
+Word = bytes | str | int | float | LargeArgument
 Reply = object  # bytes, int, float, bool, None, ErrorReply, or a list of them
 
 
@@ -305,7 +305,7 @@ class Connection:
         return replies
 
     def exchange_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:
-        if requests and LargeWord in map(type, requests[-1]):
+        if requests and LargeArgument in map(type, requests[-1]):
             self.send_bytes(b"".join([encode(words) for words in requests[:-1]]))
             send_large(self, requests[-1])
         else:
@@ -426,7 +426,7 @@ def login_error(refused: Refused, password: str) -> Refused:
 
 
 def send_large(connection: Connection, words: Sequence[Word]) -> None:
-    """Send a request with a LargeWord. Everything up to and including that argument's length goes in one write.
+    """Send a request with a LargeArgument. Everything up to and including that argument's length goes in one write.
 
     If a length above its limit arrives later than the start of the request, Redis 8.8 neither replies nor
     closes the connection.
@@ -434,7 +434,7 @@ def send_large(connection: Connection, words: Sequence[Word]) -> None:
     connection.check_write(text_of(words[0]))
     pending = b"*%d\r\n" % len(words)
     for word in words:
-        if not isinstance(word, LargeWord):
+        if not isinstance(word, LargeArgument):
             pending += encode([word]).removeprefix(b"*1\r\n")
             continue
         for piece in (pending + b"$%d\r\n" % sum(map(len, word)), *word):

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import (
-    Ledger,
+    KeyTally,
     Name,
     Scope,
     label,
@@ -99,8 +99,8 @@ class Comparison:
         self.target = target
         self.scope = scope
         self.ttl = ttl
-        self.source_reader = DataReader(source.parts, scope, Ledger(), progress)
-        self.target_reader = DataReader(target.parts, scope.in_target(), Ledger(), progress)
+        self.source_reader = DataReader(source.parts, scope, KeyTally(), progress)
+        self.target_reader = DataReader(target.parts, scope.in_target(), KeyTally(), progress)
         self.suspects = KeyTable()
         self.shifts_ms: dict[int, int] = {}
         self.source_keys = 0

@@ -1,4 +1,4 @@
-"""The data set model that the tools share, and the counters (`Ledger`) with which a job accounts for every key.
+"""The data set model that the tools share, and the counters (`KeyTally`) with which a job accounts for every key.
 
 A data set is every key of every database, with its expiry time and those of its fields, the function
 libraries, and the data that modules keep outside keys. It consists of parts, one for each shard or file. Each
@@ -102,7 +102,7 @@ class Scope:
         return Scope(self.patterns, self.target_db(self.db))
 
 
-class Ledger:
+class KeyTally:
     """Counts a job's keys by outcome (written, expired, rejected ...), and collects its losses and notes."""
 
     def __init__(self) -> None:

@@ -15,7 +15,7 @@ from gossamer.ops.common.client import Refused, key_count, text_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import (
     DataError,
-    Ledger,
+    KeyTally,
     Scope,
     key_text,
     label,
@@ -102,7 +102,7 @@ def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> N
 
 
 def carry_libraries(
-    router: Router, libraries: Mapping[bytes, bytes], scope: Scope, replaces: bool, ledger: Ledger
+    router: Router, libraries: Mapping[bytes, bytes], scope: Scope, replaces: bool, ledger: KeyTally
 ) -> None:
     """Load the function libraries that a job's scope calls for.
 
@@ -141,7 +141,7 @@ def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
 class Destination:
     """One pass of writing: `add` every entry, then `reconcile`. Eviction stops it unless `allows_loss`."""
 
-    def __init__(self, router: Router, ledger: Ledger, replaces: bool, allows_loss: bool = False) -> None:
+    def __init__(self, router: Router, ledger: KeyTally, replaces: bool, allows_loss: bool = False) -> None:
         self.router = router
         self.ledger = ledger
         self.allows_loss = allows_loss

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gossamer.ops.common.client import Connection
-from gossamer.ops.data.dataset import DataError, Ledger, loss_lines
+from gossamer.ops.data.dataset import DataError, KeyTally, loss_lines
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.writer import KeyWriter
@@ -18,7 +18,7 @@ def copy_keys(
 
     It uses connections of its own, so a WATCH on `source` stays in force. Nothing is deleted.
     """
-    ledger = Ledger()
+    ledger = KeyTally()
     with (
         Router(source.address, source.access, Connection, asks=True) as origin,
         Router(target.address, target.access, Connection, asks=True) as destination,

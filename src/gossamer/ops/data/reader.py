@@ -1,4 +1,4 @@
-"""Reads a data set's parts (one per shard or file), yields each key once, and counts the keys in a `Ledger`.
+"""Reads a data set's parts (one per shard or file), yields each key once, and counts the keys in a `KeyTally`.
 
 While a slot moves, two shards may have the same key. The copy of the slot's owner is the one that clients see,
 so other copies are held back until all parts are read, and used only if the owner has none.
@@ -16,7 +16,7 @@ from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Ledger, Part, Scope, label, now_ms
+from gossamer.ops.data.dataset import AUX_OMITTED, DataError, KeyTally, Part, Scope, label, now_ms
 from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.key_table import KeyTable
@@ -83,7 +83,7 @@ class DataReader:
     `index` identifies the part that the current entry came from. `extras` is complete when `entries` has ended.
     """
 
-    def __init__(self, parts: Sequence[Part], scope: Scope, ledger: Ledger, progress: Progress) -> None:
+    def __init__(self, parts: Sequence[Part], scope: Scope, ledger: KeyTally, progress: Progress) -> None:
         self.parts = parts
         self.scope = scope
         self.ledger = ledger

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.common.client import Refused, pairs
-from gossamer.ops.data.dataset import Ledger, Name, label
+from gossamer.ops.data.dataset import KeyTally, Name, label
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_info import info_of
 from gossamer.rdb.entries import Entry
@@ -41,7 +41,7 @@ class SplitRules:
     def __init__(self) -> None:
         self.links: set[tuple[Name, Name]] = set()
 
-    def check(self, entry: Entry, ledger: Ledger) -> None:
+    def check(self, entry: Entry, ledger: KeyTally) -> None:
         name = (entry.db_index, entry.key)
         for other in linked_keys(entry):
             if (other, name) in self.links:

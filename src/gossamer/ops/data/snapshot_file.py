@@ -16,7 +16,7 @@ from gossamer.datatypes.back_lengths import LONG
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.whole_file import WholeFile
-from gossamer.ops.data.dataset import DataError, Ledger, label
+from gossamer.ops.data.dataset import DataError, KeyTally, label
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.writer import encoded_for, is_ambiguous, unambiguous
 from gossamer.rdb.ambiguous import form_notice, is_stream
@@ -91,7 +91,7 @@ class SnapshotFile:
         for name in extras.libraries if self.version < VERSION_WITH_LISTPACKS else ():
             losses.add(LOST_FUNCTIONS, name)
 
-    def add(self, original: Entry, ledger: Ledger) -> None:
+    def add(self, original: Entry, ledger: KeyTally) -> None:
         encoded = encoded_for(original, self.version)
         encoded.report(ledger)
         entry = encoded.entry

@@ -3,7 +3,7 @@
 Owns the encoding that each node gets, and what an error reply to RESTORE means. Nothing is assumed from a
 server's name: a value goes in its own encoding first, and is converted only for a node that rejects it.
 
-Invariant: every entry is counted under exactly one outcome in the `Ledger`, or DataError is raised.
+Invariant: every entry is counted under exactly one outcome in the `KeyTally`, or DataError is raised.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from typing import Final, NamedTuple
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import UNKNOWN
-from gossamer.ops.common.client import LargeWord, Refused, Word, text_of
+from gossamer.ops.common.client import LargeArgument, Refused, Word, text_of
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import already_held
-from gossamer.ops.data.dataset import DataError, Ledger, key_text, label, now_ms
+from gossamer.ops.data.dataset import DataError, KeyTally, key_text, label, now_ms
 from gossamer.ops.data.digest import ends_ms, same_value
 from gossamer.ops.data.key_reader import KeyReader, entry_of_payload, make_entry
 from gossamer.ops.data.pieces import PieceWriter, partial_name
@@ -72,7 +72,7 @@ class Encoded(NamedTuple):
     entry: Entry | None
     lost: tuple[str, ...] = ()
 
-    def report(self, ledger: Ledger) -> None:
+    def report(self, ledger: KeyTally) -> None:
         """Record what the conversion lost. Metadata, such as the time of a consumer's last read, gets only a note."""
         for what in self.lost:
             is_minor = self.entry is not None and same_value(self.original, self.entry)
@@ -137,7 +137,7 @@ def payload_of(entry: Entry) -> Word:
         int(oldest_version(entry.value_type)).to_bytes(2, "little"),
     )
     checksum = crc64(version, crc64(entry.value, crc64(head)))
-    return LargeWord((head, entry.value, version + checksum.to_bytes(8, "little")))
+    return LargeArgument((head, entry.value, version + checksum.to_bytes(8, "little")))
 
 
 class KeyWriter:
@@ -146,7 +146,7 @@ class KeyWriter:
     def __init__(
         self,
         router: Router,
-        ledger: Ledger,
+        ledger: KeyTally,
         replaces: bool,
         on_stored: Callable[[Entry], object] | None = None,
     ) -> None:

@@ -215,8 +215,8 @@ class StatScreen(App[None]):
         self.monitor: Monitor | None = None
         self.reading: Reading | None = None
         self.order = 0
-        self.goes_on = threading.Event()  # cleared while the display is paused
-        self.goes_on.set()
+        self.is_unpaused = threading.Event()  # cleared while the display is paused
+        self.is_unpaused.set()
         self.shown: list[list[str]] = []
 
     def compose(self) -> ComposeResult:
@@ -252,7 +252,7 @@ class StatScreen(App[None]):
                 if feed is not self.feed or not self.is_running:
                     return
                 self.call_from_thread(self.show_reading, reading)
-                self.goes_on.wait()
+                self.is_unpaused.wait()
         except (RecordingError, ValueError) as error:
             self.call_from_thread(self.exit, message=f"gossamer stat: {error}")
 
@@ -270,7 +270,7 @@ class StatScreen(App[None]):
         names = ", ".join(f"{system.name} ({system.kind or 'not reached yet'})" for system in reading.systems)
         clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(reading.at))
         up = sum(row.state != "down" for row in reading.rows)
-        state = "" if self.goes_on.is_set() else "  paused"
+        state = "" if self.is_unpaused.is_set() else "  paused"
         head = f" {names}   {up} of {len(reading.rows)} servers answer   {clock}{state}"
         self.query_one("#head", Static).update(Text(head, "bold"))
         self.show_charts(reading)
@@ -373,11 +373,11 @@ class StatScreen(App[None]):
             self.show_rows()
 
     def action_pause(self) -> None:
-        if self.goes_on.is_set():
-            self.goes_on.clear()
+        if self.is_unpaused.is_set():
+            self.is_unpaused.clear()
             self.notify("paused; press space to resume")
         else:
-            self.goes_on.set()
+            self.is_unpaused.set()
 
     def action_keys(self) -> None:
         if self.reading is None or self.reading.keys is None:
@@ -518,6 +518,6 @@ def run(options: StatOptions, allows_actions: bool, shell: list[str]) -> int:
         app.start_feed()  # before the screen opens, so that errors stay visible
         app.run()
     finally:
-        app.goes_on.set()
+        app.is_unpaused.set()
         app.stack.close()
     return 0

@@ -86,7 +86,7 @@ class Shell:
         self.in_transaction = False
         self.database_before = 0
         self.is_asking = False
-        self.tames = sys.stdout.isatty()  # escape terminal control bytes in replies
+        self.escapes_controls = sys.stdout.isatty()  # escape terminal control bytes in replies
 
     # -- the connection -------------------------------------------------------------------------------------
 
@@ -311,7 +311,7 @@ class Shell:
         else:
             data = formatted(reply, options.form, options.between, options.behind)
             is_picture = options.form == RAW  # the raw form prints the exact bytes
-        if self.tames and not is_picture:
+        if self.escapes_controls and not is_picture:
             data = COMMANDING.sub(lambda found: b"\\x%02x" % found[0][-1], data)
         self.write(data)
 

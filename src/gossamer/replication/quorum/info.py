@@ -34,7 +34,7 @@ def member_state(machine: Quorum, member: Member) -> bytes:
     return b"online" if is_counted else b"syncing"
 
 
-def add_quorum_facts(info_fields: InfoFields, service: QuorumService) -> None:
+def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> None:
     machine = service.machine
     membership = machine.membership
     members = [] if membership is None else membership.members
