@@ -171,3 +171,32 @@ def test_a_primary_is_replaced_when_a_new_node_appears_at_its_address():
         lose_disk(primary)
         primary.start()
         wait_until(lambda: b"one" in [each.value("GET", "{b}1") for each in replicas], 20, "a failover")
+
+
+def test_migrate_moves_no_key_on_a_connection_whose_fence_was_refused():
+    with two_shards() as (source, target):
+        open_slot(source[0], target[0])
+        target[0].value("ACL", "SETUSER", "mover", "on", ">secret", "~*", "+@all", "-cluster")
+        words = ("MIGRATE", "127.0.0.1", target[0].port, "{b}1", 0, 10_000, "AUTH2", "mover", "secret")
+        reply = first_answer(source[0], *words)
+        assert b"NOPERM" in reply and b"cluster|syncslots" in reply
+        assert asking(target[0], "GET", "{b}1") is None
+        target[0].value("ACL", "SETUSER", "mover", "+cluster")
+        assert first_answer(source[0], *words) == b"OK"
+        with target[0].client() as successor:
+            successor.call("CLUSTER", "SYNCSLOTS", "KEYS-FROM", source[0].info()["quorum_group"])
+            assert b"user=mover" not in successor.call("CLIENT", "LIST").plain()
+
+
+def test_a_target_at_maxclients_still_has_to_discard_its_copies():
+    with two_shards() as (source, target), target[0].client() as admin:
+        open_slot(source[0], target[0])
+        migrate(source[0], target[0], "{b}1", "COPY")
+        assert admin.call("CONFIG", "SET", "maxclients", 1).plain() == b"OK"
+        assert b"BUSYKEY" in first_answer(
+            source[0], "MIGRATE", "127.0.0.1", target[0].port, "{b}1", 0, 10_000
+        )
+        wait_until(lambda: b"rejected_connections:0" not in admin.call("INFO").plain(), 30, "a refusal")
+        assert admin.call("CONFIG", "SET", "maxclients", 1000).plain() == b"OK"
+        assert first_answer(source[0], "DEL", "{b}1") == 1
+        assert asking(target[0], "GET", "{b}1") is None

@@ -124,7 +124,7 @@ class Transfer:
     def fence(self) -> None:
         """Make the target close this shard's earlier MIGRATE connection, so that no delayed request on it can run.
 
-        Redis and Valkey reply with an error instead.
+        Redis and Valkey reply with ERR instead. Any other error, such as NOPERM, ends the MIGRATE.
         """
         cluster = self.client.engine.backends.cluster
         migration = self.migration
@@ -135,9 +135,10 @@ class Transfer:
             self.request(migration.login)
         self.request(request)
         self.flush()
-        if migration.login:
-            self.target.read_line(migration.timeout_ms)
-        self.target.read_line(migration.timeout_ms)
+        login_reply = self.target.read_line(migration.timeout_ms) if migration.login else b""
+        reply = self.target.read_line(migration.timeout_ms)
+        if reply.startswith(b"-") and not reply.startswith(b"-ERR"):
+            raise CommandError(TARGET_REFUSED + (login_reply if login_reply.startswith(b"-") else reply)[1:])
         if not cluster.has_lease():  # without a lease, our fence may have replaced that of a newer primary
             raise CommandError(NO_LEASE)
         self.target.is_fenced = True

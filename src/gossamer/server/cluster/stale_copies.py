@@ -131,7 +131,8 @@ class DiscardRequest(OutgoingHandler):
             self.owner.last_error = line
             text = b"The target of slot %d does not discard its copies of keys that are still here: %b"
             self.router.core.log(LOG_WARNING, text % (self.slot, line[1:200]))
-        if line.startswith(b"-ERR") and not self.has_sent_keys and self.replies_due == 1:
+        is_unknown: bool = line.startswith(b"-ERR") and not line.startswith(b"-ERR max number of clients")
+        if is_unknown and not self.has_sent_keys and self.replies_due == 1:
             self.finish()  # the target is Redis or Valkey, which cannot discard copies
         else:
             self.owner.cancel()
