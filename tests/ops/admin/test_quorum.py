@@ -85,6 +85,13 @@ def test_the_tools_follow_a_group_that_loses_its_members(servers):
     assert primary.info()["quorum_state"] == "stalled"
 
 
+def test_the_doctor_reports_a_dead_primary_that_it_knows_only_from_a_replica(servers):
+    primary, replica = with_files(servers, count=2)
+    primary.crash()
+    down = findings(replica)["down"]
+    assert (down["severity"], down["where"]) == ("critical", at(primary))
+
+
 def test_the_doctor_finds_settings_that_undermine_the_quorum(servers):
     primary, first, _ = servers.group()
     plain, switched = servers.start(AOF, primary), servers.start(AOF, primary)

@@ -121,9 +121,10 @@ class FollowedSystem:
                 del nodes[address]
                 continue
             for other in [address] * bool(fields) + related(fields):
+                role = PRIMARY if other == primary_in(fields) else REPLICA
                 other = self.aliases.get(other, other)
                 self.last_spoken_of[other] = now
-                nodes.setdefault(other, DiscoveredNode(other, REPLICA))
+                nodes.setdefault(other, DiscoveredNode(other, role))
         for address in list(nodes):
             if now - self.last_spoken_of.setdefault(address, now) > FORGET_S:
                 del nodes[address]
