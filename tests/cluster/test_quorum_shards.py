@@ -200,3 +200,15 @@ def test_a_target_at_maxclients_still_has_to_discard_its_copies():
         assert admin.call("CONFIG", "SET", "maxclients", 1000).plain() == b"OK"
         assert first_answer(source[0], "DEL", "{b}1") == 1
         assert asking(target[0], "GET", "{b}1") is None
+
+
+@pytest.mark.peers
+def test_migrate_reaches_a_redis_that_closes_the_connection_after_the_fence():
+    options = ["--cluster-enabled", "yes"]
+    with two_shards() as (source, target), ServerProcess("redis-server-8.8", options) as redis:
+        redis.value("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        await_reply(redis, ("GET", "{b}1"), None)
+        open_slot(source[0], target[0])
+        migrate(source[0], redis, "{b}1")
+        migrate(source[0], redis, "{b}2")
+        assert redis.value("MGET", "{b}1", "{b}2") == [b"one", b"two"]

@@ -106,6 +106,7 @@ class Transfer:
         self.moved: list[bytes] = [b"DEL"]
         self.refusal: bytes | None = None  # the first error that the target sent
         self.back_lengths: i64 = LONG
+        self.rejects_fence: bool = False  # Redis 8 closes the connection after a fence
 
     def run(self) -> None:
         """Send every key and read every reply; raises TargetLost, and CommandError before any key was sent."""
@@ -139,6 +140,9 @@ class Transfer:
         reply = self.target.read_line(migration.timeout_ms)
         if reply.startswith(b"-") and not reply.startswith(b"-ERR"):
             raise CommandError(TARGET_REFUSED + (login_reply if login_reply.startswith(b"-") else reply)[1:])
+        if reply.endswith(b"only allowed for internal clients"):
+            self.rejects_fence = True
+            raise TargetLost(False)
         if not cluster.has_lease():  # without a lease, our fence may have replaced that of a newer primary
             raise CommandError(NO_LEASE)
         self.target.is_fenced = True
@@ -294,10 +298,13 @@ def migrate(client: Caller, argv: list[bytes]) -> None:
         return
     targets = client.engine.backends.migration_targets
     may_retry = True
+    skips_fence: bool = False
     while True:
         target = targets.connect(migration.host, migration.port, migration.timeout_ms)
         if target is None:
             raise CommandError(CANNOT_CONNECT)
+        if skips_fence:
+            target.is_fenced = True
         transfer = Transfer(client, migration, target)
         lost: TargetLost | None = None
         try:
@@ -305,6 +312,9 @@ def migrate(client: Caller, argv: list[bytes]) -> None:
         except TargetLost as loss:
             lost = loss
             targets.forget(migration.host, migration.port)
+        if transfer.rejects_fence:
+            skips_fence = True
+            continue
         cluster = client.engine.backends.cluster
         if cluster is not None and (lost is not None or transfer.refusal is not None):
             cluster.on_transfer_failed(transfer.sent_keys)
