@@ -160,7 +160,9 @@ def test_a_replica_without_the_directive_is_not_elected():
         first[0].value("CLUSTER", "MEET", "127.0.0.1", plain.port)
         await_reply(plain, ("CLUSTER", "REPLICATE", node_id(first[0])), b"OK")
         plain.wait_for_info(master_link_status="up")
-        assert b"not a member" in plain.value("CLUSTER", "FAILOVER", "FORCE")
+        # Until a heartbeat has told it of the group it asks for votes, and the voters refuse.
+        wait_until(lambda: b"not a member" in plain.value("CLUSTER", "FAILOVER", "FORCE"), 60, "the refusal")
+        assert plain.info()["role"] == "slave"
 
 
 def test_a_primary_is_replaced_when_a_new_node_appears_at_its_address():

@@ -23,7 +23,7 @@ def founded(shards: int, replicated: int) -> World:
         slots = slots_of(small.state.myself.slots)[1:]  # it keeps one
         for slot in slots:
             small.state.set_owner(slot, None)
-        first.take_over(first.myself, slots, b"")
+        first.assign_slots(first.myself, slots, b"")
     world.run_until(world.now + 6000)
     for index in range(replicated):
         process = world.processes[shards + index]

@@ -22,7 +22,8 @@ from support.servers import ServerAbsent, ServerProcess
 
 pytestmark = pytest.mark.peers
 
-OURS = ("rdb-version", "commandlog-", "cluster-databases", "cluster-voters")  # the peer has none of these
+# The peer has none of these.
+OURS = ("rdb-version", "commandlog-", "cluster-databases", "cluster-voters", "safe-start-")
 # What would end the conversation, not the server: no more clients, no writes, other ports.
 NOT_HERE = {"port", "tls-port", "cluster-port", "maxclients", "min-replicas-to-write"}
 # What the peer cannot start with on every machine: memory for so many databases, so many threads.

@@ -155,7 +155,7 @@ def test_a_full_disk_is_named_and_the_store_recovers(tmp_path):
 def test_a_server_whose_installation_was_deleted_is_replaced(tmp_path):
     package = Path(gossamer.__file__).parent
     release = tmp_path / "release"
-    for entry in package.parent.glob("*mypyc*"):
+    for entry in package.parent.glob("gossamer__mypyc*"):
         release.mkdir(exist_ok=True)
         shutil.copy(entry, release)
     shutil.copytree(package, release / "gossamer")
