@@ -267,11 +267,18 @@ def orphans():
         primary, empty, full = cluster.nodes[0], *sorted(cluster.nodes[1:], key=lambda node: node.port)
         fill(primary, 500, "{a}")
         wait_until(lambda: size_of_replica(empty) == size_of_replica(full) == 500)
+        wait_until(lambda: is_connected_replica(full, empty) and is_connected_replica(empty, full))
         primary.crash()
         empty.crash()
         (empty.directory / "dump.rdb").unlink(missing_ok=True)
         empty.start()
+        wait_until(lambda: is_connected_replica(full, empty) and is_connected_replica(empty, full))
         yield empty, full
+
+
+def is_connected_replica(observer, server):
+    lines = [line.split() for line in do(observer, "CLUSTER NODES").decode().splitlines()]
+    return any(f":{server.port}@" in line[1] and (line[2], line[7]) == ("slave", "connected") for line in lines)
 
 
 def size_of_replica(server):
