@@ -262,7 +262,9 @@ def test_authenticates_itself(nodes: Nodes) -> None:
 
 @pytest.mark.parametrize("kind", PRIMARIES)
 def test_a_primary_that_comes_back_empty_does_not_wipe_its_replicas(nodes: Nodes, kind: str) -> None:
-    primary = nodes.start("gossamer", "--safe-start-guard", "yes")
+    primary = nodes.start(
+        "gossamer", "--safe-start-guard", "yes", "--safe-start-delay", "600", "--safe-start-replicas", "1"
+    )
     replica = nodes.start(kind)
     replica.follow(primary)
     write_some(primary, "a")
@@ -279,7 +281,7 @@ def test_a_primary_that_comes_back_empty_does_not_wipe_its_replicas(nodes: Nodes
 
 
 def test_an_operator_can_end_the_safe_start(nodes: Nodes) -> None:
-    primary = nodes.start("gossamer", "--safe-start-guard", "yes")
+    primary = nodes.start("gossamer", "--safe-start-guard", "yes", "--safe-start-delay", "600")
     replica = nodes.start("gossamer")
     other = nodes.start("gossamer")
     replica.follow(other)
