@@ -13,7 +13,8 @@ import pytest
 
 
 def test_ssl_objects_wrap_an_object_that_reads_and_writes():
-    session = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO())._sslobj
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    session = context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_hostname="localhost")._sslobj
     assert callable(session.read) and callable(session.write)
 
 
