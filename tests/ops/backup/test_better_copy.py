@@ -278,7 +278,9 @@ def orphans():
 
 def is_connected_replica(observer, server):
     lines = [line.split() for line in do(observer, "CLUSTER NODES").decode().splitlines()]
-    return any(f":{server.port}@" in line[1] and (line[2], line[7]) == ("slave", "connected") for line in lines)
+    return any(
+        f":{server.port}@" in line[1] and (line[2], line[7]) == ("slave", "connected") for line in lines
+    )
 
 
 def size_of_replica(server):

@@ -33,7 +33,7 @@ def use(
                 await until(pilot, lambda: bool(app.shown))
                 await scenario(app, pilot)
         finally:
-            app.goes_on.set()
+            app.is_unpaused.set()
             app.stack.close()
 
     asyncio.run(run())
