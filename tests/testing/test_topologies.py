@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
+import re
 import threading
 
 import pytest
@@ -52,8 +53,8 @@ def story(seed: int) -> list[str]:
         clock_us = int(cluster.clock.now_us())
         numbers = {str(node.port): str(number) for number, node in enumerate(cluster.nodes)}
         lines = [line for node in cluster.nodes for line in node.log]
-    for port, number in numbers.items():
-        lines = [line.replace(port, f"node {number}") for line in lines]
+    address = re.compile(r"(?<=127\.0\.0\.1:)\d+")
+    lines = [address.sub(lambda port: f"node {numbers[port[0]]}", line) for line in lines]
     return [str(clock_us), *lines]
 
 
