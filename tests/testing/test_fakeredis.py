@@ -18,7 +18,7 @@ import gossamer.fakeredis as fakeredis
 from gossamer.engine.engine import Engine
 from gossamer.fakeredis import aioredis
 from gossamer.testing.fakes import server_pool
-from gossamer.testing.runtime.world import WORLDS
+from gossamer.testing.runtime.runtime import RUNTIMES
 
 
 def test_clients_share_a_server_or_have_their_own() -> None:
@@ -229,7 +229,7 @@ def test_a_finalizer_finds_the_data_and_leaves_none() -> None:
     assert seen == [(None, 2)]
     for server in [fakeredis.FakeServer(7).server for _ in range(2)]:
         assert server.execute("DBSIZE") == 0
-        assert server.world in WORLDS  # or a fork would overlook it
+        assert server.runtime in RUNTIMES  # or a fork would overlook it
 
 
 def test_the_inner_server_outlives_its_fake_server() -> None:

@@ -47,13 +47,13 @@ class TestClock(Clock):
         self.start_us = start_us
         self.shifted_us: i64 = 0
         self.skipped_us: i64 = 0  # applied to the wall clock only
-        self.lagged = False  # the value of `lags` before stop()
+        self.was_stepped = False  # the value of `is_stepped` before stop()
         self.travelled_us: i64 = 0  # the offset that freezegun or time-machine has applied
         self.stopped_at_us: i64 | None = start_us
-        self.leaps = start_us is not None  # simulated time: waiting advances the clock instantly
-        # The clock is stopped, and the World advances it towards system time, timer by timer.
-        self.lags = False
-        self.on_shift: Callable[[int], None] = self.leap
+        self.is_simulated = start_us is not None  # simulated time: waiting advances the clock instantly
+        # The clock is stopped, and the Runtime advances it towards system time, timer by timer.
+        self.is_stepped = False
+        self.on_shift: Callable[[int], None] = self.jump
 
     # -- the Clock interface ------------------------------------------------------------------------------
 
@@ -62,7 +62,7 @@ class TestClock(Clock):
         return self.system.now_us() + self.shifted_us if stopped_at_us is None else stopped_at_us
 
     def wake_us(self) -> i64:
-        if self.stopped_at_us is not None and not self.lags:
+        if self.stopped_at_us is not None and not self.is_stepped:
             return self.stopped_at_us
         now_us = self.system.wake_us()
         seen_us = wall_us()
@@ -77,7 +77,7 @@ class TestClock(Clock):
         return self.now_us() + self.steps_us
 
     def goal_us(self) -> i64:
-        """The time that a lagging clock has to catch up with."""
+        """The time that a stepped clock has to catch up with."""
         return self.system.now_us() + self.shifted_us
 
     # -- test controls ------------------------------------------------------------------------------------
@@ -96,24 +96,24 @@ class TestClock(Clock):
 
     def stop(self) -> None:
         """Stop the clock. shift() still moves it."""
-        self.lagged, self.lags = self.lagged or self.lags, False
+        self.was_stepped, self.is_stepped = self.was_stepped or self.is_stepped, False
         if self.stopped_at_us is None:
             self.stopped_at_us = self.now_us()
 
     def resume(self) -> None:
         """Restart the clock from its current value."""
-        if self.stopped_at_us is not None and not self.lags:
+        if self.stopped_at_us is not None and not self.is_stepped:
             self.shifted_us = self.stopped_at_us - self.system.now_us()
             self.stopped_at_us = None
-            self.leaps = False
-            if self.lagged:
-                self.lag()
+            self.is_simulated = False
+            if self.was_stepped:
+                self.start_stepping()
 
     def reset(self) -> None:
         """Undo all changes to the clock. Only for servers that are restarting, because the clock may go back."""
         self.system = SystemClock()
         self.shifted_us = self.skipped_us = self.travelled_us = self.steps_us = 0
-        self.lags = self.lagged = False
+        self.is_stepped = self.was_stepped = False
         self.stopped_at_us = self.start_us
 
     def skip(self, by_us: int) -> None:
@@ -121,12 +121,12 @@ class TestClock(Clock):
         self.skipped_us += by_us
         self.steps_us += by_us
 
-    def lag(self) -> None:
+    def start_stepping(self) -> None:
         """Stop, and let the owner of several servers advance the clock, so that their timers run in order."""
-        self.lags = True
+        self.is_stepped = True
         self.stopped_at_us = self.goal_us()
 
-    def leap(self, by_us: int) -> None:
+    def jump(self, by_us: int) -> None:
         """Move the clock forward in one step."""
         if self.stopped_at_us is None:
             self.shifted_us += by_us

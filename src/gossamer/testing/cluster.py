@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.testing.directives import Value
-from gossamer.testing.runtime.world import LOCAL
+from gossamer.testing.runtime.runtime import LOCAL
 from gossamer.testing.server import Node
 from gossamer.testing.topology import Topology
 
@@ -42,10 +42,10 @@ class ClusterNode(Node):
 
     def keep_only(self, slots: range) -> None:
         """Delete the keys outside `slots`. Needed because every node has loaded all of `data`."""
-        member = self.running()
-        for key in member.execute([b"KEYS", b"*"]):
+        instance = self.running()
+        for key in instance.execute([b"KEYS", b"*"]):
             if key_slot(key) not in slots:
-                member.server.engine.keyspace.databases[0].delete(key)
+                instance.server.engine.keyspace.databases[0].delete(key)
 
     @property
     def is_ok(self) -> bool:
@@ -81,15 +81,15 @@ class Cluster(Topology):
         super().__init__(seed, real_time, options, replicas)
         self.shards = shards
         for number in range(shards * (replicas + 1)):
-            port = self.world.ports.reserve_port()
-            node = ClusterNode(self.world, port, **{**DEFAULTS, "cluster_port": number + 1, **self.options})
+            port = self.runtime.ports.reserve_port()
+            node = ClusterNode(self.runtime, port, **{**DEFAULTS, "cluster_port": number + 1, **self.options})
             node.bus_port = number + 1
-            node.node_id = self.world.random.randbytes(20).hex()
+            node.node_id = self.runtime.random.randbytes(20).hex()
             self.nodes.append(node)
         for number, node in enumerate(self.nodes):
             shard = number % shards
             node.shard_id = node.shard_id or (
-                self.world.random.randbytes(20).hex() if number < shards else self.nodes[shard].shard_id
+                self.runtime.random.randbytes(20).hex() if number < shards else self.nodes[shard].shard_id
             )
 
     def start(self) -> Self:

@@ -298,10 +298,10 @@ def pytest_enter_pdb(config: pytest.Config) -> None:
     """Stop the running clocks, so that no key expires while a debugger waits for input."""
     session = session_of(config)
     for server in session.running():
-        world = vars(server).get("world")
-        if world is not None and (world.clock.lags or world.clock.stopped_at_us is None):
-            world.clock.stop()
-            session.stopped_clocks.append(world.clock)
+        runtime = vars(server).get("runtime")
+        if runtime is not None and (runtime.clock.is_stepped or runtime.clock.stopped_at_us is None):
+            runtime.clock.stop()
+            session.stopped_clocks.append(runtime.clock)
 
 
 def pytest_leave_pdb(config: pytest.Config) -> None:

@@ -12,7 +12,7 @@ from gossamer.sentinel.config import SentinelConfig
 from gossamer.sentinel.instances import SentinelState
 from gossamer.server.sentinel.server import SentinelServer
 from gossamer.testing.runtime.host import Directory, InProcessConfigBackend
-from gossamer.testing.runtime.world import LOCAL, DataMember, Member, World
+from gossamer.testing.runtime.runtime import LOCAL, DataInstance, Instance, Runtime
 from gossamer.testing.server import Node
 from gossamer.testing.topology import Topology
 
@@ -26,19 +26,19 @@ SERVICE = "mymaster"
 FILE = "sentinel.conf"
 
 
-class SentinelMember(Member):
-    """One Sentinel of a World."""
+class SentinelInstance(Instance):
+    """One Sentinel of a Runtime."""
 
     server: SentinelServer
 
-    def __init__(self, world: World, directory: Directory) -> None:
-        super().__init__(world, directory)
+    def __init__(self, runtime: Runtime, directory: Directory) -> None:
+        super().__init__(runtime, directory)
         self.log.role = "X"
         lines = SentinelConfig(SentinelState())
         config = read_configuration(
             [FILE.encode()], InProcessConfigBackend(directory, b""), sentinel_lines=lines
         )
-        self.server = SentinelServer(config, lines, self.log, world.clock, self.host)
+        self.server = SentinelServer(config, lines, self.log, runtime.clock, self.host)
         self.server.listen()
         self.log.server_started()
         self.server.start()
@@ -47,10 +47,10 @@ class SentinelMember(Member):
 class SentinelNode(Node):
     """One Sentinel. Send it commands with execute("SENTINEL", ...)."""
 
-    def open_member(self, directory: Directory) -> None:
-        with self.world.lock:
-            member = self.world.add_member(SentinelMember(self.world, directory))
-            self.member = cast(DataMember, member)  # both kinds have everything that Node uses
+    def open_instance(self, directory: Directory) -> None:
+        with self.runtime.lock:
+            instance = self.runtime.add_instance(SentinelInstance(self.runtime, directory))
+            self.instance = cast(DataInstance, instance)  # both kinds have everything that Node uses
 
 
 class SentinelGroup(Topology):
@@ -72,11 +72,13 @@ class SentinelGroup(Topology):
         super().__init__(seed, real_time, options, replicas)
         self.service = service
         self.servers = [
-            Node(self.world, self.world.ports.reserve_port(), **self.options) for _ in range(replicas + 1)
+            Node(self.runtime, self.runtime.ports.reserve_port(), **self.options) for _ in range(replicas + 1)
         ]
         for replica in self.servers[1:]:
             replica.options.directives["replicaof"] = (LOCAL, self.servers[0].port)
-        self.sentinels = [SentinelNode(self.world, self.world.ports.reserve_port()) for _ in range(sentinels)]
+        self.sentinels = [
+            SentinelNode(self.runtime, self.runtime.ports.reserve_port()) for _ in range(sentinels)
+        ]
         self.nodes = [*self.servers, *self.sentinels]
 
     def start(self) -> Self:

@@ -27,8 +27,8 @@ from gossamer.testing.runtime.forks import watch_forks
 from gossamer.testing.runtime.history import History, busy_clients
 from gossamer.testing.runtime.host import Directory
 from gossamer.testing.runtime.migration_targets import MOCKS, InProcessMigrationTargets
+from gossamer.testing.runtime.runtime import LOCAL, DataInstance, Runtime
 from gossamer.testing.runtime.state import Snapshot, capture, restore
-from gossamer.testing.runtime.world import LOCAL, DataMember, World
 from gossamer.testing.startable import Startable
 from gossamer.testing.transport.sockets import ClientSocket
 
@@ -73,9 +73,9 @@ class Server(Startable):
         self.options = self.own_options = Options(compat, data, users, tls, replicas, seed, **directives)
         self.check(self.options)
         self.wanted_port = self.own_port = self.options.port
-        self.world = World(TestClock(), seed)
-        self.own_seed = self.world.seed
-        self.member: DataMember | None = None
+        self.runtime = Runtime(TestClock(), seed)
+        self.own_seed = self.runtime.seed
+        self.instance: DataInstance | None = None
         self.has_ended = False
         self.owner: object = None  # kept alive, because freeing it would stop this server
         self.keeps_connections = False  # idle TCP connections survive reset()
@@ -92,7 +92,7 @@ class Server(Startable):
     def start(self) -> Self:
         """Start the server, empty unless `data` or `dir` was given."""
         try:
-            with self.world.lock:
+            with self.runtime.lock:
                 self.begin()
         except BaseException:
             self.stop()
@@ -100,8 +100,8 @@ class Server(Startable):
         return self
 
     def begin(self) -> None:
-        if self.member is None:
-            self.add_member(self.options.new_directory())
+        if self.instance is None:
+            self.add_instance(self.options.new_directory())
             del self.replicas[self.options.replicas :]
             if self.options.replicas:
                 self.add_replicas()
@@ -110,10 +110,10 @@ class Server(Startable):
 
     def add_replicas(self) -> None:
         """Start the replicas. They share the clock with this server, and a test can kill each of them."""
-        world, options = self.world, self.options
-        world.clock.lag()
+        runtime, options = self.runtime, self.options
+        runtime.clock.start_stepping()
         while len(self.replicas) < options.replicas:
-            self.replicas.append(Node(world, world.ports.reserve_port(), seed=0))
+            self.replicas.append(Node(runtime, runtime.ports.reserve_port(), seed=0))
         for replica in self.replicas:
             replica.options = options.for_replica((LOCAL, self.port))
             replica.start()
@@ -122,7 +122,7 @@ class Server(Startable):
     def wait_for_replicas(self) -> None:
         """Step the clock until every running replica has all data of this server."""
         engine = self.running().server.engine
-        self.world.wait_for(
+        self.runtime.wait_for(
             lambda: all(
                 r.follows(engine.backends.replication.offset()) and r.is_in_quorum()
                 for r in self.replicas
@@ -143,76 +143,76 @@ class Server(Startable):
         is_member = machine.is_member(machine.vote.member_id)
         return is_member and machine.upstream is not None and machine.upstream.committed > 0
 
-    def add_member(self, directory: Directory) -> None:
-        self.member = self.join_world(directory)
+    def add_instance(self, directory: Directory) -> None:
+        self.instance = self.join_runtime(directory)
         if self.wanted_port:
             self.listen()
-        primary = self.member.server.config.primary()
+        primary = self.instance.server.config.primary()
         if primary is not None:
-            self.world.external_targets = {(primary[0].decode(), primary[1])}
+            self.runtime.external_targets = {(primary[0].decode(), primary[1])}
         if not directory.is_own or any(map(self.options.has, OF_ONE_SERVER)):
-            self.world.serve()  # for save points and sockets, while no in-process client is calling
+            self.runtime.serve()  # for save points and sockets, while no in-process client is calling
         if self.history is not None:
             self.record()
 
-    def join_world(self, directory: Directory) -> DataMember:
-        """Start the server as a member of the World, with in-process substitutes for MIGRATE and the Lua debugger."""
-        member = self.world.add(self.options.lines(directory), self.options.compat, directory)
-        backends = member.server.engine.backends
-        backends.migration_targets = InProcessMigrationTargets(self.world, backends.migration_targets)
+    def join_runtime(self, directory: Directory) -> DataInstance:
+        """Start the server in the Runtime, with in-process substitutes for MIGRATE and the Lua debugger."""
+        instance = self.runtime.add(self.options.lines(directory), self.options.compat, directory)
+        backends = instance.server.engine.backends
+        backends.migration_targets = InProcessMigrationTargets(self.runtime, backends.migration_targets)
         backends.debugger = DebuggerBackend()  # the real Lua debugger would fork
-        return member
+        return instance
 
     def stop(self) -> None:
         """Stop the server. With `dir` it saves as SHUTDOWN does, or raises OSError; else its files are deleted."""
         try:
-            self.world.close()
+            self.runtime.close()
         finally:
             self.forget()
 
     def forget(self) -> None:
-        """Clean up after the members have stopped."""
+        """Clean up after the instances have stopped."""
         if self.options.dir is not None:
             atexit.unregister(self.stop)
         for server in (self, *self.replicas):
             server.end_faults()
-            member, server.member = server.member, None
-            if member is not None:
+            instance, server.instance = server.instance, None
+            if instance is not None:
                 server.has_ended = True
-                member.directory.remove()
+                instance.directory.remove()
 
     def kill(self) -> None:
         """Stop as if by `kill -9`: connections are lost and nothing is saved. The files remain for restart()."""
-        with self.world.lock:
+        with self.runtime.lock:
             self.running().kill()
 
     def pause(self) -> None:
         """Stop answering, as after SIGSTOP. Connections stay open."""
-        with self.world.lock:
+        with self.runtime.lock:
             self.running().is_paused = True
 
     def resume(self) -> None:
         """Continue after pause()."""
-        with self.world.lock:
+        with self.runtime.lock:
             self.running().is_paused = False
-            self.world.iterate_due()
+            self.runtime.iterate_due()
 
     def drop_clients(self) -> None:
         """Close every client connection. The server keeps running."""
-        with self.world.lock:
+        with self.runtime.lock:
             for client in list(self.running().server.engine.clients.values()):
                 client.transport.close()
 
     def restart(self) -> None:
         """Start again in the same directory and on the same port, after kill() or SHUTDOWN."""
-        with self.world.lock:
-            member = self.running()
-            if not member.is_gone:
-                member.run(lambda: member.server.shut_down(None, True, member.directory.is_own))
-                member.iterate()
-                if not member.is_gone:
+        with self.runtime.lock:
+            instance = self.running()
+            if not instance.is_stopped:
+                instance.run(lambda: instance.server.shut_down(None, True, instance.directory.is_own))
+                instance.iterate()
+                if not instance.is_stopped:
                     raise OSError("\n".join(["the server refuses to shut down:", *self.log[-5:]]))
-            self.add_member(member.directory)
+            self.add_instance(instance.directory)
 
     def reset(self) -> None:
         """Return to the state after start(): keys, users, functions, settings, faults, clients and clock.
@@ -228,34 +228,34 @@ class Server(Startable):
         self.start_anew(wanted)
 
     def start_anew(self, options: Options) -> None:
-        world, member, idle = self.world, self.member, []
-        world.rest()
-        with world.lock:
+        runtime, instance, idle = self.runtime, self.instance, []
+        runtime.stop_thread()
+        with runtime.lock:
             self.wanted_port = options.port or self.own_port
-            if member is not None:
-                handover.keep_port(member, self.wanted_port)
+            if instance is not None:
+                handover.keep_port(instance, self.wanted_port)
                 if self.keeps_connections and options.tls is None:
-                    idle = handover.detach_idle(member)
+                    idle = handover.detach_idle(instance)
             try:
                 try:
-                    world.end_members()
+                    runtime.end_instances()
                 finally:
                     self.forget()
                 self.options = options
-                world.clock.reset()
-                world.seed = self.own_seed if options.seed is None else options.seed
-                world.random.seed(world.seed)
+                runtime.clock.reset()
+                runtime.seed = self.own_seed if options.seed is None else options.seed
+                runtime.random.seed(runtime.seed)
                 self.begin()
             finally:
-                handover.attach(self.member, idle)
+                handover.attach(self.instance, idle)
 
     def is_started(self) -> bool:
-        return self.member is not None
+        return self.instance is not None
 
-    def running(self) -> DataMember:
-        if self.member is None:
+    def running(self) -> DataInstance:
+        if self.instance is None:
             raise RuntimeError(NOT_STARTED)
-        return self.member
+        return self.instance
 
     # -- clients ------------------------------------------------------------------------------------------
 
@@ -292,22 +292,22 @@ class Server(Startable):
 
         Raises ConnectionRefusedError after kill() and stop().
         """
-        world = self.world
-        with world.lock:
-            if self.member is None and self.has_ended:
+        runtime = self.runtime
+        with runtime.lock:
+            if self.instance is None and self.has_ended:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
-            member = self.running()
-            if member.is_gone:
+            instance = self.running()
+            if instance.is_stopped:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
-            sock = ClientSocket(world, (LOCAL, world.network.new_port()), (LOCAL, self.wanted_port))
-            member.connect(sock)
+            sock = ClientSocket(runtime, (LOCAL, runtime.network.new_port()), (LOCAL, self.wanted_port))
+            instance.connect(sock)
             return sock
 
     @property
     def port(self) -> int:
         """The TCP port for other processes and clients. The server starts listening on first access."""
         if not self.wanted_port:
-            with self.world.lock:
+            with self.runtime.lock:
                 self.running()
                 self.listen()
         return self.wanted_port
@@ -319,28 +319,28 @@ class Server(Startable):
 
     def listen(self) -> None:
         """Start listening, on the same port as before if there was one."""
-        with self.world.lock:
+        with self.runtime.lock:
             if not self.wanted_port:
-                self.wanted_port = self.own_port = self.world.ports.reserve_port()
-            if self.running().is_gone:
+                self.wanted_port = self.own_port = self.runtime.ports.reserve_port()
+            if self.running().is_stopped:
                 return
             name = b"port" if self.options.tls is None else b"tls-port"
             try:
                 self.running().server.config.set([(name, b"%d" % self.wanted_port)])
             except SetError as error:
                 raise CommandError(b" ".join([error.reply, *map(str.encode, self.log[-1:])])) from None
-            self.world.serve()
+            self.runtime.serve()
 
     # -- test controls ------------------------------------------------------------------------------------
 
     @property
     def clock(self) -> TestClock:
         """The server's time: `clock.shift(seconds)`."""
-        return self.world.clock
+        return self.runtime.clock
 
     @property
     def seed(self) -> int:
-        return self.world.seed
+        return self.runtime.seed
 
     @property
     def pid(self) -> int:
@@ -360,26 +360,26 @@ class Server(Startable):
     def execute(self, *words: Value) -> Any:
         """Run a command with all permissions. The reply consists of bytes, numbers and lists. Raises CommandError."""
         argv = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-        with self.world.lock:
-            member = self.running()
-            if member.is_gone:
+        with self.runtime.lock:
+            instance = self.running()
+            if instance.is_stopped:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "the server has ended: restart() it")
-            before = member.server.engine.backends.replication.offset()
+            before = instance.server.engine.backends.replication.offset()
             try:
-                reply = member.run(lambda: member.execute(argv))
+                reply = instance.run(lambda: instance.execute(argv))
             finally:
-                self.world.iterate()
-            self.wait_for_commit(member, before)
+                self.runtime.iterate()
+            self.wait_for_commit(instance, before)
             return reply
 
-    def wait_for_commit(self, member: DataMember, before: int) -> None:
+    def wait_for_commit(self, instance: DataInstance, before: int) -> None:
         """With `durability quorum`, wait until the write is committed, as a client would."""
-        offset = member.server.engine.backends.replication.offset()
-        if offset == before or not member.server.engine.reply_hold.is_serving:
+        offset = instance.server.engine.backends.replication.offset()
+        if offset == before or not instance.server.engine.reply_hold.is_serving:
             return
-        machine = member.server.replication.quorum.machine
-        if machine.committed < offset and member.is_free():
-            self.world.wait_for(
+        machine = instance.server.replication.quorum.machine
+        if machine.committed < offset and instance.is_runnable():
+            self.runtime.wait_for(
                 lambda: machine.committed >= offset or not machine.is_serving, WAIT_S, "a commit"
             )
             if not machine.is_serving:
@@ -402,17 +402,17 @@ class Server(Startable):
         """
         if min(times or 0, after, delay) < 0 or not 0 <= chance <= 1:
             raise ValueError("times, after and delay must not be negative, and chance must be from 0 to 1")
-        with self.world.lock:
-            member = self.running()
-            chosen = commands_named(member.server.engine.commands.by_name, command)
+        with self.runtime.lock:
+            instance = self.running()
+            chosen = commands_named(instance.server.engine.commands.by_name, command)
             fault = Fault(
                 chosen,
                 error,
                 times,
                 after,
                 chance,
-                self.world.random,
-                lambda: self.world.delay(member, delay),
+                self.runtime.random,
+                lambda: self.runtime.delay(instance, delay),
             )
             self.faults.append(fault)
             return fault
@@ -424,14 +424,14 @@ class Server(Startable):
 
     def record(self) -> None:
         """Keep the last commands for describe()."""
-        with self.world.lock:
+        with self.runtime.lock:
             self.history = History(self.running().server.engine)
 
     def busy_clients(self) -> list[str]:
         """Clients that are blocked, subscribed or in a transaction, as CLIENT LIST shows them."""
-        with self.world.lock:
-            member = self.member
-            return [] if member is None or member.is_gone else busy_clients(member.server.engine)
+        with self.runtime.lock:
+            instance = self.instance
+            return [] if instance is None or instance.is_stopped else busy_clients(instance.server.engine)
 
     def describe(self, commands: int = 50, log_lines: int = 20) -> list[str]:
         """Diagnostics for a failed test: address, seed, recent commands and log."""
@@ -445,42 +445,42 @@ class Server(Startable):
 
     def snapshot(self) -> Snapshot:
         """A copy of everything that the server holds now, for rollback()."""
-        with self.world.lock:
+        with self.runtime.lock:
             return self.running().run(lambda: capture(self.running().server, self.execute))
 
     def rollback(self, snapshot: Snapshot) -> None:
         """Restore a snapshot: keys with their expire times, functions, users and settings."""
-        with self.world.lock:
+        with self.runtime.lock:
             self.running().run(lambda: restore(self.running().server, self.execute, snapshot))
-            self.world.iterate()
+            self.runtime.iterate()
 
 
 class Node(Server):
     """One server of a topology. kill(), restart(), pause(), fail(), client() and execute() affect only it."""
 
-    def __init__(self, world: World, port: int, **options: Any) -> None:
+    def __init__(self, runtime: Runtime, port: int, **options: Any) -> None:
         super().__init__(**options)
-        self.world = world
+        self.runtime = runtime
         self.wanted_port = port
         self.files: dict[str, str] = {}  # written before its first start
 
-    def add_member(self, directory: Directory) -> None:
+    def add_instance(self, directory: Directory) -> None:
         for name, text in self.files.items():
             Path(directory.place(name)).write_bytes(text.encode())
         self.files = {}
-        self.open_member(directory)
+        self.open_instance(directory)
         if self.history is not None:
             self.record()
 
-    def open_member(self, directory: Directory) -> None:
+    def open_instance(self, directory: Directory) -> None:
         self.options.directives["port"] = self.wanted_port
-        self.member = self.join_world(directory)
+        self.instance = self.join_runtime(directory)
 
     def stop(self) -> None:
         """Stop this server. The others keep running."""
-        with self.world.lock:
-            if self.member is not None:
-                self.member.end()
+        with self.runtime.lock:
+            if self.instance is not None:
+                self.instance.end()
             self.forget()
 
     def start_anew(self, options: Options) -> None:
@@ -497,7 +497,7 @@ class Node(Server):
 
     @property
     def is_running(self) -> bool:
-        return self.member is not None and not self.member.is_gone
+        return self.instance is not None and not self.instance.is_stopped
 
     @property
     def is_primary(self) -> bool:

@@ -1,4 +1,4 @@
-"""The base of the test kit's Cluster and SentinelGroup: servers in one World, with one clock.
+"""The base of the test kit's Cluster and SentinelGroup: servers in one Runtime, with one clock.
 
 Owns the servers, their ports, and network faults. Each server is a `gossamer.Server` with all its methods.
 """
@@ -10,7 +10,7 @@ from typing import Any, Self, TypeVar
 
 from gossamer.testing.clock import TestClock
 from gossamer.testing.directives import OF_ONE_SERVER, Options
-from gossamer.testing.runtime.world import LOCAL, World
+from gossamer.testing.runtime.runtime import LOCAL, Runtime
 from gossamer.testing.server import Node
 from gossamer.testing.startable import Startable
 from gossamer.testing.transport.sockets import ClientSocket
@@ -35,10 +35,10 @@ class Topology(Startable):
         shared.check_replicas(replicas)
         shared.allow_replication()
         self.options = {**options, **shared.directives, "users": shared.users}  # for every data server
-        self.world = World(TestClock(None if real_time else START_US), seed)
-        self.world.external_ports = set()
+        self.runtime = Runtime(TestClock(None if real_time else START_US), seed)
+        self.runtime.external_ports = set()
         if real_time:
-            self.world.clock.lag()
+            self.runtime.clock.start_stepping()
         del self.options["port"]
         self.nodes: list[Node] = []
 
@@ -49,8 +49,8 @@ class Topology(Startable):
 
     def stop(self) -> None:
         """Stop all servers, close their connections and delete their directories."""
-        self.world.close()
-        self.world.external_ports = set()
+        self.runtime.close()
+        self.runtime.external_ports = set()
         for node in self.nodes:
             node.forget()
 
@@ -59,39 +59,39 @@ class Topology(Startable):
     @property
     def clock(self) -> TestClock:
         """The common clock. During `clock.shift(30)`, elections and failovers happen too."""
-        return self.world.clock
+        return self.runtime.clock
 
     @property
     def seed(self) -> int:
-        return self.world.seed
+        return self.runtime.seed
 
     def wait_for(self, condition: Callable[[], bool], what: str = "the condition") -> None:
         """Step the clock until the condition holds. Seconds of server time take only milliseconds of real time.
 
         Raises TimeoutError.
         """
-        self.world.wait_for(condition, LIMIT_S, what)
+        self.runtime.wait_for(condition, LIMIT_S, what)
 
     def partition(self, *nodes: Node, one_way: bool = False) -> None:
         """Separate these nodes from the other servers. Clients still reach every server.
 
         `one_way`: the nodes still receive, but nothing that they send arrives.
         """
-        with self.world.lock:
-            self.world.network.cut({node.running().poller for node in nodes if node.is_running}, one_way)
+        with self.runtime.lock:
+            self.runtime.network.cut({node.running().poller for node in nodes if node.is_running}, one_way)
 
     def heal(self) -> None:
         """End every partition. What was sent meanwhile arrives now."""
-        with self.world.lock:
-            self.world.network.heal()
-            self.world.iterate_due()
+        with self.runtime.lock:
+            self.runtime.network.heal()
+            self.runtime.iterate_due()
 
     def answering(self, nodes: Sequence[N]) -> list[N]:
         """The given nodes that are running and not paused."""
         return [node for node in nodes if node.is_running and not node.running().is_paused]
 
     def is_cut_off(self, node: Node) -> bool:
-        return node.running().poller in self.world.network.cut_off
+        return node.running().poller in self.runtime.network.cut_off
 
     # -- clients ------------------------------------------------------------------------------------------
 
@@ -104,18 +104,18 @@ class Topology(Startable):
 
     def open_ports(self) -> None:
         """Accept connections from other processes, on the ports that the servers announce to each other."""
-        with self.world.lock:
-            if not self.world.external_ports:
-                self.world.external_ports = {node.port for node in self.nodes}
+        with self.runtime.lock:
+            if not self.runtime.external_ports:
+                self.runtime.external_ports = {node.port for node in self.nodes}
                 for node in self.nodes:
                     if node.is_running:
                         self.open_port(node)
-                self.world.ports.close()  # so that the port of a dead node refuses connections
-                self.world.serve()
+                self.runtime.ports.close()  # so that the port of a dead node refuses connections
+                self.runtime.serve()
 
     def open_port(self, node: Node) -> None:
         listening = node.running().server.listening
-        for sock in self.world.ports.listen([LOCAL], node.port, 511):
+        for sock in self.runtime.ports.listen([LOCAL], node.port, 511):
             listening.add(sock, False)
 
     # -- failure reports ----------------------------------------------------------------------------------
@@ -131,7 +131,7 @@ class Topology(Startable):
     def describe(self, commands: int = 50, log_lines: int = 20) -> list[str]:
         """Every server with its last commands and its log."""
         each = [
-            (node, node.describe(commands, log_lines) if node.member else ["not started"])
+            (node, node.describe(commands, log_lines) if node.instance else ["not started"])
             for node in self.nodes
         ]
         return [line for node, lines in each for line in (repr(node), *(f"  {line}" for line in lines))]

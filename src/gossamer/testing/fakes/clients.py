@@ -68,7 +68,7 @@ class FakeConnectionBase(InProcess):
             server = FakeServer.at(address, version, server_type)
             server.connected = connected
         self.server = self._server = server
-        self.reach = options.get("connect") or server.connect
+        self.connect_to_server = options.get("connect") or server.connect
 
 
 class FakeSyncConnection(FakeConnectionBase, SyncInProcess):

@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Self
 from gossamer.base.compat import compat_for
 from gossamer.testing.directives import Value
 from gossamer.testing.fakes import server_pool
-from gossamer.testing.runtime.world import WORLDS
+from gossamer.testing.runtime.runtime import RUNTIMES
 from gossamer.testing.server import Server
 from gossamer.testing.transport.sockets import ClientSocket
 
@@ -53,7 +53,7 @@ class Cleanup:
         if self.reusable is None:
             self.server.stop()
         else:
-            WORLDS.add(self.server.world)  # the garbage collector may have cleared all weak references
+            RUNTIMES.add(self.server.runtime)  # the garbage collector may have cleared all weak references
             self.reusable.give_back()
 
 
@@ -95,7 +95,7 @@ class FakeServer:
                 else:
                     self.reusable = server_pool.acquire(self.compat)
                     self.started = self.reusable.server
-                self.started.world.is_sealed = True
+                self.started.runtime.is_isolated = True
             return self.started
 
     def __del__(self, is_finalizing: Any = sys.is_finalizing) -> None:

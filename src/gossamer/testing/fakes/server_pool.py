@@ -35,16 +35,16 @@ class Reusable:
         if not self.is_reusable():
             self.server.stop()
             return
-        with self.server.world.lock:
+        with self.server.runtime.lock:
             self.server.drop_clients()
             self.server.running().run(self.empty)
         server_pool.append(self)
         del server_pool[:-POOL_MAX]
 
     def is_reusable(self) -> bool:
-        member = self.server.running()
-        engine = member.server.engine
-        if member.is_gone or member.acts or engine.acl.log.entries:
+        instance = self.server.running()
+        engine = instance.server.engine
+        if instance.is_stopped or instance.is_executing or engine.acl.log.entries:
             return False
         if not self.lasting:
             commands = commands_named(engine.commands.by_name, "*")

@@ -30,7 +30,7 @@ class TcpFakeServer(socketserver.ThreadingTCPServer):
         super().server_activate()
         server = self.fake_server.server
         server.execute("CONFIG", "SET", "bind", self.server_address[0])
-        server.wanted_port = server.world.ports.keep(self.socket)
+        server.wanted_port = server.runtime.ports.keep(self.socket)
         server.listen()
 
     def serve_forever(self, poll_interval: float = 0.5) -> None:

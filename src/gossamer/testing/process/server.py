@@ -58,7 +58,7 @@ class ProcessServer(Server):
         settings.write_bytes(options.lines(self.scratch))
         words = ["--dir", self.directory, "--include", str(settings), "--logfile", str(self.log_file())]
         words += ["--compat", options.compat.name, "--tls-port" if self.has_only_tls() else "--port"]
-        seed = "" if options.seed is None else f"{options.seed} {self.world.random.random()}"
+        seed = "" if options.seed is None else f"{options.seed} {self.runtime.random.random()}"
         process = subprocess.Popen(
             [sys.executable, "-m", "gossamer", "test-server", "--json", *words, str(self.wanted_port)],
             stdout=subprocess.PIPE,

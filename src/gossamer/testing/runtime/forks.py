@@ -14,48 +14,48 @@ from typing import Any
 
 from gossamer.persistence.aof_rewrite import OFF
 from gossamer.server.network.connection import Connection
-from gossamer.testing.runtime.world import WORLDS, DataMember, Member, World
+from gossamer.testing.runtime.runtime import RUNTIMES, DataInstance, Instance, Runtime
 
 WAIT_LIMIT_S = 5.0  # how long a fork waits for another thread's command to end
-held: dict[int, list[World]] = {}  # the Worlds locked for a fork, by id of the forking thread
+held: dict[int, list[Runtime]] = {}  # the Runtimes locked for a fork, by id of the forking thread
 
 
 def before() -> None:
     held[threading.get_ident()] = [
-        world for world in list(WORLDS) if world.lock.acquire(timeout=WAIT_LIMIT_S)
+        runtime for runtime in list(RUNTIMES) if runtime.lock.acquire(timeout=WAIT_LIMIT_S)
     ]
 
 
 def in_parent() -> None:
-    for world in held.pop(threading.get_ident(), []):
-        world.lock.release()
+    for runtime in held.pop(threading.get_ident(), []):
+        runtime.lock.release()
 
 
 def in_child() -> None:
     held.clear()
-    for world in list(WORLDS):
-        world.lock = threading.RLock()
-        world.arrived = threading.Condition(world.lock)
-        world.waiting = 0
-        world.external_targets = set()
-        world.ports.close()
-        for end in world.alarm or ():
+    for runtime in list(RUNTIMES):
+        runtime.lock = threading.RLock()
+        runtime.arrived = threading.Condition(runtime.lock)
+        runtime.waiting = 0
+        runtime.external_targets = set()
+        runtime.ports.close()
+        for end in runtime.wakeup or ():
             end.close()
-        kernel, world.kernel, world.thread, world.alarm = world.kernel, None, None, None
+        kernel, runtime.kernel, runtime.thread, runtime.wakeup = runtime.kernel, None, None, None
         if kernel is not None:
             with suppress(OSError):  # a kqueue is not inherited
                 kernel.poller.close()
-        for member in list(world.members):
+        for instance in list(runtime.instances):
             owners = kernel.owners if kernel is not None else {}
-            leave_sockets(member, [number for number, owner in owners.items() if owner is member.poller])
-            leave_files(member)
+            leave_sockets(instance, [number for number, owner in owners.items() if owner is instance.poller])
+            leave_files(instance)
 
 
-def leave_sockets(member: Member, descriptors: list[int]) -> None:
+def leave_sockets(instance: Instance, descriptors: list[int]) -> None:
     """Close the child's copies of the sockets without sending anything to the peers."""
-    member.server.listening.unix_path = ""
-    member.poller.kernel_ready.clear()
-    endpoints: list[Any] = member.server.loop.endpoints
+    instance.server.listening.unix_path = ""
+    instance.poller.kernel_ready.clear()
+    endpoints: list[Any] = instance.server.loop.endpoints
     for descriptor in descriptors:
         endpoint, endpoints[descriptor] = endpoints[descriptor], None
         endpoint.socket.close()
@@ -63,17 +63,17 @@ def leave_sockets(member: Member, descriptors: list[int]) -> None:
             endpoint.close()
 
 
-def leave_files(member: Member) -> None:
+def leave_files(instance: Instance) -> None:
     """Detach the child's copy of a server from the parent's files, or kill the copy if that is not possible."""
-    directory, config = member.directory, member.server.engine.config
-    if member.acts or not directory.is_own:
-        member.kill()
+    directory, config = instance.directory, instance.server.engine.config
+    if instance.is_executing or not directory.is_own:
+        instance.kill()
         return
     directory.path = os.path.join(directory.path, f"fork-{os.getpid()}")  # the parent removes it
-    if not isinstance(member, DataMember):
+    if not isinstance(instance, DataInstance):
         config.config_file = os.fsencode(directory.place("sentinel.conf"))
         return
-    persistence, cluster = member.server.persistence, member.server.cluster
+    persistence, cluster = instance.server.persistence, instance.server.cluster
     if persistence.rewrites.state != OFF:
         persistence.suspend_appending()
         config.put("appendonly", False)

@@ -8,21 +8,21 @@ from typing import Any
 from gossamer.engine.client import Client, ClientTransport
 from gossamer.server.network.connection import Connection, ConnectionTransport, adopt
 from gossamer.testing.runtime.history import is_busy
-from gossamer.testing.runtime.world import Member
+from gossamer.testing.runtime.runtime import Instance
 from gossamer.testing.transport.network import MemorySocket
 from gossamer.testing.transport.ports import LOCAL
 
 
-def keep_port(member: Member, port: int) -> None:
-    for listener in member.server.listening.listeners:
+def keep_port(instance: Instance, port: int) -> None:
+    for listener in instance.server.listening.listeners:
         sock = listener.socket
         if not isinstance(sock, MemorySocket) and sock.fileno() >= 0 and sock.getsockname() == (LOCAL, port):
-            member.world.ports.keep(sock)
+            instance.runtime.ports.keep(sock)
 
 
-def detach_idle(member: Member) -> list[Connection]:
+def detach_idle(instance: Instance) -> list[Connection]:
     """Detach a server's idle TCP connections, leaving them open."""
-    engine = member.server.engine
+    engine = instance.server.engine
     detached = []
     for client in list(engine.clients.values()):
         backend = client.transport
@@ -32,7 +32,7 @@ def detach_idle(member: Member) -> list[Connection]:
             and is_idle(backend.connection)
         ):
             backend.connection.closed = True
-            member.server.loop.remove(backend.connection.descriptor)
+            instance.server.loop.remove(backend.connection.descriptor)
             engine.free_client(client)
             client.transport = ClientTransport()
             detached.append(backend.connection)
@@ -55,14 +55,14 @@ def is_idle(connection: Connection) -> bool:
     return False
 
 
-def attach(member: Member | None, connections: list[Connection]) -> None:
+def attach(instance: Instance | None, connections: list[Connection]) -> None:
     """Attach the connections to the new server with their handshake state; close those that it cannot accept."""
-    databases: list[Any] = member.server.engine.keyspace.databases if member is not None else []
+    databases: list[Any] = instance.server.engine.keyspace.databases if instance is not None else []
     for connection in connections:
         old = connection.client
-        if member is None or old.db.index >= len(databases):
+        if instance is None or old.db.index >= len(databases):
             connection.socket.close()
             continue
-        new = adopt(member.server.loop, connection.socket, old.address, old.local_address).client
+        new = adopt(instance.server.loop, connection.socket, old.address, old.local_address).client
         new.db, new.reply.protocol = databases[old.db.index], old.reply.protocol
         new.name, new.library_name, new.library_version = old.name, old.library_name, old.library_version

@@ -45,7 +45,7 @@ def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str 
     sock = connect(*address_of(connection))
     sock.settimeout(connection.socket_timeout)
     if any_login and (connection.password or connection.username or connection.credential_provider):
-        sock.world.expect_foreign_login(sock)
+        sock.runtime.expect_foreign_login(sock)
     module = type(connection._parser).__module__
     if module.endswith(
         (".hiredis", ".libvalkey")
@@ -58,7 +58,7 @@ def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str 
 def open_streams(connection: Any, connect: Connect, any_login: bool) -> None:
     """Replaces `_connect()` of an asynchronous connection."""
     sock = open_socket(connection, connect, any_login, "_AsyncRESP")
-    reader = ClientReader(sock.world)
+    reader = ClientReader(sock.runtime)
     connection._reader, connection._writer = reader, ClientWriter(sock, reader)
 
 
@@ -74,14 +74,14 @@ def close_streams(connection: Any) -> None:
 class InProcess(Mixin):  # type: ignore[misc]
     """Mixin for a library's connection class. TLS and unix socket options are ignored."""
 
-    reach: Connect
+    connect_to_server: Connect
     any_login = False
 
     def __init__(self, *args: Any, connect: Connect | None = None, **options: Any) -> None:
         kept = {name: value for name, value in options.items() if name[:3] != "ssl" and name != "path"}
         super().__init__(*args, **kept)
         if connect is not None:
-            self.reach = connect
+            self.connect_to_server = connect
 
     def get_resolved_ip(self) -> str | None:
         """No DNS lookup: the host is only a name."""
@@ -90,7 +90,7 @@ class InProcess(Mixin):  # type: ignore[misc]
 
 class SyncInProcess(InProcess):
     def _connect(self) -> ClientSocket:
-        return open_socket(self, self.reach, self.any_login)
+        return open_socket(self, self.connect_to_server, self.any_login)
 
     def connect(self) -> None:
         if self._sock is None:  # the pool calls this before every command
@@ -120,7 +120,7 @@ class SyncInProcess(InProcess):
 
 class AsyncInProcess(InProcess):
     async def _connect(self) -> None:
-        open_streams(self, self.reach, self.any_login)
+        open_streams(self, self.connect_to_server, self.any_login)
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         """Send without the library's timeout task, because an in-memory send cannot time out."""
@@ -190,7 +190,7 @@ def adapt_new_pool(pool: Any, ours: type, added: dict[str, Any]) -> None:
 
 def bound_class(mixin: type, base: type, connect: Connect) -> type:
     """A connection class that needs no `connect` argument: not every client passes unknown arguments on."""
-    return type(base.__name__, (mixin, base), {"reach": staticmethod(connect)})
+    return type(base.__name__, (mixin, base), {"connect_to_server": staticmethod(connect)})
 
 
 @cache

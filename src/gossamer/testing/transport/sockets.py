@@ -13,7 +13,7 @@ import types
 from collections.abc import Generator, Iterable
 from typing import Any
 
-from gossamer.testing.runtime.world import World
+from gossamer.testing.runtime.runtime import Runtime
 from gossamer.testing.transport.network import Address, MemorySocket
 
 READ_BYTES = 1 << 20
@@ -24,18 +24,18 @@ NULLS = (b"$-1\r\n", b"_\r\n")
 class ClientSocket(MemorySocket):
     """Looks like a connected socket to a synchronous client."""
 
-    def __init__(self, world: World, local: Address, remote: Address) -> None:
+    def __init__(self, runtime: Runtime, local: Address, remote: Address) -> None:
         super().__init__(local, remote)
-        self.world = world
+        self.runtime = runtime
         self.timeout_s: float | None = None
         self.was_read_in_part = False  # the parser may hold bytes that follow the last reply
-        self.on_arrival = world.record_arrival
+        self.on_arrival = runtime.record_arrival
 
     def sendall(self, data: Any, flags: int = 0) -> None:
-        world = self.world
-        with world.lock:
+        runtime = self.runtime
+        with runtime.lock:
             MemorySocket.send(self, data)
-            world.iterate()
+            runtime.iterate()
 
     def send(self, data: Any, flags: int = 0) -> int:
         self.sendall(data)
@@ -44,10 +44,10 @@ class ClientSocket(MemorySocket):
     def recv(self, size: int, flags: int = 0) -> bytes:
         if not self.has_arrivals():
             if self.timeout_s == 0:
-                self.world.look()
+                self.runtime.poll()
                 if not self.has_arrivals():
                     raise BlockingIOError(errno.EAGAIN, "nothing has arrived")
-            self.world.wait(self, self.timeout_s)
+            self.runtime.wait(self, self.timeout_s)
         self.was_read_in_part = True
         return super().recv(size)
 
@@ -90,19 +90,19 @@ class ClientSocket(MemorySocket):
         self.timeout_s = None if flag else 0
 
     def close(self) -> None:
-        with self.world.lock:
+        with self.runtime.lock:
             if not self.is_closed:
                 super().close()
-                self.world.iterate()
+                self.runtime.iterate()
 
 
 class ClientReader(asyncio.StreamReader):
     """The asyncio reader. The servers' timers keep running while a client waits for data."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, runtime: Runtime) -> None:
         self.event_loop = asyncio.get_running_loop()
         super().__init__(limit=READ_BYTES, loop=self.event_loop)
-        self.world = world
+        self.runtime = runtime
         self.timer: asyncio.TimerHandle | None = None
 
     def use_current_loop(self) -> None:
@@ -120,11 +120,11 @@ class ClientReader(asyncio.StreamReader):
                 self.timer = None
 
     def begin_timer(self) -> None:
-        wait_s = 0.0 if self.world.clock.leaps else self.world.next_due_s()
+        wait_s = 0.0 if self.runtime.clock.is_simulated else self.runtime.next_due_s()
         self.timer = self.event_loop.call_later(wait_s, self.on_timer)
 
     def on_timer(self) -> None:
-        self.world.look()
+        self.runtime.poll()
         self.begin_timer()
 
 
@@ -134,7 +134,7 @@ class ClientWriter:
     def __init__(self, sock: MemorySocket, reader: ClientReader) -> None:
         self.socket = sock
         self.reader = reader
-        self.world = reader.world
+        self.runtime = reader.runtime
         self.transport = self  # redis-py calls transport.is_closing()
         self.thread_id = threading.get_ident()
         sock.on_arrival = self.on_arrival
@@ -164,10 +164,10 @@ class ClientWriter:
     def writelines(self, pieces: Iterable[bytes]) -> None:
         self.reader.use_current_loop()
         self.thread_id = threading.get_ident()
-        with self.world.lock:
+        with self.runtime.lock:
             for piece in pieces:
                 self.socket.send(piece)
-            self.world.iterate()
+            self.runtime.iterate()
 
     @types.coroutine
     def drain(self) -> Generator[None]:
@@ -190,10 +190,10 @@ class ClientWriter:
         return self.socket.is_closed
 
     def close(self) -> None:
-        with self.world.lock:
+        with self.runtime.lock:
             if not self.socket.is_closed:
                 self.socket.close()
-                self.world.iterate()
+                self.runtime.iterate()
 
     async def wait_closed(self) -> None:
         """Nothing to do: close() has already closed the connection."""

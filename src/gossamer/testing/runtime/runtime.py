@@ -1,10 +1,10 @@
-"""World: a set of in-process servers that share a clock and a network. Their event loops run in the calling thread.
+"""Runtime: a set of in-process servers that share a clock and a network. Their event loops run in the calling thread.
 
 Owns: the servers, the lock that guards them all, and the thread that serves real sockets, if there are any.
 Requests from a client without a real socket run immediately, in the client's thread.
 
 Invariants: a thread holds `lock` while it touches a server, and releases it while it waits. With a simulated clock
-(`clock.leaps`), only the caller's thread runs the servers, so that the same seed gives the same run.
+(`clock.is_simulated`), only the caller's thread runs the servers, so that the same seed gives the same run.
 """
 
 from __future__ import annotations
@@ -40,49 +40,49 @@ if TYPE_CHECKING:
 
 ITERATIONS_MAX = 10_000  # servers still busy after this many iterations have a bug
 STEP_US = 5000  # all timers due within one step run at its end
-SETTLED_S = 70  # longer than the fixed timeouts of Cluster and Sentinel
+FIXED_TIMEOUTS_S = 70  # longer than the fixed timeouts of Cluster and Sentinel
 BUSY_S = 0.005  # polling interval for a server that cannot run
-WORLDS: weakref.WeakSet[World] = weakref.WeakSet()
+RUNTIMES: weakref.WeakSet[Runtime] = weakref.WeakSet()
 
 T = TypeVar("T")
-M = TypeVar("M", bound="Member")
+M = TypeVar("M", bound="Instance")
 
 
-class Member:
-    """One data server or Sentinel of a World. After `end()`, another member may reuse its directory."""
+class Instance:
+    """One data server or Sentinel of a Runtime. After `end()`, another instance may reuse its directory."""
 
     server: Server | SentinelServer
 
-    def __init__(self, world: World, directory: Directory) -> None:
-        self.world = world
+    def __init__(self, runtime: Runtime, directory: Directory) -> None:
+        self.runtime = runtime
         self.directory = directory
-        self.log = MemoryLog(directory, world.clock.time)
-        self.poller = MemoryPoller(world.find_kernel)
-        self.host = InProcessHost(directory, self.log, self.poller, world, world.random.getrandbits(64))
-        self.is_gone = False
+        self.log = MemoryLog(directory, runtime.clock.time)
+        self.poller = MemoryPoller(runtime.find_kernel)
+        self.host = InProcessHost(directory, self.log, self.poller, runtime, runtime.random.getrandbits(64))
+        self.is_stopped = False
         self.is_paused = False
-        self.acts = False  # its event loop is running, possibly waiting for another server
+        self.is_executing = False  # its event loop is running, possibly waiting for another server
         self.logins: ForeignLogins | None = None
         self.signal_deferral = SignalDeferral(self.runs_script, self.abort_script)
         self.poller.while_busy = self.while_busy
-        self.host.is_interrupted = lambda: self.signal_deferral.deliver() or world.is_closing
+        self.host.is_interrupted = lambda: self.signal_deferral.deliver() or runtime.is_closing
 
-    def is_free(self) -> bool:
+    def is_runnable(self) -> bool:
         """Whether its loop may run now."""
-        return not (self.is_paused or self.acts)
+        return not (self.is_paused or self.is_executing)
 
     def run(self, call: Callable[[], T]) -> T:
         """Run `call` inside the server, protected from signal handlers and client finalizers."""
-        if self.acts:
+        if self.is_executing:
             return call()
-        return self.signal_deferral.run(lambda: self.act(call))
+        return self.signal_deferral.run(lambda: self.call_inside(call))
 
-    def act(self, call: Callable[[], T]) -> T:
-        self.acts = True
+    def call_inside(self, call: Callable[[], T]) -> T:
+        self.is_executing = True
         try:
             return call()
         finally:
-            self.acts = False
+            self.is_executing = False
 
     def iterate(self) -> None:
         """Run one iteration of its loop."""
@@ -90,7 +90,7 @@ class Member:
 
     def iterate_loop(self) -> None:
         loop = self.server.loop
-        self.acts = True
+        self.is_executing = True
         self.poller.was_polled = False
         try:
             loop.iterate()
@@ -101,7 +101,7 @@ class Member:
                 raise
             return
         finally:
-            self.acts = False
+            self.is_executing = False
         if loop.stopped:
             self.end()
 
@@ -141,16 +141,16 @@ class Member:
     def while_busy(self) -> None:
         """A script has passed busy-reply-threshold: let other threads send their requests, such as SCRIPT KILL."""
         if self.runs_script() and not self.signal_deferral.deliver():
-            self.world.arrived.wait(0.0001)
-            if self.world.kernel is not None:
-                self.world.kernel.dispatch_events(self.world.kernel.poll(0))
+            self.runtime.arrived.wait(0.0001)
+            if self.runtime.kernel is not None:
+                self.runtime.kernel.dispatch_events(self.runtime.kernel.poll(0))
 
     def end(self) -> None:
         """Send the last replies, then close every connection."""
-        if not self.is_gone:
-            self.is_gone = True
-            if self in self.world.members:
-                self.world.members.remove(self)
+        if not self.is_stopped:
+            self.is_stopped = True
+            if self in self.runtime.instances:
+                self.runtime.instances.remove(self)
             self.server.loop.stop()
             self.server.close()
 
@@ -170,24 +170,24 @@ class Member:
         self.run(lambda: self.server.acceptor.accept_connection(theirs, peer, local, False))
 
 
-class DataMember(Member):
+class DataInstance(Instance):
     """A server that holds data, not a Sentinel."""
 
     server: Server
 
-    def __init__(self, world: World, directives: bytes, compat: Compat, directory: Directory) -> None:
+    def __init__(self, runtime: Runtime, directives: bytes, compat: Compat, directory: Directory) -> None:
         """Raises FileError for invalid directives, LoadingFailed for damaged files."""
-        super().__init__(world, directory)
+        super().__init__(runtime, directory)
         try:
             config = read_configuration([b"-"], InProcessConfigBackend(directory, directives), compat)
         except FileError as error:
             error.args = (error.explained().strip(),)
             raise
         self.log.configure(config.choice("loglevel"), config.text("logfile"))
-        self.server = Server(config, self.log, world.clock, self.host)
+        self.server = Server(config, self.log, runtime.clock, self.host)
         self.server.engine.keyspace.modules.builds_synchronously = True
         self.server.engine.scripts.may_use_signals = False
-        self.server.engine.scripts.real_clock = world.clock.system
+        self.server.engine.scripts.real_clock = runtime.clock.system
         try:
             self.run(self.start)
         except BaseException:
@@ -212,7 +212,7 @@ class DataMember(Member):
 
     def save(self) -> None:
         """Persist the data as SHUTDOWN does. Raises OSError."""
-        if not self.is_gone and not self.run(lambda: self.server.persistence.before_shutdown(None, False)):
+        if not self.is_stopped and not self.run(lambda: self.server.persistence.before_shutdown(None, False)):
             raise OSError("\n".join(["the server could not save its data:", *list(self.log.lines)[-5:]]))
 
     def expire_due(self) -> None:
@@ -225,7 +225,7 @@ class DataMember(Member):
                 self.server.cron.expire_cycle.sweep(1 << 40)
             engine.end_iteration()
 
-    def settling_us(self) -> int:
+    def longest_timeout_us(self) -> int:
         """The time after which all currently running timeouts have taken effect."""
         engine, config = self.server.engine, self.server.config
         settings = config.settings
@@ -237,10 +237,10 @@ class DataMember(Member):
             *(client.blocked_until_ms for client in engine.clients.values()),
         ]
         seconds.append((max(deadlines_ms) - engine.loop_state.now_us // 1000) // 1000)
-        return max(SETTLED_S, max(seconds) + 10) * 1_000_000
+        return max(FIXED_TIMEOUTS_S, max(seconds) + 10) * 1_000_000
 
 
-class World:
+class Runtime:
     """The runtime of one or more in-process servers: their shared clock, network, lock and random seed."""
 
     def __init__(self, clock: TestClock | None = None, seed: int | None = None) -> None:
@@ -248,7 +248,7 @@ class World:
         self.clock.on_shift = self.pass_time
         self.seed = seed if seed is not None else random.SystemRandom().getrandbits(32)
         self.random = random.Random(self.seed)
-        self.members: list[Member] = []
+        self.instances: list[Instance] = []
         self.network = Network()
         self.external_ports: set[int] | None = None  # ports open to other processes; None: all
         self.ports = Ports()
@@ -257,37 +257,37 @@ class World:
         self.waiting = 0  # threads that wait for `arrived`
         self.kernel: Kernel | None = None
         self.thread: threading.Lock | None = None  # held while the thread for real sockets runs
-        self.alarm: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`
-        self.external_targets: set[tuple[str, int]] = set()  # external primaries that members may replicate
-        self.is_sealed = False  # MIGRATE cannot reach servers outside this World
+        self.wakeup: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`
+        self.external_targets: set[tuple[str, int]] = set()  # external primaries that instances may replicate
+        self.is_isolated = False  # MIGRATE cannot reach servers outside this Runtime
         self.is_closing = False
-        WORLDS.add(self)
+        RUNTIMES.add(self)
 
     def add(
         self, directives: bytes = b"", compat: Compat = REDIS_72, directory: Directory | None = None
-    ) -> DataMember:
+    ) -> DataInstance:
         """Start a server. `directives` are lines of a configuration file."""
         with self.lock:
-            return self.add_member(DataMember(self, directives, compat, directory or Directory()))
+            return self.add_instance(DataInstance(self, directives, compat, directory or Directory()))
 
-    def add_member(self, member: M) -> M:
+    def add_instance(self, instance: M) -> M:
         """Add a server, which runs with the others from now on."""
-        self.members.append(member)
-        return member
+        self.instances.append(instance)
+        return instance
 
-    def member_at(self, port: int) -> Member | None:
+    def instance_at(self, port: int) -> Instance | None:
         """The server that listens at a port, or None."""
         listener = self.network.listeners.get((LOCAL, port))
         if listener is None:
             return None
-        return next((member for member in self.members if member.poller is listener.poller), None)
+        return next((instance for instance in self.instances if instance.poller is listener.poller), None)
 
     def expect_foreign_login(self, sock: MemorySocket) -> None:
         with self.lock:
-            for member in self.members:
-                if sock.peer is not None and sock.peer.owner is member.poller:
-                    member.logins = member.logins or ForeignLogins(member.server.engine)
-                    member.logins.expected.add(printable_address(socket.AF_INET, sock.local, None))
+            for instance in self.instances:
+                if sock.peer is not None and sock.peer.owner is instance.poller:
+                    instance.logins = instance.logins or ForeignLogins(instance.server.engine)
+                    instance.logins.expected.add(printable_address(socket.AF_INET, sock.local, None))
 
     # -- running the event loops --------------------------------------------------------------------------
 
@@ -297,26 +297,26 @@ class World:
         busy = True
         while busy:
             busy = False
-            for member in self.members:
-                if not (member.is_paused or member.acts) and member.poller.has_events():
-                    member.iterate()
+            for instance in self.instances:
+                if not (instance.is_paused or instance.is_executing) and instance.poller.has_events():
+                    instance.iterate()
                     busy = True
                     iterations += 1
                     break
             if iterations > ITERATIONS_MAX:
-                raise RuntimeError("the servers in this process never come to rest")
+                raise RuntimeError("the servers in this process never become idle")
 
     def iterate_due(self) -> None:
         """Like iterate(), but also run the servers whose timers are due."""
-        if self.clock.lags:
+        if self.clock.is_stepped:
             self.advance_until(int(self.clock.goal_us()))
-        self.act()
+        self.run_timers()
 
-    def act(self) -> None:
+    def run_timers(self) -> None:
         """Run the servers whose timers are due, then those that have input."""
-        for member in list(self.members):
-            if member.is_free() and member.server.loop.timeout_s() == 0.0:
-                member.iterate()
+        for instance in list(self.instances):
+            if instance.is_runnable() and instance.server.loop.timeout_s() == 0.0:
+                instance.iterate()
         self.iterate()
 
     def advance_until(self, goal_us: int) -> None:
@@ -324,14 +324,15 @@ class World:
         clock = self.clock
         while (left_us := goal_us - int(clock.now_us())) > 0:
             due_us = max(STEP_US, int(self.next_due_s() * 1_000_000))
-            clock.leap(min(left_us, due_us))
+            clock.jump(min(left_us, due_us))
             if due_us <= left_us:
-                self.act()
+                self.run_timers()
 
     def next_due_s(self) -> float:
         """The time until any server's next timer is due."""
         return min(
-            [member.server.loop.timeout_s() for member in self.members if member.is_free()], default=1.0
+            [instance.server.loop.timeout_s() for instance in self.instances if instance.is_runnable()],
+            default=1.0,
         )
 
     def pass_time(self, by_us: int) -> None:
@@ -341,27 +342,27 @@ class World:
         nothing, so the remaining time is skipped.
         """
         with self.lock:
-            members = [member for member in self.members if isinstance(member, DataMember)]
+            instances = [instance for instance in self.instances if isinstance(instance, DataInstance)]
             stepped_us = by_us
-            if members and (self.clock.lags or len(self.members) > 1):
-                stepped_us = min(by_us, max(member.settling_us() for member in members))
+            if instances and (self.clock.is_stepped or len(self.instances) > 1):
+                stepped_us = min(by_us, max(instance.longest_timeout_us() for instance in instances))
             self.shift(stepped_us)
             self.clock.skip(by_us - stepped_us)
-            for member in members:
-                if member.is_free() and not member.is_gone:
-                    member.run(member.expire_due)
+            for instance in instances:
+                if instance.is_runnable() and not instance.is_stopped:
+                    instance.run(instance.expire_due)
             self.iterate()
 
     def shift(self, by_us: int) -> None:
         """Advance the time: in one step for a single server, timer by timer for several."""
         with self.lock:
             clock = self.clock
-            if clock.lags:
+            if clock.is_stepped:
                 clock.shifted_us += by_us
-            elif len(self.members) > 1:
+            elif len(self.instances) > 1:
                 self.advance_until(int(clock.now_us()) + by_us)
             else:
-                clock.leap(by_us)
+                clock.jump(by_us)
             self.iterate_due()
 
     def wait_for(self, condition: Callable[[], bool], limit_s: float, what: str) -> None:
@@ -377,19 +378,19 @@ class World:
                     raise TimeoutError(f"{limit_s:g} seconds of the servers' time were not enough for {what}")
                 self.shift(max(STEP_US, int(self.next_due_s() * 1_000_000)))
 
-    def delay(self, member: Member, seconds: float) -> None:
+    def delay(self, instance: Instance, seconds: float) -> None:
         """Block all clients and servers for a while."""
         if seconds > 0:
-            if self.clock.leaps:
-                self.clock.leap(int(seconds * 1_000_000))
+            if self.clock.is_simulated:
+                self.clock.jump(int(seconds * 1_000_000))
             else:
-                member.host.sleep(seconds)
+                instance.host.sleep(seconds)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Run whatever is due now, on behalf of a waiting client."""
         with self.lock:
-            if self.clock.leaps:
-                self.clock.leap(max(1, int(self.next_due_s() * 1_000_000)))
+            if self.clock.is_simulated:
+                self.clock.jump(max(1, int(self.next_due_s() * 1_000_000)))
             self.iterate_due()
 
     def wait(self, sock: MemorySocket, timeout_s: float | None) -> None:
@@ -399,10 +400,10 @@ class World:
             until_us = None if timeout_s is None else int(self.clock.now_us()) + int(timeout_s * 1_000_000)
             while not sock.has_arrivals():
                 wait_s = self.next_due_s()
-                if self.clock.leaps and not any(member.runs_script() for member in self.members):
+                if self.clock.is_simulated and not any(instance.runs_script() for instance in self.instances):
                     if until_us is not None and self.clock.now_us() >= until_us:
                         raise TimeoutError("timed out")
-                    self.clock.leap(max(1, int(wait_s * 1_000_000)))
+                    self.clock.jump(max(1, int(wait_s * 1_000_000)))
                 elif wait_s > 0:
                     if until_s is not None:
                         wait_s = min(wait_s, until_s - monotonic_s())
@@ -453,19 +454,21 @@ class World:
         """Start the thread that serves real sockets."""
         with self.lock:
             if self.thread is None:
-                self.alarm = socket_pair()
-                self.find_kernel().poller.set(self.alarm[0].fileno(), 1, False)
+                self.wakeup = socket_pair()
+                self.find_kernel().poller.set(self.wakeup[0].fileno(), 1, False)
                 self.thread = _thread.allocate_lock()  # a threading.Thread does not survive gevent's patching
                 self.thread.acquire()
-                _thread.start_new_thread(self.work, (self.alarm, self.thread))
+                _thread.start_new_thread(self.poll_real_sockets, (self.wakeup, self.thread))
 
-    def work(self, alarm: object, running: threading.Lock) -> None:
+    def poll_real_sockets(self, wakeup: object, running: threading.Lock) -> None:
         kernel = self.find_kernel()
         self.lock.acquire()
         try:
-            while self.alarm is alarm:
+            while self.wakeup is wakeup:
                 self.iterate_due()
-                if any(member.poller.kernel_ready for member in self.members):  # events for a paused server
+                if any(
+                    instance.poller.kernel_ready for instance in self.instances
+                ):  # events for a paused server
                     self.arrived.wait(BUSY_S)
                 timeout_s = self.next_due_s()
                 self.lock.release()
@@ -478,34 +481,34 @@ class World:
             self.lock.release()
             running.release()
 
-    def rest(self) -> None:
+    def stop_thread(self) -> None:
         """Stop the thread that serves real sockets, and abort long-running work in other threads."""
         self.is_closing = True
-        for member in list(self.members):
-            member.abort_script()
-        thread, alarm = self.thread, self.alarm
-        if thread is None or alarm is None:
+        for instance in list(self.instances):
+            instance.abort_script()
+        thread, wakeup = self.thread, self.wakeup
+        if thread is None or wakeup is None:
             return
-        self.thread = self.alarm = None
-        alarm[1].send(b"!")
+        self.thread = self.wakeup = None
+        wakeup[1].send(b"!")
         thread.acquire()
-        self.find_kernel().poller.remove(alarm[0].fileno())
-        for end in alarm:
+        self.find_kernel().poller.remove(wakeup[0].fileno())
+        for end in wakeup:
             end.close()
 
-    def end_members(self) -> None:
-        """Stop every server; call rest() first. Those in a user's directory save first. Raises OSError."""
-        members = list(self.members)
+    def end_instances(self) -> None:
+        """Stop every server; call stop_thread() first. Those in a user's directory save first. Raises OSError."""
+        instances = list(self.instances)
         try:
-            for member in members:
-                while member.runs_script():
-                    member.abort_script()
+            for instance in instances:
+                while instance.runs_script():
+                    instance.abort_script()
                     self.arrived.wait(BUSY_S)
-                if isinstance(member, DataMember) and not member.directory.is_own:
-                    member.save()
+                if isinstance(instance, DataInstance) and not instance.directory.is_own:
+                    instance.save()
         finally:
-            for member in members:
-                member.end()
+            for instance in instances:
+                instance.end()
             self.is_closing = False
             self.external_targets = set()
             if self.kernel is not None:
@@ -514,7 +517,7 @@ class World:
 
     def close(self) -> None:
         """Stop every server and the thread, and release the ports."""
-        self.rest()
+        self.stop_thread()
         with self.lock:
             self.ports.close()
-            self.end_members()
+            self.end_instances()
