@@ -18,12 +18,14 @@ from bench import (
     speed,
     stalls,
 )
+from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 
 USUAL_PARTS = ("production", "footprint", "quorum")
 PARTS = (
     *USUAL_PARTS,
+    "commands",
     "further",
     "speed",
     "scripts",
@@ -71,15 +73,16 @@ def arguments() -> argparse.Namespace:
         action="store_true",
         help=f"write a narrowed run, or another part, to {OUTPUT.name} as well",
     )
+    command_part.add_arguments(parser, words)
     chosen = parser.parse_args()
+    chosen.command_pairs = chosen.pairs or (1 if chosen.quick else 3)
     chosen.load_pairs = chosen.pairs or 15
     chosen.failover_pairs = chosen.pairs or 3
     chosen.pairs = chosen.pairs or 5
     unknown = [part for part in chosen.only if part not in PARTS]
     unknown += [name for name in chosen.tests if name not in {test.name.lower() for test in speed.TESTS}]
-    unknown += [
-        word for word in chosen.rows if not named([word], (*LOADS, *FURTHER_LOADS, *footprint.SHAPES))
-    ]
+    rows = (*LOADS, *FURTHER_LOADS, *footprint.SHAPES, *command_part.CASES)
+    unknown += [word for word in chosen.rows if not named([word], rows)]
     if unknown:
         parser.error(f"unknown: {', '.join(unknown)}")
     return chosen
@@ -95,7 +98,9 @@ def main() -> None:
     narrowed = narrowed or chosen.pipeline != ["1", "16"]
     output = OUTPUT if chosen.write or not narrowed else None
     missed: list[str] = []
-    if set(chosen.only) & {*USUAL_PARTS, "further"} and (SUBJECT not in commands or len(commands) < 2):
+    if set(chosen.only) & {*USUAL_PARTS, "commands", "further"} and (
+        SUBJECT not in commands or len(commands) < 2
+    ):
         raise SystemExit("This compares Gossamer with Redis or Valkey: see tools/install-peers.")
     if "production" in chosen.only:
         missed += run_production(chosen, commands, output)
@@ -103,6 +108,8 @@ def main() -> None:
         missed += run_footprint(chosen, commands, output)
     if "quorum" in chosen.only and not chosen.rows:
         missed += run_quorum(chosen, commands, output)
+    if "commands" in chosen.only:
+        missed += command_part.run(chosen, commands, output)
     if output is not None and set(chosen.only) & set(USUAL_PARTS):
         print(f"written to {output}")
     output = OUTPUT if chosen.write else None

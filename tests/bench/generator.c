@@ -1,9 +1,10 @@
 /* A closed-loop load generator; generator.py builds and drives it. It is C so that the server is the bottleneck.
  *
- * usage: generator PORT CLIENTS PIPELINE KEYS MILLISECONDS REQUESTS RUN TLS SUBSCRIBERS < requests
+ * usage: generator PORT CLIENTS PIPELINE KEYS MILLISECONDS REQUESTS RUN TLS SUBSCRIBERS PID GREETING RECONNECT < requests
  *
  * Standard input has RESP requests, which each connection sends in turn, again and again. A placeholder of twelve
- * bytes that begins with "@@" becomes twelve digits (see fill). Prints: requests, seconds, p99 in microseconds.
+ * bytes, "@@...___", becomes twelve digits (see fill). A connection begins with the inline request GREETING; with
+ * RECONNECT, every batch has a new one. Prints: requests, seconds, p99 in microseconds, CPU seconds of process PID.
  * Exits with 1 on an error reply or a lost connection.
  */
 #define _GNU_SOURCE
@@ -22,13 +23,13 @@ enum { BUFFER = 32 << 20, TEMPLATES = 8192, MARKS = 1 << 18, SLOWEST_US = 100000
 typedef struct {
     int socket, listens, line_size;
     SSL *tls;
-    long number, next, round, key, sent_us, elements, skip;
+    long number, next, round, key, id, sent_us, elements, skip;
     char line[128];
 } Client;
 
 static char input[BUFFER], buffer[BUFFER];
 static long starts[TEMPLATES + 1], first_mark[TEMPLATES + 1], marks[MARKS], latencies[SLOWEST_US + 1];
-static long templates, keys, sent;
+static long templates, keys, sent, client_count;
 
 static void require(int condition, const char *problem) {
     if (!condition) fprintf(stderr, "%s\n", problem), exit(1);
@@ -38,6 +39,14 @@ static long now_us(void) {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     return now.tv_sec * 1000000 + now.tv_nsec / 1000;
+}
+
+static double cpu_seconds(pid_t pid) {
+    clockid_t clock;
+    struct timespec used;
+    usleep(500); /* the kernel updates the figure when the process goes to sleep */
+    require(clock_getcpuclockid(pid, &clock) == 0 && clock_gettime(clock, &used) == 0, "no server process");
+    return used.tv_sec + used.tv_nsec / 1e9;
 }
 
 static void read_templates(void) {
@@ -50,7 +59,8 @@ static void read_templates(void) {
         }
         at += 2;
         require(at <= end && templates < TEMPLATES, "too many requests");
-        for (char *mark = start; (mark = memmem(mark, at - mark, "@@", 2)); mark += 12) {
+        for (char *mark = start; (mark = memmem(mark, at - mark, "@@", 2)); mark++) {
+            if (at - mark < 12 || memcmp(mark + 9, "___", 3)) continue;
             require(count < MARKS, "too many placeholders");
             marks[count++] = mark - start;
         }
@@ -64,6 +74,12 @@ static void fill(char *mark, Client *client) {
     case 'u': value = client->key = lrand48() % keys; break;
     case 'z': value = client->key = (long)pow(keys, drand48()) * 2654435761 % keys; break; /* Zipf, scattered */
     case 's': value = client->key = sent % keys; break;
+    case 'o':
+        value = client->key = lrand48() % (keys / client_count) * client_count + client->number;
+        client->id++;
+        break;
+    case 'i': value = client->id; break;
+    case 'p': value = sent / templates % keys; break;
     case 'n': value = sent; break;
     case 'c': value = client->number; break;
     case 'r': value = client->round; break;
@@ -114,7 +130,7 @@ static int receive(Client *client) {
     return client->elements == 0 && client->skip == 0;
 }
 
-static void open_client(Client *client, int port, SSL_CTX *context, int listens) {
+static void open_client(Client *client, int port, SSL_CTX *context, int poller) {
     struct sockaddr_in address = {AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}};
     client->socket = socket(AF_INET, SOCK_STREAM, 0);
     require(connect(client->socket, (struct sockaddr *)&address, sizeof address) == 0, "cannot connect");
@@ -123,29 +139,33 @@ static void open_client(Client *client, int port, SSL_CTX *context, int listens)
         SSL_set_fd(client->tls = SSL_new(context), client->socket);
         require(SSL_connect(client->tls) == 1, "TLS handshake failed");
     }
-    const char *greeting = listens ? "SUBSCRIBE events\r\n" : "PING\r\n";
-    transmit(client, greeting, strlen(greeting));
+    epoll_ctl(poller, EPOLL_CTL_ADD, client->socket, &(struct epoll_event){EPOLLIN, {client}});
+}
+
+static void greet(Client *client, const char *greeting, int listens) {
+    transmit(client, buffer, sprintf(buffer, "%s\r\n", listens ? "SUBSCRIBE events" : greeting));
     for (client->elements = 1; !receive(client);) continue;
     client->listens = listens;
 }
 
 int main(int argc, char **argv) {
-    require(argc == 10, "see generator.c for the arguments");
+    require(argc == 13, "see generator.c for the arguments");
     long count = atol(argv[2]), pipeline = atol(argv[3]), most = atol(argv[6]), run = atol(argv[7]);
     long all = count + atol(argv[9]), busy = 0, batches = 0, p99 = 0;
     SSL_CTX *context = atoi(argv[8]) ? SSL_CTX_new(TLS_client_method()) : NULL;
     Client *clients = calloc(all, sizeof(Client));
     int poller = epoll_create1(0);
-    keys = atol(argv[4]);
+    keys = atol(argv[4]), client_count = count;
     srand48(run);
     read_templates();
     for (long i = 0; i < all; i++) {
         /* Sequences of up to six requests begin at their start. */
         clients[i] = (Client){.number = i, .next = i * 60 % templates, .round = (run + 1) * 10000000};
-        open_client(&clients[i], atoi(argv[1]), context, i >= count);
-        epoll_ctl(poller, EPOLL_CTL_ADD, clients[i].socket, &(struct epoll_event){EPOLLIN, {&clients[i]}});
+        clients[i].id = 100000000000 + clients[i].round; /* no leading zero */
+        open_client(&clients[i], atoi(argv[1]), context, poller);
+        greet(&clients[i], argv[11], i >= count);
     }
-    puts("connected"), fflush(stdout), usleep(5000); /* the caller reads the server's CPU time */
+    double cpu_before = cpu_seconds(atoi(argv[10]));
     long started = now_us(), until = started + 1000 * atol(argv[5]);
     for (; busy < count && sent < most; busy++) send_batch(&clients[busy], fmin(pipeline, most - sent));
     while (busy > 0) {
@@ -157,12 +177,16 @@ int main(int argc, char **argv) {
             if (!receive(client)) continue;
             long now = now_us();
             latencies[(long)fmin(now - client->sent_us, SLOWEST_US)]++, batches++;
-            if (now < until && sent < most) send_batch(client, fmin(pipeline, most - sent));
-            else busy--;
+            if (now >= until || sent >= most) {
+                busy--;
+                continue;
+            }
+            if (atoi(argv[12])) close(client->socket), open_client(client, atoi(argv[1]), context, poller);
+            send_batch(client, fmin(pipeline, most - sent));
         }
     }
-    double seconds = (now_us() - started) / 1e6;
+    double seconds = (now_us() - started) / 1e6, cpu = cpu_seconds(atoi(argv[10])) - cpu_before;
     for (long seen = latencies[0]; seen * 100 < batches * 99;) seen += latencies[++p99];
-    printf("%ld %f %ld\n", sent, seconds, p99), fflush(stdout), usleep(5000);
+    printf("%ld %f %ld %.9f\n", sent, seconds, p99, cpu);
     return 0;
 }

@@ -1,4 +1,4 @@
-"""Builds and runs generator.c, and reads the server's CPU time around each run."""
+"""Builds and runs generator.c."""
 
 from __future__ import annotations
 
@@ -22,8 +22,12 @@ AGAIN = "@@again_____"  # the connection's last key
 NUMBER = "@@number____"  # of the request
 CLIENT = "@@client____"
 ROUND = "@@round_____"  # how often the connection has been through its requests
+OWNED = "@@owned_____"  # a random key that no other connection uses
+NEW_ID = "@@id________"  # grows with each OWNED, and from run to run
+PASS = "@@pass______"  # a key for each pass through the requests
 
 
+@functools.cache
 def text(size: int) -> str:
     """A value that does not compress."""
     return base64.b64encode(random.Random(size).randbytes(size)).decode()[:size]
@@ -49,36 +53,33 @@ class Run:
     p99_ms: float  # from sending a batch to its last reply
 
 
+class LoadFailed(RuntimeError):
+    """The server sent an error reply, or closed a connection."""
+
+
+def encoded(requests: Sequence[str]) -> bytes:
+    return b"".join(request_bytes(request.encode().split()) for request in requests)
+
+
 def drive(
-    server: BenchmarkServer, requests: Sequence[str], keys: int, *, clients: int = 50, pipeline: int = 16,
+    server: BenchmarkServer, requests: Sequence[str] | bytes, keys: int, *, clients: int = 50, pipeline: int = 16,
     seconds: float = 3600, count: int = 1 << 50, run: int = 0, tls_port: int = 0, subscribers: int = 0,
+    greeting: str = "PING", reconnect: bool = False,
 ) -> Run:  # fmt: skip
-    """Send requests, whose arguments are separated by spaces, for so many seconds or `count` times in all."""
-    numbers = (
-        tls_port or server.port,
-        clients,
-        pipeline,
-        keys,
-        int(seconds * 1000),
-        count,
-        run,
-        tls_port,
-        subscribers,
-    )
-    with subprocess.Popen(
-        [program(), *map(str, numbers)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    ) as process:
+    """Send requests (RESP, or arguments separated by spaces) for so many seconds or `count` times in all."""
+    arguments = (
+        tls_port or server.port, clients, pipeline, keys, int(seconds * 1000), count, run, tls_port, subscribers,
+        server.pid, greeting, int(reconnect),
+    )  # fmt: skip
+    pipe = subprocess.PIPE
+    with subprocess.Popen([program(), *map(str, arguments)], stdin=pipe, stdout=pipe, stderr=pipe) as process:
         os.sched_setaffinity(process.pid, {two_cores()[1]})
-        process.stdin.write(b"".join(request_bytes(request.encode().split()) for request in requests))
-        process.stdin.close()
-        process.stdout.readline()
-        before_ns = server.cpu_ns()
-        result = process.stdout.readline()
-        used_ns = server.cpu_ns() - before_ns
+        result, problem = process.communicate(requests if isinstance(requests, bytes) else encoded(requests))
     if process.returncode:
-        raise RuntimeError(f"{server.name} failed under {requests[0][:60]!r}:\n{server.log_tail(1000)}")
-    done, elapsed_s, p99_us = map(float, result.split())
-    return Run(done / elapsed_s, used_ns / 1000 / done, p99_us / 1000)
+        log = "" if problem.startswith(b"-") else f"\n{server.log_tail(1000)}"
+        raise LoadFailed(f"{server.name}: {problem.decode(errors='replace').strip()}{log}")
+    done, elapsed_s, p99_us, cpu_s = map(float, result.split())
+    return Run(done / elapsed_s, cpu_s * 1e6 / done, p99_us / 1000)
 
 
 def fill(server: BenchmarkServer, requests: Sequence[str], keys: int, times: int = 1) -> None:
