@@ -82,6 +82,9 @@ class Killer:
                 killer.count(self.has_changed)
                 return reply
 
+            def receive_many(self, count: int) -> list[Reply]:
+                return [self.receive() for _ in range(count)]
+
         self.connect = Mortal
 
     def count(self, counts: bool) -> None:

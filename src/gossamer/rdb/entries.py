@@ -21,6 +21,7 @@ from gossamer.rdb.registry import FORMS, type_at
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Entry:
     """A key as it is encoded in a file. `value` is what follows the name, in the form of `value_type`."""
 

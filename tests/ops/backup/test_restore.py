@@ -35,14 +35,14 @@ def target():
 
 
 def after_first_batch(monkeypatch, event):
-    flush, events = KeyWriter.flush, [event]
+    submit, events = KeyWriter.submit, [event]
 
-    def flush_then_event(writer):
-        flush(writer)
+    def submit_then_event(writer, entries):
+        submit(writer, entries)
         if events:
             events.pop()()
 
-    monkeypatch.setattr(KeyWriter, "flush", flush_then_event)
+    monkeypatch.setattr(KeyWriter, "submit", submit_then_event)
 
 
 @pytest.mark.parametrize("origin", ["redis-server-8.8", "valkey-server-9"])

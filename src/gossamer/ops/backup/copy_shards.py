@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, suppress
+from dataclasses import replace
 from typing import Final
 
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.applier import Applier, Origin
 from gossamer.ops.backup.primaries import ShardNodes
 from gossamer.ops.backup.source_guard import Followed, SourceGuard, ranges_of, record_of
-from gossamer.ops.common.client import Unreachable
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.quorum import quorum_in
@@ -29,13 +30,14 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
-from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.reader import DataReader, slot_ranks
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink, SystemRouter
-from gossamer.ops.data.server_info import copy_in, info_of
+from gossamer.ops.data.server_info import copy_in, databases_of, info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
+from gossamer.rdb.entry_batches import split_by_slots
 
 ITERATION_S: Final = 0.1
 SURVEY_S: Final = 1.0
@@ -92,6 +94,7 @@ class ShardCopy:
 
     def __init__(self, copy: SourceShards, shard: Shard) -> None:
         self.copy = copy
+        self.address = shard.primary.address  # at the start
         self.name = str(shard.primary.address)
         self.slots = ranges_of(shard)
         self.origin = Origin(self.name, slots_of(shard))
@@ -131,17 +134,19 @@ class ShardCopy:
         """Write the snapshot. Returns the database in which the stream begins."""
         copy, ledger = self.copy, self.ledger
         part = Part(self.name, -1, 0, lambda: Kept(self.feed.begin()), is_live=True)
+        part.key_estimate = self.key_estimate()
+        ranks = None if self.origin.slots is None else slot_ranks(replace(part, slots=self.slots))
         reader = DataReader([part], copy.applier.scope, ledger, copy.reporter.progress)
         destination = Destination(copy.writing, ledger, True, copy.reporter.allows_loss)
-        with closing(destination), closing(reader.entries()) as entries:
-            for number, entry in enumerate(entries):
+        with closing(destination), closing(reader.batches()) as batches:
+            for number, batch in enumerate(batches):
                 if number == 0:
                     warn_of_shards(copy.writing, reader.extras, copy.applier.scope, copy.reporter.print_line)
                 if self.stopping.is_set():
                     raise DataError("stopped before everything was copied")
-                if self.origin.owns(entry.key):
-                    destination.add(entry)
-                else:
+                owned, others = (batch, []) if ranks is None else split_by_slots(batch, ranks)
+                destination.add_all(owned)
+                for entry in others:
                     copy.applier.record_import(self.origin, entry.key)
                     copy.applier.mark_stale([(copy.applier.scope.source_db(entry.db_index), entry.key)])
             destination.writer.flush()
@@ -150,6 +155,13 @@ class ShardCopy:
         carry_indexes(copy.writing, reader.extras, copy.applier.scope, True, ledger.losses)
         copy.applier.has_new_libraries |= bool(reader.extras.libraries)
         return first_database(reader.aux)
+
+    def key_estimate(self) -> int:
+        if not self.copy.reporter.progress.enabled:
+            return -1
+        with suppress(Unreachable, Refused):
+            return sum(databases_of(self.copy.reading.link(self.address)).values())
+        return -1
 
     def update(self, shard: Shard) -> bool:
         """Adopt the shard's current slots. Returns whether any may have moved, even if it has moved back."""
@@ -267,7 +279,7 @@ class SourceShards:
     def start(self, shard: Shard) -> None:
         """Start a shard's thread and wait for its snapshot, so that the servers do not all fork at once.
 
-        The new thread uses the `writing` router while this one waits.
+        The new thread uses both routers while this one waits.
         """
         self.restarts += 1
         if self.restarts > len(self.reading.addresses) + RESTARTS_MAX:

@@ -139,7 +139,7 @@ class LiveCopy:
         if not count or not scope.patterns:
             return count
         with live_side(self.target, scope, self.connect, self.print_line) as side:
-            return sum(1 for _ in DataReader(side.parts, scope, KeyTally(), self.progress).entries())
+            return sum(map(len, DataReader(side.parts, scope, KeyTally(), self.progress).batches()))
 
     # -- following ------------------------------------------------------------------------------------------
 

@@ -25,6 +25,7 @@ from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
 from gossamer.ops.data.writer import KeyWriter
+from gossamer.rdb.entries import Entry
 
 BATCH_KEYS: Final = 1000
 
@@ -90,9 +91,11 @@ class Mirror:
         """Give keys the values that they have in the source now. Returns the keys of their compaction rules."""
         linked: set[Name] = set()
         unwritten = {(self.scope.target_db(db_index), key) for db_index, key in names}
-        writer = KeyWriter(
-            self.writing, KeyTally(), True, lambda entry: unwritten.discard((entry.db_index, entry.key))
-        )
+
+        def on_stored(entries: list[Entry]) -> None:
+            unwritten.difference_update((entry.db_index, entry.key) for entry in entries)
+
+        writer = KeyWriter(self.writing, KeyTally(), True, on_stored)
         self.shards.confirm_source()
         for (db_index, _), entry in KeyReader(self.reading).read(names):
             if entry is not None:

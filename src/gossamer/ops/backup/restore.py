@@ -38,18 +38,21 @@ from gossamer.ops.data.destination import (
     carry_libraries,
     check_databases,
 )
-from gossamer.ops.data.digest import WITH_FIELD_EXPIRY, digest_of
+from gossamer.ops.data.digest import WITH_FIELD_EXPIRY
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.snapshot_file import SnapshotFile
-from gossamer.ops.data.writer import TrialWriter, encoded_for
+from gossamer.ops.data.writer import TrialWriter, decoding, encoded_for
 from gossamer.rdb.ambiguous import form_of_file
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.entry_batches import of_types
+from gossamer.rdb.entry_times import any_expiring, persist, shifted, with_fields_expiring
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 
 PASSES: Final = 3
+SHARDS_AT_ONCE: Final = 4  # this process cannot keep more servers busy
 FIELDS_EXPIRED: Final = (
     "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"
 )
@@ -80,38 +83,36 @@ class BackupRestoreOptions(Choice):
         return Scope(self.keys, self.db, self.into_db)
 
 
-def time_fields(entry: Entry, reader: DataReader, ttl: str) -> None:
-    """Remove the expiry times of a hash's fields, or note those that have passed since the snapshot."""
+def time_fields(entries: list[Entry], reader: DataReader, ttl: str) -> None:
+    """Remove the expiry times of fields, or note those that have passed since the snapshot."""
     if ttl == "drop-all":
-        plain = encoded_for(entry, VERSION_OLDEST_WRITTEN, at_ms=0).entry
-        assert plain is not None
-        entry.value_type, entry.value = plain.value_type, plain.value
-    elif not reader.parts[reader.index].is_live:
-        taken_ms, at_ms = reader.taken_ms[reader.index], now_ms()
-        if any(taken_ms < each <= at_ms for each in digest_of(entry).fields.values()):
-            reader.ledger.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
+        for entry in of_types(entries, list(WITH_FIELD_EXPIRY)):
+            plain = encoded_for(entry, VERSION_OLDEST_WRITTEN, at_ms=0).entry
+            assert plain is not None
+            entry.value_type, entry.value = plain.value_type, plain.value
+    elif ttl != "keep" and not reader.parts[reader.index].is_live:
+        with decoding():
+            for entry in with_fields_expiring(entries, reader.taken_ms[reader.index], now_ms()):
+                reader.ledger.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
 
 
-def timed_entries(reader: DataReader, ttl: str) -> Generator[Entry]:
-    """The entries with their expiry times in the target, without those that have expired."""
+def timed_batches(reader: DataReader, ttl: str) -> Generator[list[Entry]]:
+    """The batches with their expiry times in the target, without the keys that have expired."""
     begun_ms: dict[int, int] = {}
-    with closing(reader.entries()) as entries:
-        for entry in entries:
-            if entry.value_type in WITH_FIELD_EXPIRY and ttl != "keep":
-                time_fields(entry, reader, ttl)
+    with closing(reader.batches()) as batches:
+        for batch in batches:
+            time_fields(batch, reader, ttl)
             if ttl in ("drop", "drop-all"):
-                entry.expire_at_ms = -1
-            elif entry.expire_at_ms >= 0:
-                index = reader.index
-                at_ms = begun_ms.get(index) or begun_ms.setdefault(index, now_ms())
-                if ttl == "shift" and not reader.parts[index].is_live:
-                    entry.expire_at_ms = min(
-                        int(entry.expire_at_ms) + at_ms - reader.taken_ms[index], TIME_MAX_MS
-                    )
-                if entry.expire_at_ms <= at_ms:
-                    reader.ledger.expired += 1
-                    continue
-            yield entry
+                persist(batch)
+            elif any_expiring(batch):
+                index, count = reader.index, len(batch)
+                at_ms = begun_ms.setdefault(index, now_ms())
+                is_shifted = ttl == "shift" and not reader.parts[index].is_live
+                shift_ms = max(at_ms - reader.taken_ms[index], -TIME_MAX_MS) if is_shifted else 0
+                batch = shifted(batch, shift_ms, at_ms)
+                reader.ledger.expired += count - len(batch)
+            if batch:
+                yield batch
 
 
 def restore_to_file(
@@ -120,7 +121,8 @@ def restore_to_file(
     """Write all parts into one RDB file, in the version of the first part that has keys."""
     ledger = KeyTally()
     reader = DataReader(parts, options.scope(), ledger, progress)
-    with closing(timed_entries(reader, options.ttl)) as entries:
+    with closing(timed_batches(reader, options.ttl)) as batches:
+        entries = chain.from_iterable(batches)
         first = list(islice(entries, 1))
         version = max(reader.version, VERSION_OLDEST_WRITTEN)
         form = form_of_file(reader.version, reader.aux) or LONG
@@ -237,7 +239,7 @@ class ServerRestore:
                 databases.update(part.databases or ())
             else:
                 reader = DataReader([part], Scope(self.scope.patterns), KeyTally(), self.progress)
-                databases.update(entry.db_index for entry in reader.entries())
+                databases.update(batch[0].db_index for batch in reader.batches())
         if is_single:
             self.scope.for_one_database(databases)
         if not self.scope.patterns:
@@ -261,7 +263,8 @@ class ServerRestore:
 
     def write(self) -> tuple[KeyTally, bool]:
         ledger = KeyTally()
-        reader = DataReader(self.parts, self.scope, ledger, self.progress)
+        width = min(len(self.router.addresses), SHARDS_AT_ONCE)
+        reader = DataReader(self.parts, self.scope, ledger, self.progress, width)
         with closing(
             Destination(self.router, ledger, self.replaces, self.options.allows_loss)
         ) as destination:
@@ -295,20 +298,20 @@ class ServerRestore:
 
     def write_keys(self, reader: DataReader, destination: Destination) -> None:
         current = self.done
-        with closing(timed_entries(reader, self.options.ttl)) as entries:
-            for number, entry in enumerate(entries):
+        with closing(timed_batches(reader, self.options.ttl)) as batches:
+            for number, batch in enumerate(batches):
                 if number == 0:
                     warn_of_shards(self.router, reader.extras, self.scope, self.print_line)
                 if len(reader.databases) > 1 and self.options.needs_one_database():
                     self.scope.for_one_database(reader.databases)  # a pipe could not be checked in advance
-                if reader.index > current:
+                if reader.completed > current:
                     destination.writer.flush()
-                    self.mark(current := reader.index)
+                    self.mark(current := reader.completed)
                 if reader.index < self.done and not reader.is_releasing:
-                    reader.ledger.identical += 1
-                    destination.expect(entry)
+                    reader.ledger.identical += len(batch)
+                    destination.expect(batch)
                 else:
-                    destination.add(entry)
+                    destination.add_all(batch)
         destination.writer.flush()
 
 

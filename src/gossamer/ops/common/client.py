@@ -24,8 +24,8 @@ from gossamer.ops.common.passwords import RenewablePassword, current, record_acc
 from gossamer.ops.common.read_commands import first_write
 from gossamer.ops.common.refusals import is_denial, is_login_error
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
+from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
-from gossamer.resp.requests import request_bytes
 
 if TYPE_CHECKING:
     from gossamer.ops.common.tunnel import Tunnel
@@ -87,9 +87,7 @@ class LoginRefused(Refused):
 
 def encode(words: Iterable[Word]) -> bytes:
     """A request in the form of the protocol."""
-    return request_bytes(
-        [word if isinstance(word, bytes) else str(word).encode("utf-8", "surrogateescape") for word in words]
-    )
+    return requests_bytes([list(words)])
 
 
 def embedded_hint(address: Address) -> str:
@@ -224,13 +222,15 @@ class Connection:
         except (Refused, Unreachable):
             return False
 
+    def has_new_password(self) -> bool:
+        password = self.login[1]
+        return isinstance(password, RenewablePassword) and current(password) != self.sent_password
+
     def refresh_login(self) -> None:
         """Send the new token before the server closes the connection for the old one. No reply may be pending."""
-        user, password = self.login
-        if isinstance(password, RenewablePassword) and not self.in_transaction:
-            if current(password) != self.sent_password:
-                with suppress(Refused):  # the old login stays valid, or the next request reports it
-                    self.authenticate(user, password)
+        if not self.in_transaction and self.has_new_password():
+            with suppress(Refused):  # the old login stays valid, or the next request reports it
+                self.authenticate(*self.login)
 
     def log_in_again(self, reply: Reply) -> bool:
         """If a reply says that the login has expired, renew it. The refused request was not executed."""
@@ -306,11 +306,20 @@ class Connection:
 
     def exchange_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:
         if requests and LargeArgument in map(type, requests[-1]):
-            self.send_bytes(b"".join([encode(words) for words in requests[:-1]]))
+            self.send_bytes(requests_bytes(requests[:-1]))
             send_large(self, requests[-1])
         else:
-            self.send_bytes(b"".join([encode(words) for words in requests]))
-        replies = [self.receive() for _ in requests]
+            self.send_bytes(requests_bytes(requests))
+        return self.receive_many(len(requests))
+
+    def receive_many(self, count: int) -> list[Reply]:
+        """Wait for the next `count` replies. Push messages are put into `pushes`."""
+        replies: list[Reply] = []
+        try:
+            while not read_replies(self.reader, replies, count, self.pushes):
+                self.reader.feed(self.receive_bytes())
+        except ProtocolError as error:
+            raise self.lost(f"not a reply: {error.reason.decode('latin-1')}") from None
         if not self.reader.buffered_bytes():
             self.reader.feed(b"")  # frees its buffer, which is as large as the last reply
         return replies

@@ -1,4 +1,4 @@
-"""A progress bar on standard error, for work on large files.
+"""A progress bar on standard error, with the time left, for all long jobs.
 
 Owns when and how the bar is drawn. Invariant: nothing is written unless the stream is a terminal or the user
 requested it. On a terminal, the bar disappears when the work is done; elsewhere (in a log), there is one line
@@ -26,6 +26,8 @@ def size_text(size_bytes: float) -> str:
 
 def duration_text(seconds: float) -> str:
     whole = int(seconds + 0.5)
+    if whole >= 3600:
+        return f"{whole // 3600} h {whole % 3600 // 60} min"
     return f"{whole} s" if whole < 60 else f"{whole // 60} min {whole % 60} s"
 
 
@@ -44,6 +46,7 @@ class Progress:
         self.eager = show is True
         self.now_s = now_s
         self.title = ""
+        self.unit = ""
         self.total_bytes = 0
         self.done_bytes = 0
         self.begun_s = 0.0
@@ -51,9 +54,13 @@ class Progress:
         self.drawn_tenth = -1
         self.drawn_characters = 0
 
-    def begin(self, title: str, total_bytes: int) -> None:
-        """Begin a new piece of work. `total_bytes` is -1 if the size is unknown."""
+    def begin(self, title: str, total_bytes: int, unit: str = "") -> None:
+        """Begin a new piece of work. `total_bytes` is -1 if the size is unknown.
+
+        With a `unit`, such as "keys", all amounts count those instead of bytes.
+        """
         self.title = title
+        self.unit = unit
         self.total_bytes = total_bytes
         self.done_bytes = 0
         self.begun_s = self.now_s()
@@ -83,18 +90,20 @@ class Progress:
     def tenth(self) -> int:
         """How many tenths are done. If the size is unknown: how often the bytes done have doubled since 1 MiB."""
         if self.total_bytes < 0:
-            return (self.done_bytes >> 20).bit_length()
-        return 10 * self.done_bytes // max(self.total_bytes, 1)
+            return (self.done_bytes >> (13 if self.unit else 20)).bit_length()
+        return min(10 * self.done_bytes // max(self.total_bytes, 1), 10)
+
+    def amount_text(self, amount: float) -> str:
+        return f"{amount:,.0f} {self.unit}" if self.unit else size_text(amount)
 
     def text(self, now_s: float) -> str:
         if self.total_bytes < 0:
             speed = self.done_bytes / max(now_s - self.begun_s, 0.001)
-            return f"{self.title}  {size_text(self.done_bytes)}, {size_text(speed)} a second"
+            return f"{self.title}  {self.amount_text(self.done_bytes)}, {self.amount_text(speed)} a second"
         part = min(self.done_bytes / self.total_bytes, 1.0) if self.total_bytes else 1.0
         bar = ("#" * int(part * BAR_CHARACTERS)).ljust(BAR_CHARACTERS, ".")
-        text = (
-            f"{self.title}  {part:4.0%} [{bar}] {size_text(self.done_bytes)} of {size_text(self.total_bytes)}"
-        )
+        done = f"{self.done_bytes:,}" if self.unit else size_text(self.done_bytes)
+        text = f"{self.title}  {part:4.0%} [{bar}] {done} of {self.amount_text(self.total_bytes)}"
         elapsed_s = now_s - self.begun_s
         if 0 < part < 1 and elapsed_s > 0:
             text += f", {duration_text(elapsed_s * (1 - part) / part)} left"

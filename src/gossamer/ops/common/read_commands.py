@@ -10,6 +10,8 @@ from collections.abc import Container, Iterator, Sequence
 from functools import cache
 from typing import Final
 
+from gossamer.resp.pipelines import skip_requests
+
 READS: Final = frozenset(
     b"""
     asking auth command discard echo exec hello info lastsave lolwut monitor multi ping psubscribe psync pubsub
@@ -47,6 +49,7 @@ READING_SUBCOMMANDS: Final = {
         b"slowlog": b"get len",
     }.items()
 }
+ANY_ARGUMENTS: Final = READS | {name.upper() for name in READS}  # as the tools spell them
 BY_THIRD_ARGUMENT: Final[dict[tuple[bytes, ...], bool]] = {
     (b"acl", b"log", b"reset"): False,
     (b"cluster", b"migration", b"status"): True,
@@ -81,7 +84,7 @@ def command_name(request: Sequence[bytes]) -> str:
 def first_write(data: bytes, other_reads: Container[bytes] = ()) -> str | None:
     """The name of the first command in encoded requests that may change something."""
     try:
-        for request in requests_in(data):
+        for request in requests_in(data, ANY_ARGUMENTS):
             if not is_read(request) and request[0].lower() not in other_reads:
                 return command_name(request)
     except ValueError:
@@ -89,8 +92,11 @@ def first_write(data: bytes, other_reads: Container[bytes] = ()) -> str | None:
     return None
 
 
-def requests_in(data: bytes) -> Iterator[list[bytes]]:
-    """Decode complete RESP requests. Raises ValueError for anything else but keepalive newlines."""
+def requests_in(data: bytes, skipped: frozenset[bytes] = frozenset()) -> Iterator[list[bytes]]:
+    """Decode complete RESP requests, except those of the `skipped` commands.
+
+    Raises ValueError for anything else but keepalive newlines.
+    """
     at = 0
 
     def header(marker: bytes) -> int:
@@ -101,7 +107,7 @@ def requests_in(data: bytes) -> Iterator[list[bytes]]:
         number, at = int(data[at + 1 : end]), end + 2
         return number
 
-    while at < len(data):
+    while (at := skip_requests(data, at, skipped)) < len(data):
         if data.startswith(b"\n", at):
             at += 1
             continue

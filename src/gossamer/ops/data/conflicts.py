@@ -1,4 +1,4 @@
-"""Finds out whether keys that exist in a target already have the values that a job would write.
+"""Finds out which keys exist in a target, and whether they already have the values that a job would write.
 
 Reading or decoding a value takes twice its size. So a huge value waits in a temporary file while its
 counterpart is in memory.
@@ -17,8 +17,26 @@ from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.router import Router
 from gossamer.rdb.entries import Entry
+from gossamer.resp.pipelines import key_requests
 
 HUGE_BYTES: Final = 16 << 20
+
+
+def absent_keys(router: Router, db_index: int, keys: list[bytes]) -> list[bytes]:
+    """Those of the keys that do not exist. Raises DataError."""
+    sent = [
+        (group, router.send(address, db_index, key_requests([b"EXISTS"], group), len(group)))
+        for address, group in router.by_owner(keys).items()
+    ]
+    absent: list[bytes] = []
+    for group, pipeline in sent:
+        replies = pipeline.wait() or [None] * len(group)
+        if replies.count(1) < len(group):
+            answers = list(zip(group, replies, strict=True))
+            absent += [key for key, reply in answers if reply == 0]
+            if unknown := [(db_index, key) for key, reply in answers if reply not in (0, 1)]:
+                absent += [key for _, key in KeyReader(router).absent(unknown)]
+    return absent
 
 
 def already_held(router: Router, entries: Sequence[Entry]) -> Iterator[bool]:

@@ -57,6 +57,7 @@ class Part:
     missing: str = ""  # the evidence that a replay has fewer keys than its source had
     surplus: str = ""  # the evidence that it has more, as when the snapshot came from a writable replica
     has_repeats: bool = False  # SCAN may have returned a key twice
+    key_estimate: int = -1  # for the progress of a part whose size is unknown
     module_aux: Sequence[bytes] = ()  # module aux records of this part that its RDB stream lacks
 
 

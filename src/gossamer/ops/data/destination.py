@@ -13,6 +13,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Refused, key_count, text_of
 from gossamer.ops.common.targets import Address
+from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import (
     DataError,
     KeyTally,
@@ -23,39 +24,21 @@ from gossamer.ops.data.dataset import (
     loss_lines,
     now_ms,
 )
-from gossamer.ops.data.digest import ends_ms
-from gossamer.ops.data.key_reader import KeyReader
-from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.key_set import KeyLog
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of, number_in
-from gossamer.ops.data.writer import KeyWriter, is_long_bitmap
+from gossamer.ops.data.writer import KeyWriter, decoding
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
-from gossamer.rdb.format import TYPE_BITMAP, TYPE_HASH_2
-from gossamer.rdb.input import Input
-from gossamer.rdb.measure import KeyStatsVisitor, Measurer
-from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.entry_batches import memory_needed
 
 CLOCK_TOLERANCE_MS: Final = 1000
-KEY_OVERHEAD_BYTES: Final = 200
 LOST_MISSING: Final = "keys were written but are not in the target"
 LOST_LIBRARY: Final = "function libraries were not loaded"
 
 
 def may_evict(fields: dict[str, str]) -> bool:
     return number_in(fields, "maxmemory") > 0 and fields.get("maxmemory_policy") != "noeviction"
-
-
-def memory_needed(entry: Entry) -> int:
-    """Estimate the memory that a key needs in the server, including its request in the input buffer."""
-    attributes = KeyAttributes()
-    attributes.value_type = entry.value_type
-    measurer = Measurer(KeyStatsVisitor(), False, False)
-    measurer.is_valkey_file = entry.value_type == TYPE_HASH_2
-    measurer.handle_value(Input(entry.value), entry.key, attributes)
-    if entry.value_type == TYPE_BITMAP and not is_long_bitmap(entry):
-        return 2 * int(measurer.stats.elements) + KEY_OVERHEAD_BYTES  # as a string
-    return int(measurer.stats.memory_bytes) + len(entry.value) + KEY_OVERHEAD_BYTES
 
 
 class InfoSnapshot:
@@ -146,20 +129,24 @@ class Destination:
         self.ledger = ledger
         self.allows_loss = allows_loss
         self.before = InfoSnapshot(router)
-        self.stored = KeyTable()
+        self.stored = KeyLog()
         self.expected = self.before.databases()
         self.writer = KeyWriter(router, ledger, replaces, self.expect)
         if not allows_loss and any(map(may_evict, self.before.nodes.values())):
             self.writer.before_batch = self.check_memory
         self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
 
-    def expect(self, entry: Entry) -> None:
-        """Record that the target must have this key."""
-        self.stored.add((entry.db_index, entry.key), ends_ms(entry))
-        self.expected[entry.db_index] += 1
+    def expect(self, entries: list[Entry]) -> None:
+        """Record that the target must have these keys, which are of one database."""
+        with decoding():
+            self.stored.append(entries)
+        self.expected[entries[0].db_index] += len(entries)
 
     def add(self, entry: Entry) -> None:
         self.writer.add(entry)
+
+    def add_all(self, entries: list[Entry]) -> None:
+        self.writer.add_all(entries)
 
     def check_memory(self, entries: list[Entry]) -> None:
         """Raise DataError if keys were evicted, or if this batch would evict keys that the target already had."""
@@ -167,8 +154,9 @@ class Destination:
         if info_snapshot.evictions_since(self.before):
             self.reconcile()
         needed: Counter[Address] = Counter()
-        for entry in entries if self.before.key_count() > 1 else ():  # one key is the job's marker
-            needed[self.router.owner_of(entry.key)] += memory_needed(entry)
+        if self.before.key_count() > 1:  # one key is the job's marker
+            for address, group in self.router.entries_by_owner(entries).items():
+                needed[address] = memory_needed(group)
         for address, fields in info_snapshot.nodes.items():
             used = number_in(fields, "used_memory") - number_in(fields, "mem_not_counted_for_evict")
             if (
@@ -197,13 +185,14 @@ class Destination:
             self.ledger.losses.add("target out of memory", evictions.encode())
 
     def find_missing(self) -> None:
-        reader = KeyReader(self.router)
-        for batch in self.stored.batches():
-            for name in reader.absent(list(batch)):
-                if 0 <= batch[name] <= now_ms() + CLOCK_TOLERANCE_MS:
-                    self.ledger.notes.add("keys have expired since they were written", label(*name))
+        for db_index, keys, ends_ms in self.stored.records():
+            absent = absent_keys(self.router, db_index, keys)
+            times_ms = dict(zip(keys, ends_ms, strict=True)) if absent else {}
+            for key in absent:
+                if 0 <= times_ms[key] <= now_ms() + CLOCK_TOLERANCE_MS:
+                    self.ledger.notes.add("keys have expired since they were written", label(db_index, key))
                 else:
-                    self.ledger.losses.add(LOST_MISSING, label(*name))
+                    self.ledger.losses.add(LOST_MISSING, label(db_index, key))
 
     def close(self) -> None:
         self.stored.close()

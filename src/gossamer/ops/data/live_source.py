@@ -136,22 +136,24 @@ class LiveSource:
     def open_shard(self, shard: Shard) -> Readable:
         return self.read_shard(shard, lambda _, snapshot: Checked(snapshot, self.layout, shard))
 
-    def databases(self, shard: Shard) -> set[int] | None:
+    def databases(self, shard: Shard) -> dict[int, int] | None:
+        """The number of keys in each database."""
         try:
             with self.connect(shard.primary.address, self.access) as connection:
-                return set(databases_of(connection))
+                return databases_of(connection)
         except Unreachable:
             return None
 
+    def part(self, shard: Shard) -> Part:
+        part = Part(str(candidates(shard)[0].address), -1, 0, partial(self.open_shard, shard), is_live=True)
+        if self.layout.system.kind == "cluster":
+            part.slots = shard.primary.slots
+        if (counts := self.databases(shard)) is not None:
+            part.databases, part.key_estimate = set(counts), sum(counts.values())
+        return part
+
     def parts(self) -> list[Part]:
-        is_cluster = self.layout.system.kind == "cluster"
-        return [
-            Part(
-                str(candidates(shard)[0].address), -1, 0, partial(self.open_shard, shard),
-                is_live=True, databases=self.databases(shard), slots=shard.primary.slots if is_cluster else None,
-            )
-            for shard in ([self.only_shard] if self.only_shard else self.layout.shards)
-        ]  # fmt: skip
+        return [self.part(shard) for shard in ([self.only_shard] if self.only_shard else self.layout.shards)]
 
 
 class Checked:

@@ -6,21 +6,34 @@ so other copies are held back until all parts are read, and used only if the own
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
 from io import BytesIO
+from itertools import pairwise
 from typing import Final
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.dataset import AUX_OMITTED, DataError, KeyTally, Part, Scope, label, now_ms
+from gossamer.ops.data.dataset import (
+    AUX_OMITTED,
+    MARKER,
+    PARTIAL_PREFIX,
+    DataError,
+    KeyTally,
+    Part,
+    Scope,
+    label,
+    now_ms,
+)
 from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
+from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.rdb.entries import Entry, EntryReader, Gatherer
+from gossamer.rdb.entry_batches import batches_of, matching, of_types, split_by_slots
 from gossamer.rdb.format import (
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_HASH_METADATA_PRE_GA,
@@ -30,6 +43,7 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.payload import dump
 from gossamer.rdb.values import Decoder
 
+UNLIMITED: Final = 1 << 40
 BATCH_BYTES: Final = 1 << 18
 LOST_DUPLICATE: Final = "keys that occur more than once in the source (the first was used)"
 OWNED, FOREIGN, IMPORTING = range(3)
@@ -57,70 +71,162 @@ class Discarding(Gatherer):
         pass
 
 
-def slot_ranks(part: Part) -> bytearray:
+def slot_ranks(part: Part) -> bytes:
     """For each slot, whether this part's shard owns it, is importing it, or neither."""
     ranks = bytearray([FOREIGN]) * SLOT_COUNT
     for first, last in part.slots or ():
         ranks[first : last + 1] = bytes([OWNED]) * (last + 1 - first)
     for slot in part.importing:
         ranks[slot] = IMPORTING
-    return ranks
+    return bytes(ranks)
 
 
-def released_form(entry: Entry) -> Entry:
+def are_independent(parts: Sequence[Part]) -> bool:
+    """Whether parts are stored shards without a common slot, so that the order of their keys does not matter."""
+    if any(part.slots is None or part.is_live or part.size_bytes < 0 for part in parts):
+        return False
+    ranges = sorted((first, last) for part in parts for first, last in part.slots or ())
+    return all(one[1] < other[0] for one, other in pairwise(ranges))
+
+
+def to_released_form(entry: Entry) -> None:
     """Re-encode a hash from a Redis 7.4 release candidate in the final format: Valkey reuses one of its type bytes."""
-    if entry.value_type in (TYPE_HASH_METADATA_PRE_GA, TYPE_HASH_LISTPACK_EX_PRE_GA):
-        payload = dump(
-            Decoder(Limits()).read(Input(entry.value), entry.value_type), VERSION_WITH_FIELD_EXPIRY
-        )
-        return entry_of_payload((entry.db_index, entry.key), payload, entry.expire_at_ms)
-    return entry
+    payload = dump(Decoder(Limits()).read(Input(entry.value), entry.value_type), VERSION_WITH_FIELD_EXPIRY)
+    released = entry_of_payload((entry.db_index, entry.key), payload)
+    entry.value_type, entry.value = released.value_type, released.value
+
+
+class PartReader:
+    """One pass over one part. `progress` gets its stored bytes, or with `counts_keys` its keys."""
+
+    def __init__(self, part: Part, index: int, progress: Progress, counts_keys: bool) -> None:
+        self.part = part
+        self.index = index
+        self.progress = progress
+        self.counts_keys = counts_keys
+        self.counts: Counter[int] = Counter()
+        self.taken_bytes = 0
+        self.source = part.opener()
+        self.ranks = None if part.slots is None else slot_ranks(part)  # opening may set `importing`
+        self.reader: EntryReader | None = None
+        self.has_head = False  # the data before the first key has been recorded
+
+    def read(self, size: int) -> bytes:
+        data = self.source.read(size)
+        if not self.counts_keys:
+            taken_bytes = getattr(self.source, "taken_bytes", self.taken_bytes + len(data))  # if compressed
+            self.progress.advance(taken_bytes - self.taken_bytes)
+            self.taken_bytes = taken_bytes
+        return data
+
+    def batches(self) -> list[list[Entry]]:
+        """The next entries, split by database; none at the end, after the checks. Raises DataError."""
+        try:
+            reader = self.reader = self.reader or EntryReader(self.read, True, SingleCopy())
+            entries = reader.batch(BATCH_BYTES)
+            if reader.version() == VERSION_WITH_FIELD_EXPIRY:
+                for entry in of_types(entries, [TYPE_HASH_METADATA_PRE_GA, TYPE_HASH_LISTPACK_EX_PRE_GA]):
+                    to_released_form(entry)
+            if not entries:
+                self.check_end(reader)
+        except CorruptError as error:
+            raise DataError(f"{self.part.name}: {error.describe()}") from None
+        if self.counts_keys:
+            self.progress.advance(len(entries))
+        batches = batches_of(entries, UNLIMITED, UNLIMITED)
+        for batch in batches:
+            self.counts[batch[0].db_index] += len(batch)
+        return batches
+
+    def check_end(self, reader: EntryReader) -> None:
+        part = self.part
+        if not part.is_live and (unread_data := describe_trailing_data(reader.reader.source)):
+            raise DataError(f"{part.name}: {unread_data}")
+        while self.read(BATCH_BYTES):
+            pass  # stores and live sources make their own checks at the end
+        if part.keys is not None and self.counts != Counter(part.keys):
+            listed = sum(part.keys.values())
+            raise DataError(f"{part.name}: has {self.counts.total():,} keys, its manifest lists {listed:,}")
+
+    def close(self) -> None:
+        self.reader = None  # it refers back to this object
+        self.source.close()
 
 
 class DataReader:
     """One pass over a data set. Each entry has the database number that it will have in the target.
 
-    `index` identifies the part that the current entry came from. `extras` is complete when `entries` has ended.
+    `index` identifies the part that the current batch came from. `extras` is complete when the pass has ended.
+    Up to `width` parts are read in alternation, where that changes nothing but the order of the keys.
     """
 
-    def __init__(self, parts: Sequence[Part], scope: Scope, ledger: KeyTally, progress: Progress) -> None:
+    def __init__(
+        self, parts: Sequence[Part], scope: Scope, ledger: KeyTally, progress: Progress, width: int = 1
+    ) -> None:
         self.parts = parts
         self.scope = scope
         self.ledger = ledger
         self.progress = progress
+        self.width = width if are_independent(parts) else 1
         self.extras = Extras()
         self.databases: set[int] = set()  # source databases of the entries so far
         self.index = 0
+        self.completed = 0  # this many parts, from the first on, have no more batches
         self.is_releasing = False  # all parts are read, and the keys that were held back follow
-        self.version = 0  # the RDB version of the current part
+        self.version = 0  # the RDB version of the part that was opened last
         self.aux: dict[bytes, bytes] = {}
         self.taken_ms = [part.taken_ms for part in parts]
 
     def entries(self) -> Generator[Entry]:
-        """Yield each key once. Raises DataError for a damaged part, possibly only at the checksum at its end."""
+        """Like `batches`, one entry at a time."""
+        with closing(self.batches()) as batches:
+            for batch in batches:
+                yield from batch
+
+    def batches(self) -> Generator[list[Entry]]:
+        """Yield each key once, in non-empty lists of one part and one database.
+
+        Raises DataError for a damaged part, possibly only at the checksum at its end.
+        """
         merges = self.scope.into_db >= 0 and self.scope.db < 0
         may_repeat = merges or len(self.parts) > 1 or self.parts[0].has_repeats
-        with KeyTable() as seen, KeyTable() as foreign, KeyTable() as importing:
-            for index, part in enumerate(self.parts):
-                self.index = index
-                ranks = None
-                for entry in self.read_part(part):
-                    if part.slots is not None:
-                        ranks = ranks or slot_ranks(part)
-                        if rank := ranks[key_slot(entry.key)]:
-                            self.hold_back(entry, foreign if rank == FOREIGN else importing)
-                            continue
-                    if not may_repeat or seen.add((entry.db_index, entry.key)):
-                        yield entry
-                    else:
-                        self.ledger.duplicates += 1
-                        if merges or not part.has_repeats:
+        with KeySet() as seen, KeyTable() as foreign, KeyTable() as importing:
+            with closing(self.read_parts()) as batches:
+                for reader, batch in batches:
+                    batch = self.covered(batch)
+                    if reader.ranks is not None:
+                        batch, others = split_by_slots(batch, reader.ranks)
+                        for entry in others:
+                            is_foreign = reader.ranks[key_slot(entry.key)] == FOREIGN
+                            self.hold_back(entry, foreign if is_foreign else importing)
+                    if may_repeat:
+                        batch, duplicates = seen.split(batch)
+                        self.ledger.duplicates += len(duplicates)
+                        for entry in duplicates if merges or not reader.part.has_repeats else ():
                             self.ledger.losses.add(LOST_DUPLICATE, label(entry.db_index, entry.key))
+                    if batch:
+                        yield batch
             self.is_releasing = True
             yield from self.release(foreign, seen)
             yield from self.release(importing, seen)
 
+    def covered(self, batch: list[Entry]) -> list[Entry]:
+        """The entries of one database that are in the scope, moved to their database in the target."""
+        db_index, scope = batch[0].db_index, self.scope
+        kept = (
+            matching(batch, list(scope.patterns), MARKER, PARTIAL_PREFIX) if scope.covers_db(db_index) else []
+        )
+        self.ledger.read += len(batch)
+        self.ledger.filtered += len(batch) - len(kept)
+        if kept:
+            self.databases.add(db_index)
+        if (target_db := scope.target_db(db_index)) != db_index:
+            for entry in kept:
+                entry.db_index = target_db
+        return kept
+
     def hold_back(self, entry: Entry, table: KeyTable) -> None:
+        name = (entry.db_index, entry.key)
         record = (
             self.index,
             entry.value_type,
@@ -130,69 +236,76 @@ class DataReader:
             entry.frequency,
             entry.is_protected,
         )
-        self.ledger.duplicates += not table.add((entry.db_index, entry.key), record)
+        if not table.add(name, record):
+            self.ledger.duplicates += 1
+            if self.width > 1:  # the copy of the first part is used, whichever was read first
+                table.add(name, min(table.pop(name), record, key=lambda each: each[0]))
 
-    def release(self, table: KeyTable, seen: KeyTable) -> Iterator[Entry]:
-        for batch in table.batches(1):
-            for name, record in batch.items():
-                if seen.add(name):
-                    self.index = record[0]
-                    yield make_entry(name, *record[1:])
-                else:
+    def release(self, table: KeyTable, seen: KeySet) -> Iterator[list[Entry]]:
+        batch: list[Entry] = []
+        size = 0
+        for records in table.batches(1):
+            for (db_index, key), record in records.items():
+                if not seen.unseen(db_index, [key]):
                     self.ledger.duplicates += 1
+                    continue
+                if batch and (
+                    size >= BATCH_BYTES or (self.index, batch[0].db_index) != (record[0], db_index)
+                ):
+                    yield batch
+                    batch, size = [], 0
+                self.index = record[0]
+                batch.append(make_entry((db_index, key), *record[1:]))
+                size += len(key) + len(batch[-1].value)
+        if batch:
+            yield batch
 
-    def read_part(self, part: Part) -> Iterator[Entry]:
-        counts: Counter[int] = Counter()
-        for batch in self.batches(part):
-            self.ledger.read += len(batch)
-            for entry in batch:
-                counts[entry.db_index] += 1
-                if self.scope.covers(entry.db_index, entry.key):
-                    self.databases.add(entry.db_index)
-                    entry.db_index = self.scope.target_db(entry.db_index)
-                    yield entry
+    def begin_progress(self) -> bool:
+        """Begin one bar for all parts. Returns whether it counts keys, because their size is unknown."""
+        parts = self.parts
+        title = parts[0].name if len(parts) == 1 else f"{parts[0].name} and {len(parts) - 1} more"
+        is_sized = all(part.size_bytes >= 0 for part in parts)
+        if not is_sized and all(part.key_estimate >= 0 for part in parts):
+            self.progress.begin(title, sum(part.key_estimate for part in parts), "keys")
+            return True
+        self.progress.begin(title, sum(part.size_bytes for part in parts) if is_sized else -1)
+        return False
+
+    def read_parts(self) -> Generator[tuple[PartReader, list[Entry]]]:
+        waiting = deque(enumerate(self.parts))
+        readers: deque[PartReader] = deque()
+        counts_keys = self.begin_progress()
+        try:
+            while readers or waiting:
+                if waiting and len(readers) < self.width:
+                    index, part = waiting.popleft()
+                    readers.appendleft(PartReader(part, index, self.progress, counts_keys))
+                reader = readers[0]
+                self.index, self.completed = reader.index, min(each.index for each in readers)
+                batches = reader.batches()
+                if not batches or not reader.has_head:
+                    self.record_head(reader)
+                if batches:
+                    readers.rotate(-1)
                 else:
-                    self.ledger.filtered += 1
+                    readers.popleft().close()
+                    self.record_replay(reader.part)
+                while batches:
+                    yield reader, batches.pop(0)
+        finally:
+            self.progress.end()
+            for reader in readers:
+                reader.close()
+
+    def record_replay(self, part: Part) -> None:
         if part.missing:
             self.ledger.losses.add(f"replay with missing keys ({part.missing})", part.name.encode())
         if part.surplus:
             self.ledger.notes.add(f"replay with extra keys ({part.surplus})", part.name.encode())
-        if part.keys is not None and counts != Counter(part.keys):
-            raise DataError(
-                f"{part.name}: has {counts.total():,} keys, its manifest lists {sum(part.keys.values()):,}"
-            )
 
-    def batches(self, part: Part) -> Iterator[list[Entry]]:
-        with closing(part.opener()) as source:
-
-            def read(size: int) -> bytes:
-                data = source.read(size)
-                self.progress.advance(len(data))
-                return data
-
-            self.progress.begin(part.name, part.size_bytes)
-            try:
-                reader = EntryReader(read, True, SingleCopy())
-                batch = reader.batch(BATCH_BYTES)
-                self.record_head(reader)
-                while batch:
-                    yield (
-                        batch
-                        if self.version != VERSION_WITH_FIELD_EXPIRY
-                        else list(map(released_form, batch))
-                    )
-                    batch = reader.batch(BATCH_BYTES)
-                self.record_head(reader)
-                if not part.is_live and (unread_data := describe_trailing_data(reader.reader.source)):
-                    raise DataError(f"{part.name}: {unread_data}")
-                while read(BATCH_BYTES):
-                    pass  # stores and live sources make their own checks at the end
-            except CorruptError as error:
-                raise DataError(f"{part.name}: {error.describe()}") from None
-            finally:
-                self.progress.end()
-
-    def record_head(self, reader: EntryReader) -> None:
+    def record_head(self, part_reader: PartReader) -> None:
+        reader, part_reader.has_head = part_reader.reader, True
+        assert reader is not None
         self.version = reader.version()
         self.aux = dict(reader.aux())
         created = self.aux.get(b"ctime", b"")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, Self, TypeVar
@@ -20,6 +21,8 @@ from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.shards import check_coverage, data_shards, own_view, with_nodes
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.entry_batches import entries_by_node, keys_by_node
 from gossamer.resp.reply_reader import ErrorReply
 
 REPLY_TIMEOUT_S: Final = 120.0
@@ -56,6 +59,21 @@ class Request:
         return next((reply for reply in self.replies if isinstance(reply, ErrorReply)), None)
 
 
+class Pipeline:
+    """Requests that were sent together, and whose replies may not have been read yet."""
+
+    def __init__(self, link: RouterLink, count: int) -> None:
+        self.link = link
+        self.count = count
+        self.replies: list[Reply] | None = None
+
+    def wait(self) -> list[Reply] | None:
+        """The replies; None if the connection was lost, so that any of the requests may have been executed."""
+        while self in self.link.in_flight:
+            self.link.receive_oldest()
+        return self.replies
+
+
 class RouterLink:
     """The connection to one node, opened when it is needed."""
 
@@ -65,8 +83,37 @@ class RouterLink:
         self.connect = connect
         self.connection: Connection | None = None
         self.db_index = -1
+        self.in_flight: deque[Pipeline] = deque()
+
+    def send(self, db_index: int, data: bytes, count: int) -> Pipeline:
+        """Send `count` encoded requests without waiting for their replies."""
+        pipeline, connection = Pipeline(self, count), self.connection
+        try:
+            if connection is None or db_index != self.db_index or connection.has_new_password():
+                connection = self.select(db_index)
+                connection.refresh_login()
+            connection.send_bytes(data)
+        except Unreachable:
+            self.close()
+        else:
+            self.in_flight.append(pipeline)
+        return pipeline
+
+    def receive_oldest(self) -> None:
+        assert self.connection is not None
+        pipeline = self.in_flight.popleft()
+        try:
+            pipeline.replies = self.connection.receive_many(pipeline.count)
+        except Unreachable:
+            pass
+        finally:
+            if pipeline.replies is None:  # also after an interrupt: the rest must not answer other requests
+                self.close()
 
     def open(self) -> Connection:
+        """The connection, with no reply pending."""
+        while self.in_flight:
+            self.receive_oldest()
         if self.connection is None:
             self.connection = self.connect(self.address, self.access)
             self.connection.set_timeout(REPLY_TIMEOUT_S)
@@ -102,6 +149,7 @@ class RouterLink:
         if self.connection is not None:
             self.connection.close()
         self.connection = None
+        self.in_flight.clear()
 
 
 class NoDatabase(DataError):
@@ -120,12 +168,42 @@ class Router:
         self.owners = [address]  # owner of each slot; a single entry outside a cluster
         self.addresses = [address]  # addresses of all primaries
         self.links: dict[Address, RouterLink] = {}
+        self.numbered: list[Address] = []  # the owners, each once; empty until a batch needs them
+        self.owner_numbers: list[int] = []  # for each slot, its owner's index in `numbered`
 
     def is_cluster(self) -> bool:
         return len(self.owners) > 1
 
     def owner_of(self, key: bytes) -> Address:
         return self.owners[int(key_slot(key)) if len(self.owners) > 1 else 0]
+
+    def number_owners(self) -> list[int]:
+        if not self.numbered:
+            self.owner_numbers = []
+            numbers: dict[Address, int] = {}
+            for _, run in itertools.groupby(self.owners, id):
+                owners = list(run)
+                self.owner_numbers += [numbers.setdefault(owners[0], len(numbers))] * len(owners)
+            self.numbered = list(numbers)
+        return self.owner_numbers
+
+    def by_owner(self, keys: list[bytes]) -> dict[Address, list[bytes]]:
+        """The keys of each node that owns any."""
+        groups = keys_by_node(keys, self.number_owners(), len(self.numbered)) if self.is_cluster() else [keys]
+        return self.with_owners(groups)
+
+    def entries_by_owner(self, entries: list[Entry]) -> dict[Address, list[Entry]]:
+        if not self.is_cluster():
+            return self.with_owners([entries])
+        return self.with_owners(entries_by_node(entries, self.number_owners(), len(self.numbered)))
+
+    def with_owners(self, groups: list[list[T]]) -> dict[Address, list[T]]:
+        owners = self.numbered if self.is_cluster() else self.owners
+        return {address: group for address, group in zip(owners, groups, strict=True) if group}
+
+    def send(self, address: Address, db_index: int, data: bytes, count: int) -> Pipeline:
+        """Send encoded requests to a node, and return at once. Nothing is repeated or redirected: `run` does that."""
+        return self.link(address).send(db_index, data, count)
 
     def link(self, address: Address) -> RouterLink:
         if address not in self.links:
@@ -254,6 +332,7 @@ class SystemRouter(Router):
         if primaries[0].role != "primary":
             raise DataError(f"{primaries[0].address} is a replica, and its primary cannot be reached")
         self.system = system
+        self.numbered = []
         self.addresses = [node.address for node in primaries]
         self.owners = self.addresses[:1] * (SLOT_COUNT if system.kind == "cluster" else 1)
         for node in primaries:
@@ -276,4 +355,5 @@ class SystemRouter(Router):
             request.asked = address
         else:
             self.owners[int(key_slot(request.key))] = address
+            self.numbered = []
         return True

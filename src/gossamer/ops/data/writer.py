@@ -3,13 +3,17 @@
 Owns the encoding that each node gets, and what an error reply to RESTORE means. Nothing is assumed from a
 server's name: a value goes in its own encoding first, and is converted only for a node that rejects it.
 
+A batch is encoded at once (`rdb/write_requests.py`) and sent while the nodes still work on the one before. A key
+that does not get +OK there is written again by `write_batch`, which follows redirections and examines each error.
+
 Invariant: every entry is counted under exactly one outcome in the `KeyTally`, or DataError is raised.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
@@ -18,17 +22,20 @@ from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.ops.common.client import LargeArgument, Refused, Word, text_of
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.conflicts import already_held
+from gossamer.ops.data.conflicts import absent_keys, already_held
 from gossamer.ops.data.dataset import DataError, KeyTally, key_text, label, now_ms
-from gossamer.ops.data.digest import ends_ms, same_value
-from gossamer.ops.data.key_reader import KeyReader, entry_of_payload, make_entry
+from gossamer.ops.data.digest import same_value
+from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.pieces import PieceWriter, partial_name
-from gossamer.ops.data.router import Interrupted, Request, Router
+from gossamer.ops.data.router import Interrupted, Pipeline, Request, Router
 from gossamer.ops.data.series_rules import SplitRules
 from gossamer.rdb.ambiguous import copy_nodes, form_of_payload, form_of_value, is_stream
 from gossamer.rdb.conversion import Losses, can_hold, payload_for
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import Entry, oldest_version
+from gossamer.rdb.entry_batches import batches_of, keys_of, of_types
+from gossamer.rdb.entry_batches import is_long_bitmap as is_long_bitmap
+from gossamer.rdb.entry_times import DamagedEntry, has_expired
 from gossamer.rdb.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION
 from gossamer.rdb.format import (
     PAYLOAD_FOOTER_BYTES,
@@ -38,8 +45,7 @@ from gossamer.rdb.format import (
     TYPE_PATH_HASH,
     TYPE_SET_LISTPACK_EX,
     TYPE_SET_METADATA,
-    VERSION_VALKEY,
-    VERSION_WITH_FIELD_EXPIRY,
+    TYPE_STRING,
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.lzf import Compressor
@@ -47,19 +53,15 @@ from gossamer.rdb.modules import module_type_name
 from gossamer.rdb.output import Output
 from gossamer.rdb.payload import dump
 from gossamer.rdb.values import Decoder
-from gossamer.rdb.writer import VERSIONS_WRITTEN
+from gossamer.rdb.write_requests import LARGE_BYTES, VERSIONS, RequestEncoder
+from gossamer.resp.pipelines import OK
+from gossamer.resp.reply_reader import ErrorReply
 
 PENDING_BYTES: Final = 1 << 19
 PENDING_KEYS: Final = 500
-LARGE_BYTES: Final = (
-    1 << 19
-)  # may exceed proto-max-bulk-len or client-query-buffer-limit, so it is sent alone
+PIPELINED_KEYS: Final = 4000  # the batch size once the target has accepted keys
 CONVERTED_MAX_BYTES: Final = 32 << 20  # a larger value goes in pieces: decoding it would take too much memory
 ATTEMPTS: Final = 3
-# From the version that can hold most to the one that can hold least.
-VERSIONS: Final = sorted(
-    VERSIONS_WRITTEN, key=lambda v: -(VERSION_WITH_FIELD_EXPIRY if v == VERSION_VALKEY else v)
-)
 # Gossamer accepts the RDB versions of these, but not every value.
 FOREIGN_TYPES: Final = frozenset((TYPE_BITMAP, TYPE_SET_LISTPACK_EX, TYPE_SET_METADATA, TYPE_PATH_HASH))
 LOST_EXISTING: Final = "keys were not written because the target has another value (--replace overwrites it)"
@@ -101,9 +103,13 @@ def encoded_for(entry: Entry, version: int, at_ms: int = -1) -> Encoded:
     return Encoded(entry, converted, tuple(losses.counts))
 
 
-def is_long_bitmap(entry: Entry) -> bool:
-    """Whether a value is a compressed bitmap that is too long to become a string."""
-    return entry.value_type == TYPE_BITMAP and Input(entry.value).length() > Limits().proto_max_bulk_len_bytes
+@contextmanager
+def decoding() -> Iterator[None]:
+    """Name the key of a damaged value."""
+    try:
+        yield
+    except DamagedEntry as error:
+        raise DataError(f"cannot decode key {key_text(error.key)}: {error.reason}") from None
 
 
 def is_ambiguous(entry: Entry) -> bool:
@@ -140,15 +146,25 @@ def payload_of(entry: Entry) -> Word:
     return LargeArgument((head, entry.value, version + checksum.to_bytes(8, "little")))
 
 
+class Sent(NamedTuple):
+    """The entries that one node got, with one request each."""
+
+    pipeline: Pipeline
+    entries: list[Entry]
+
+
 class KeyWriter:
-    """Writes entries by RESTORE: `add` them, then `flush`. `on_stored` is called for each one in the target."""
+    """Writes entries: `add` or `add_all` them, then `flush`.
+
+    `on_stored` is called with those that are in the target, in lists of one database.
+    """
 
     def __init__(
         self,
         router: Router,
         ledger: KeyTally,
         replaces: bool,
-        on_stored: Callable[[Entry], object] | None = None,
+        on_stored: Callable[[list[Entry]], object] | None = None,
     ) -> None:
         self.router = router
         self.ledger = ledger
@@ -157,31 +173,95 @@ class KeyWriter:
         self.before_batch: Callable[[list[Entry]], None] | None = None
         self.pending: list[Entry] = []
         self.pending_bytes = 0
-        self.unknown: defaultdict[Address, set[int]] = defaultdict(
-            set
-        )  # the RDB versions that a node rejects
+        self.encoders: defaultdict[Address, RequestEncoder] = defaultdict(lambda: RequestEncoder(replaces))
+        self.in_flight: list[Sent] = []
         self.conflicts: list[Encoded] = []
         self.may_have_written = False
+        self.has_lost_replies = False
         self.split_rules = SplitRules()
 
     def add(self, entry: Entry) -> None:
-        if entry.value_type == TYPE_MODULE_2 and self.router.is_cluster():
-            self.split_rules.check(entry, self.ledger)
         self.pending.append(entry)
         self.pending_bytes += len(entry.value)
         if self.pending_bytes >= PENDING_BYTES or len(self.pending) >= PENDING_KEYS:
-            self.flush()
+            self.add_all([])
+
+    def add_all(self, entries: list[Entry]) -> None:
+        """Send entries. Their outcome may be counted only by a later call, or by `flush`."""
+        entries, self.pending, self.pending_bytes = self.pending + entries, [], 0
+        for entry in of_types(entries, [TYPE_MODULE_2]) if self.router.is_cluster() else ():
+            self.split_rules.check(entry, self.ledger)
+        limit = PIPELINED_KEYS if self.ledger.written else PENDING_KEYS
+        with decoding():
+            for batch in batches_of(entries, limit, PENDING_BYTES):
+                self.submit(batch)
 
     def flush(self) -> None:
-        entries, self.pending, self.pending_bytes = self.pending, [], 0
-        if entries and self.before_batch is not None:
+        self.add_all([])
+        with decoding():
+            self.receive([])
+
+    def submit(self, entries: list[Entry]) -> None:
+        """Send a batch of one database, and count the outcome of the batch before it."""
+        groups = {} if self.router.asks else self.router.entries_by_owner(entries)
+        batches = {
+            address: self.encoders[address].encode(group, now_ms()) for address, group in groups.items()
+        }
+        if self.before_batch is not None:
+            self.receive([])
             self.before_batch(entries)
+        left = entries if self.router.asks else [entry for batch in batches.values() for entry in batch.left]
+        sent = []
+        for address, batch in batches.items():
+            self.ledger.expired += batch.expired
+            if batch.entries:
+                pipeline = self.router.send(address, entries[0].db_index, batch.data, len(batch.entries))
+                self.may_have_written = True
+                sent.append(Sent(pipeline, batch.entries))
+        self.receive(sent)
+        if left or not self.ledger.written:  # a target that refuses everything gets only one batch
+            self.receive([])
+            self.write_each(left)
+
+    def receive(self, following: list[Sent]) -> None:
+        """Count the outcomes of the entries that are in flight; `following` are so from now on."""
+        sent, self.in_flight = self.in_flight, following
+        failed = [entry for each in sent for entry in self.count_replies(each)]
+        if sent and not following:
+            self.may_have_written = self.ledger.written > 0 or self.has_lost_replies
+        self.write_each(failed)
+
+    def count_replies(self, sent: Sent) -> list[Entry]:
+        """Count the entries that were written. Returns those that must be sent again."""
+        replies = sent.pipeline.wait()
+        if replies is None:
+            self.has_lost_replies = True
+            return sent.entries
+        written, failed = sent.entries, []
+        if replies.count(OK) < len(replies):
+            written = []
+            for entry, reply in zip(sent.entries, replies, strict=True):
+                code = reply.code() if isinstance(reply, ErrorReply) else b""
+                if reply == OK:
+                    written.append(entry)
+                elif code == b"BUSYKEY" or (reply is None and not self.replaces):
+                    self.conflicts.append(Encoded(entry, entry))
+                else:
+                    failed.append(entry)
+                    if entry.value_type == TYPE_STRING and code in (b"ERR", b"NOPERM"):
+                        self.encoders[sent.pipeline.link.address].uses_set = False  # such as PXAT before 6.2
+        self.ledger.written += len(written)
+        if written and self.on_stored is not None:
+            self.on_stored(written)
+        return failed
+
+    def write_each(self, entries: list[Entry]) -> None:
         while entries:
             entries = self.write_batch(entries)
         self.settle_conflicts()
 
     def write_batch(self, entries: list[Entry]) -> list[Entry]:
-        """Write entries. Returns those that must be sent again in another encoding."""
+        """Write entries by RESTORE. Returns those that must be sent again in another encoding."""
         self.may_have_written = True
         batch: list[tuple[Encoded, Request]] = []
         small: list[Request] = []
@@ -202,14 +282,15 @@ class KeyWriter:
                 continue
             batch.append((encoded, request))
         self.router.run(small)
-        self.may_have_written = self.ledger.written > 0 or not all(request.error() for _, request in batch)
+        if not self.ledger.written and not self.has_lost_replies and not self.in_flight:
+            self.may_have_written = not all(request.error() for _, request in batch)
         return [encoded.original for encoded, request in batch if not self.settle(encoded, request)]
 
     def encode(self, entry: Entry) -> Encoded | None:
         """The best encoding that the key's node has not rejected; None if the key was dealt with otherwise."""
         if self.count_if_expired(entry):
             return None
-        unknown = self.unknown[self.router.owner_of(entry.key)] if self.unknown else ()
+        unknown = self.encoders[self.router.owner_of(entry.key)].rejected_versions
         if oldest_version(entry.value_type) not in unknown:
             return Encoded(entry, entry)
         for version in VERSIONS if len(entry.value) <= CONVERTED_MAX_BYTES else ():
@@ -239,7 +320,7 @@ class KeyWriter:
         return None if form == UNKNOWN else unambiguous(entry, form)
 
     def count_if_expired(self, entry: Entry) -> bool:
-        is_expired = 0 <= ends_ms(entry) <= now_ms()
+        is_expired = has_expired(entry, now_ms())
         self.ledger.expired += is_expired
         return is_expired
 
@@ -278,7 +359,8 @@ class KeyWriter:
         elif b"payload version" in error.message or (
             b"cannot hold" in error.message and entry.value_type in FOREIGN_TYPES
         ):
-            self.unknown[self.router.owner_of(entry.key)].add(int(oldest_version(entry.value_type)))
+            encoder = self.encoders[self.router.owner_of(entry.key)]
+            encoder.rejected_versions.add(int(oldest_version(entry.value_type)))
             return False
         elif is_denial(error.message):  # RESTORE is not offered, or not for this format
             self.write_pieces(encoded.original, error.code() == b"NOPERM")
@@ -292,7 +374,7 @@ class KeyWriter:
         if encoded.original.is_protected:
             self.ledger.notes.add(LOST_PROTECTION, label(encoded.original.db_index, encoded.original.key))
         if self.on_stored is not None:
-            self.on_stored(encoded.original)
+            self.on_stored([encoded.original])
 
     def reject(self, entry: Entry, what: str) -> None:
         self.ledger.rejected += 1
@@ -355,13 +437,12 @@ class KeyWriter:
 class TrialWriter(KeyWriter):
     """For a dry run: counts what would be written, and finds the conflicts."""
 
-    def flush(self) -> None:
-        entries = [entry for entry in self.pending if not self.count_if_expired(entry)]
-        self.pending, self.pending_bytes = [], 0
-        absent = set(KeyReader(self.router).absent([(entry.db_index, entry.key) for entry in entries]))
-        for entry in entries:
-            if self.replaces or (entry.db_index, entry.key) in absent:
-                self.ledger.written += 1
-            else:
-                self.conflicts.append(Encoded(entry, entry))
+    def submit(self, entries: list[Entry]) -> None:
+        entries = [entry for entry in entries if not self.count_if_expired(entry)]
+        if not entries:
+            return
+        absent = set(absent_keys(self.router, entries[0].db_index, keys_of(entries)))
+        existing = [] if self.replaces else [entry for entry in entries if entry.key not in absent]
+        self.ledger.written += len(entries) - len(existing)
+        self.conflicts += [Encoded(entry, entry) for entry in existing]
         self.settle_conflicts()

@@ -1,0 +1,121 @@
+"""Selects, groups and measures lists of entries, so that the tools run no interpreted code for each key.
+
+Every function keeps the order of the entries.
+"""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.crc16 import key_slot
+from gossamer.base.glob import match
+from gossamer.base.intrinsics import same_bytes
+from gossamer.base.limits import Limits
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.format import TYPE_BITMAP, TYPE_HASH_2
+from gossamer.rdb.input import Input
+from gossamer.rdb.measure import KeyStatsVisitor, Measurer
+from gossamer.rdb.reader import KeyAttributes
+
+KEY_OVERHEAD_BYTES: Final = 200
+
+
+def keys_of(entries: list[Entry]) -> list[bytes]:
+    return [entry.key for entry in entries]
+
+
+def of_types(entries: list[Entry], value_types: list[int]) -> list[Entry]:
+    found: list[Entry] = []
+    for entry in entries:
+        for value_type in value_types:
+            if entry.value_type == i64(value_type):
+                found.append(entry)
+    return found
+
+
+def batches_of(entries: list[Entry], limit_keys: i64, limit_bytes: i64) -> list[list[Entry]]:
+    """Split entries into batches of one database each. A batch ends with the entry that reaches a limit."""
+    batches: list[list[Entry]] = []
+    start: i64 = 0
+    end: i64 = 0
+    size: i64 = 0
+    db_index: i64 = -1
+    for entry in entries:
+        if end > start and (entry.db_index != db_index or end - start >= limit_keys or size >= limit_bytes):
+            batches.append(entries[start:end])
+            start = end
+            size = 0
+        db_index = entry.db_index
+        size += i64(len(entry.key)) + i64(len(entry.value))
+        end += 1
+    if end > start:
+        batches.append(entries if start == 0 else entries[start:end])
+    return batches
+
+
+def matching(
+    entries: list[Entry], patterns: list[bytes], excluded_key: bytes, excluded_prefix: bytes
+) -> list[Entry]:
+    """The entries that match one of the glob patterns, or all if there is none; never an excluded one."""
+    found: list[Entry] = []
+    prefix_bytes: i64 = len(excluded_prefix)
+    for entry in entries:
+        key = entry.key
+        if key == excluded_key or (
+            i64(len(key)) >= prefix_bytes and same_bytes(key, 0, excluded_prefix, 0, prefix_bytes)
+        ):
+            continue
+        is_match = len(patterns) == 0
+        for pattern in patterns:
+            is_match = is_match or match(pattern, key, False)
+        if is_match:
+            found.append(entry)
+    return found
+
+
+def split_by_slots(entries: list[Entry], marks: bytes) -> tuple[list[Entry], list[Entry]]:
+    """The entries whose slot has a zero byte in `marks`, and the others."""
+    unmarked: list[Entry] = []
+    marked: list[Entry] = []
+    for entry in entries:
+        if marks[key_slot(entry.key)] == 0:
+            unmarked.append(entry)
+        else:
+            marked.append(entry)
+    return unmarked, marked
+
+
+def entries_by_node(entries: list[Entry], nodes: list[int], count: i64) -> list[list[Entry]]:
+    """The entries of each of `count` nodes. `nodes` has the number of each slot's node."""
+    groups: list[list[Entry]] = [[] for _ in range(count)]
+    for entry in entries:
+        groups[nodes[key_slot(entry.key)]].append(entry)
+    return groups
+
+
+def keys_by_node(keys: list[bytes], nodes: list[int], count: i64) -> list[list[bytes]]:
+    groups: list[list[bytes]] = [[] for _ in range(count)]
+    for key in keys:
+        groups[nodes[key_slot(key)]].append(key)
+    return groups
+
+
+def is_long_bitmap(entry: Entry) -> bool:
+    """Whether a value is a compressed bitmap that is too long to become a string."""
+    return entry.value_type == TYPE_BITMAP and Input(entry.value).length() > Limits().proto_max_bulk_len_bytes
+
+
+def memory_needed(entries: list[Entry]) -> int:
+    """Estimate the memory that keys need in a server, including their requests in its input buffer."""
+    attributes = KeyAttributes()
+    measurer = Measurer(KeyStatsVisitor(), False, False)
+    total = 0
+    for entry in entries:
+        attributes.value_type = entry.value_type
+        measurer.is_valkey_file = entry.value_type == TYPE_HASH_2
+        measurer.handle_value(Input(entry.value), entry.key, attributes)
+        if entry.value_type == TYPE_BITMAP and not is_long_bitmap(entry):
+            total += 2 * int(measurer.stats.elements)  # as a string
+        else:
+            total += int(measurer.stats.memory_bytes) + len(entry.value)
+    return total + KEY_OVERHEAD_BYTES * len(entries)
