@@ -196,6 +196,7 @@ FAST_MODULES: Final = (
     "gossamer.rdb.summary",
     "gossamer.rdb.write_requests",
     "gossamer.replication.backlog",
+    "gossamer.replication.forwarding",
     "gossamer.replication.stream",
     "gossamer.server.clock",
     "gossamer.server.network.connection",

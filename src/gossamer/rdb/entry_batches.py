@@ -3,7 +3,7 @@
 Every function keeps the order of the entries.
 """
 
-from typing import Final
+from typing import Final, final
 
 from mypy_extensions import i64
 
@@ -53,24 +53,34 @@ def batches_of(entries: list[Entry], limit_keys: i64, limit_bytes: i64) -> list[
     return batches
 
 
-def matching(
-    entries: list[Entry], patterns: list[bytes], excluded_key: bytes, excluded_prefix: bytes
-) -> list[Entry]:
-    """The entries that match one of the glob patterns, or all if there is none; never an excluded one."""
-    found: list[Entry] = []
-    prefix_bytes: i64 = len(excluded_prefix)
-    for entry in entries:
-        key = entry.key
-        if key == excluded_key or (
-            i64(len(key)) >= prefix_bytes and same_bytes(key, 0, excluded_prefix, 0, prefix_bytes)
-        ):
-            continue
-        is_match = len(patterns) == 0
-        for pattern in patterns:
-            is_match = is_match or match(pattern, key, False)
-        if is_match:
-            found.append(entry)
-    return found
+@final
+class KeySelection:
+    """The keys of one database, or with -1 of all, that match one of the glob patterns; without patterns, all.
+
+    It never covers `excluded_key`, nor a key that begins with `excluded_prefix`.
+    """
+
+    def __init__(
+        self, patterns: list[bytes], db_index: int, excluded_key: bytes, excluded_prefix: bytes
+    ) -> None:
+        self.patterns: list[bytes] = patterns
+        self.db_index: int = db_index
+        self.excluded_key: bytes = excluded_key
+        self.excluded_prefix: bytes = excluded_prefix
+
+    def covers(self, db_index: int, key: bytes) -> bool:
+        if (self.db_index != -1 and self.db_index != db_index) or key == self.excluded_key:
+            return False
+        size: i64 = len(self.excluded_prefix)
+        if i64(len(key)) >= size and same_bytes(key, 0, self.excluded_prefix, 0, size):
+            return False
+        for pattern in self.patterns:
+            if match(pattern, key, False):
+                return True
+        return not self.patterns
+
+    def covered(self, entries: list[Entry]) -> list[Entry]:
+        return [entry for entry in entries if self.covers(entry.db_index, entry.key)]
 
 
 def split_by_slots(entries: list[Entry], marks: bytes) -> tuple[list[Entry], list[Entry]]:

@@ -38,10 +38,13 @@ from gossamer.ops.data.server_info import copy_in, databases_of, info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entry_batches import split_by_slots
+from gossamer.resp.write_stream import Unit
 
 ITERATION_S: Final = 0.1
 SURVEY_S: Final = 1.0
 RESTARTS_MAX: Final = 10
+READS_AT_ONCE: Final = 8
+BEHIND_BYTES: Final = 1 << 14  # after a read of this size, more has probably arrived
 
 
 class SourceChanged(Exception):
@@ -120,15 +123,25 @@ class ShardCopy:
             self.is_loaded.set()
             while not self.stopping.is_set():
                 self.done_offset = self.feed.offset
-                if data := self.feed.read(ITERATION_S):
-                    if units := list(stream.units(data)):
-                        self.written_offset = self.feed.offset
+                if units := self.read_units(stream):
                     self.copy.applier.apply(units, self.origin)
         except BaseException as error:  # raised in the calling thread
             self.problem = error
         finally:
             self.feed.close()
             self.is_loaded.set()
+
+    def read_units(self, stream: WriteStream) -> list[Unit]:
+        """The writes that have arrived; more of them at once while the copy is behind."""
+        units: list[Unit] = []
+        for number in range(READS_AT_ONCE):
+            data = self.feed.read(0 if number else ITERATION_S)
+            if arrived := stream.units(data):
+                self.written_offset = self.feed.offset
+                units += arrived
+            if len(data) < BEHIND_BYTES:
+                break
+        return units
 
     def load(self) -> int:
         """Write the snapshot. Returns the database in which the stream begins."""

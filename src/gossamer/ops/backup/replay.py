@@ -25,11 +25,12 @@ from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.payload import with_footer
-from gossamer.resp.requests import request_bytes
+from gossamer.resp.write_stream import StreamEncoder
 
 READ_BYTES: Final = 1 << 18
 FOREVER_S: Final = 1_000_000
 HISTORY: Final = b"b" * 40
+INTERPRETED: Final = frozenset((b"TRIMSLOTS", b"SFLUSH", b"CLUSTER", b"RESTORE"))  # see `apply_write`
 ADVICE: Final = (
     "for data of modules, install their extras or name a server that has them with --replay-server"
 )
@@ -46,11 +47,9 @@ class Replayed:
         # Gossamer releases without checkpoints could keep keys of a failed import, and sent DEL for those they dropped.
         self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
         self.offset = 0
-        self.outgoing = bytearray()
-        self.db_index = 0
+        self.outgoing = StreamEncoder(0)
         self.module_aux: list[bytes] = []  # the snapshot's module aux records that the server does not keep
         self.program = program
-        self.names: set[bytes] = set()  # names of the commands in the stream
         self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
         with ExitStack() as resources:
             with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -68,7 +67,7 @@ class Replayed:
             self.resources = resources.pop_all()
 
     def advice(self) -> str:
-        unknown = unknown_among(self.names)
+        unknown = unknown_among(self.outgoing.names)
         return remedy_for(unknown) if unknown else ADVICE
 
     def receive(self) -> bytes:
@@ -97,21 +96,20 @@ class Replayed:
                 pass
             while pass_on(READ_BYTES):
                 pass
-        self.db_index = first_database(dict(reader.aux()))
+        self.outgoing.db_index = first_database(dict(reader.aux()))
         if not self.program:
             self.module_aux = [raw for _, raw in reader.module_aux() if ModuleRecord(raw).definitions is None]
         self.wait()
 
     def send_stream(self, stream: Iterable[bytes | KeyCount]) -> None:
-        writes = WriteStream(self.db_index)
+        writes = WriteStream(self.outgoing.db_index)
         for data in stream:
             if isinstance(data, KeyCount):
                 self.reconcile(data)
                 continue
-            for unit in writes.units(data):
-                for db_index, argv in unit:
-                    self.names.add(argv[0])
-                    self.apply_write(db_index, argv)
+            self.outgoing.add_units(writes.units(data), INTERPRETED, self.apply_write)
+            if self.outgoing.size_bytes() >= READ_BYTES:
+                self.flush()
         self.wait()
         if self.server.info("stats").get("unexpected_error_replies", "0") != "0":
             raise self.server.failure(f"could not replay some writes ({self.advice()})")
@@ -163,17 +161,14 @@ class Replayed:
                 yield from ((entry.db_index, entry.key) for entry in batch if key_slot(entry.key) in slots)
 
     def send(self, db_index: int, argv: list[bytes]) -> None:
-        if db_index != self.db_index:
-            self.db_index = db_index
-            self.outgoing += request_bytes([b"SELECT", b"%d" % db_index])
-        self.outgoing += request_bytes(argv)
-        if len(self.outgoing) >= READ_BYTES:
+        self.outgoing.add(db_index, argv)
+        if self.outgoing.size_bytes() >= READ_BYTES:
             self.flush()
 
     def flush(self) -> None:
-        self.peer.sendall(self.outgoing)
-        self.offset += len(self.outgoing)
-        self.outgoing.clear()
+        data = self.outgoing.pop_bytes()
+        self.peer.sendall(data)
+        self.offset += len(data)
 
     def wait(self) -> None:
         """Wait until the server has applied everything. It closes the connection if it cannot."""

@@ -10,12 +10,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, Protocol
-
-from gossamer.base.glob import match
 
 if TYPE_CHECKING:
     from gossamer.rdb.conversion import Losses
+    from gossamer.rdb.entry_batches import KeySelection
 
 MARKER: Final = b"gossamer:restore:unfinished"  # in a target while a job writes to it; never data
 PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is being assembled
@@ -75,10 +75,16 @@ class Scope:
     def covers_db(self, db_index: int) -> bool:
         return self.db in (-1, db_index)
 
+    @cached_property
+    def selection(self) -> KeySelection:
+        from gossamer.rdb.entry_batches import (
+            KeySelection,
+        )  # here, so that the join agent loads no value types
+
+        return KeySelection(list(self.patterns), self.db, MARKER, PARTIAL_PREFIX)
+
     def covers(self, db_index: int, key: bytes) -> bool:
-        if not self.covers_db(db_index) or key == MARKER or key.startswith(PARTIAL_PREFIX):
-            return False
-        return not self.patterns or any(match(pattern, key, False) for pattern in self.patterns)
+        return self.selection.covers(db_index, key)
 
     def target_db(self, db_index: int) -> int:
         return db_index if self.into_db < 0 else self.into_db

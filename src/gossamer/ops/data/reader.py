@@ -19,8 +19,6 @@ from gossamer.base.limits import Limits
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import (
     AUX_OMITTED,
-    MARKER,
-    PARTIAL_PREFIX,
     DataError,
     KeyTally,
     Part,
@@ -33,7 +31,7 @@ from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.rdb.entries import Entry, EntryReader, Gatherer
-from gossamer.rdb.entry_batches import batches_of, matching, of_types, split_by_slots
+from gossamer.rdb.entry_batches import batches_of, of_types, split_by_slots
 from gossamer.rdb.format import (
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_HASH_METADATA_PRE_GA,
@@ -213,9 +211,7 @@ class DataReader:
     def covered(self, batch: list[Entry]) -> list[Entry]:
         """The entries of one database that are in the scope, moved to their database in the target."""
         db_index, scope = batch[0].db_index, self.scope
-        kept = (
-            matching(batch, list(scope.patterns), MARKER, PARTIAL_PREFIX) if scope.covers_db(db_index) else []
-        )
+        kept = scope.selection.covered(batch)
         self.ledger.read += len(batch)
         self.ledger.filtered += len(batch) - len(kept)
         if kept:

@@ -1,21 +1,15 @@
-"""Parses a replication stream into writes, each with its database.
-
-A transaction is delivered completely or not at all.
-"""
+"""The writes in a replication stream, as `resp/write_stream.py` parses them, with the errors of the tools."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Callable
+from typing import TypeVar
 
 from gossamer.base.errors import ProtocolError
-from gossamer.base.limits import Limits
 from gossamer.ops.data.dataset import DataError
-from gossamer.resp.parser import RequestParser
+from gossamer.resp.write_stream import Unit, UnitParser
 
-UNLIMITED_BYTES: Final = 1 << 40  # the source has accepted these requests under its own limits
-
-Unit = list[tuple[int, list[bytes]]]  # database and arguments of each command
+T = TypeVar("T")
 
 
 def first_database(aux: dict[bytes, bytes]) -> int:
@@ -24,38 +18,21 @@ def first_database(aux: dict[bytes, bytes]) -> int:
     return int(text) if text.isdigit() else 0
 
 
+def parsed(parse: Callable[[bytes], T], data: bytes) -> T:
+    try:
+        return parse(data)
+    except ProtocolError as error:
+        raise DataError(f"the replication stream is damaged: {error.reason.decode('latin-1')}") from None
+
+
 class WriteStream:
     def __init__(self, db_index: int = 0) -> None:
-        limits = Limits()
-        limits.proto_max_bulk_len_bytes = UNLIMITED_BYTES
-        self.parser = RequestParser(limits)
-        self.db_index = db_index
-        self.transaction: Unit | None = None
+        self.parser = UnitParser(db_index)
 
-    def commands(self, data: bytes) -> Iterator[list[bytes]]:
+    def commands(self, data: bytes) -> list[list[bytes]]:
         """The commands that `data` completes, with their names in upper case."""
-        try:
-            self.parser.feed(data)
-            while (argv := self.parser.next()) is not None:
-                if argv:
-                    yield [argv[0].upper(), *argv[1:]]
-        except ProtocolError as error:
-            raise DataError(f"the replication stream is damaged: {error.reason.decode('latin-1')}") from None
+        return parsed(self.parser.commands, data)
 
-    def units(self, data: bytes) -> Iterator[Unit]:
+    def units(self, data: bytes) -> list[Unit]:
         """The single writes and the transactions that `data` completes."""
-        for argv in self.commands(data):
-            name = argv[0]
-            if name == b"SELECT":
-                self.db_index = int(argv[1])
-            elif name == b"MULTI":
-                self.transaction = []
-            elif name == b"EXEC":
-                unit, self.transaction = self.transaction, None
-                yield unit or []
-            elif name in (b"PING", b"REPLCONF"):
-                pass
-            elif self.transaction is None:
-                yield [(self.db_index, argv)]
-            else:
-                self.transaction.append((self.db_index, argv))
+        return parsed(self.parser.units, data)

@@ -154,7 +154,7 @@ class Sent(NamedTuple):
 
 
 class KeyWriter:
-    """Writes entries: `add` or `add_all` them, then `flush`.
+    """Writes entries: `add` or `add_all` them, then `flush`, which completes the counts.
 
     `on_stored` is called with those that are in the target, in lists of one database.
     """
@@ -184,11 +184,17 @@ class KeyWriter:
         self.pending.append(entry)
         self.pending_bytes += len(entry.value)
         if self.pending_bytes >= PENDING_BYTES or len(self.pending) >= PENDING_KEYS:
-            self.add_all([])
+            self.submit_pending()
 
     def add_all(self, entries: list[Entry]) -> None:
-        """Send entries. Their outcome may be counted only by a later call, or by `flush`."""
-        entries, self.pending, self.pending_bytes = self.pending + entries, [], 0
+        self.pending += entries
+        if len(self.pending) < PENDING_KEYS:
+            self.pending_bytes += sum(len(entry.value) for entry in entries)
+        if self.pending_bytes >= PENDING_BYTES or len(self.pending) >= PENDING_KEYS:
+            self.submit_pending()
+
+    def submit_pending(self) -> None:
+        entries, self.pending, self.pending_bytes = self.pending, [], 0
         for entry in of_types(entries, [TYPE_MODULE_2]) if self.router.is_cluster() else ():
             self.split_rules.check(entry, self.ledger)
         limit = PIPELINED_KEYS if self.ledger.written else PENDING_KEYS
@@ -197,7 +203,7 @@ class KeyWriter:
                 self.submit(batch)
 
     def flush(self) -> None:
-        self.add_all([])
+        self.submit_pending()
         with decoding():
             self.receive([])
 

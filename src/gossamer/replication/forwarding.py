@@ -1,0 +1,311 @@
+"""Turns the writes of a replication stream into requests for another system, and checks their replies.
+
+This is the part of a live copy that runs for every write; `ops/backup/applier.py` explains stale keys, sends the
+batches and handles commands without keys. Must not know the connections.
+
+Invariant: the batches of one node, in the order in which `pop_batches` returns them, have its writes in stream order.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from librt.strings import BytesWriter
+from mypy_extensions import i64, mypyc_attr
+
+from gossamer.base.crc16 import key_slot
+from gossamer.base.numbers import format_int
+from gossamer.rdb.ambiguous import form_of_payload
+from gossamer.rdb.entry_batches import KeySelection
+from gossamer.resp.reply_reader import ErrorReply
+from gossamer.resp.requests import write_request
+from gossamer.resp.write_stream import Unit
+
+Name = tuple[int, bytes]  # database and key
+
+# Commands that change an expiry time.
+RENEWING: Final = frozenset((b"PEXPIREAT", b"EXPIREAT", b"PEXPIRE", b"EXPIRE", b"PERSIST"))
+RENEWING_FIELDS: Final = frozenset((b"HPEXPIREAT", b"HPERSIST"))
+# These commands involve another database or server, so their keys are copied instead.
+NOT_REPLAYED: Final = frozenset((b"MOVE", b"COPY", b"SORT", b"RESTORE-ASKING"))
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Write:
+    """A command for a database of the target, and its keys by their names in the source."""
+
+    def __init__(self, db_index: i64, argv: list[bytes], names: list[Name]) -> None:
+        self.db_index: i64 = db_index
+        self.argv: list[bytes] = argv
+        self.names: list[Name] = names
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Forwarded:
+    """One write or one transaction: the names of its commands, without MULTI and EXEC, and its keys."""
+
+    def __init__(self, names: list[Name], is_transaction: bool) -> None:
+        self.commands: list[bytes] = []
+        self.names: list[Name] = names
+        self.is_transaction: bool = is_transaction
+
+
+@final
+class NodeBatch:
+    """The requests for one database of one node."""
+
+    def __init__(self, node: i64, db_index: i64) -> None:
+        self.node: i64 = node
+        self.db_index: i64 = db_index
+        self.out: BytesWriter = BytesWriter()
+        self.count: i64 = 0  # of requests, and so of replies
+        self.forwarded: list[Forwarded] = []
+
+    def add(self, argv: list[bytes]) -> None:
+        write_request(self.out, argv)
+        self.count += 1
+
+    def data(self) -> bytes:
+        return self.out.getvalue()
+
+
+def suggests_divergence(command: bytes, reply: object) -> bool:
+    """Whether a reply suggests that the target did not do what the source did."""
+    if command == b"PTTL":  # sent before an expiry change: the key may have expired and been recreated
+        return not isinstance(reply, int) or reply < 0
+    if isinstance(reply, list) and command in RENEWING_FIELDS:
+        return reply.count(1) < len(reply)
+    return isinstance(reply, ErrorReply)
+
+
+def is_deleting(command: bytes) -> bool:
+    return command == b"DEL" or command == b"UNLINK"
+
+
+def is_for_some_releases(argv: list[bytes]) -> bool:
+    """Whether a write is a RESTORE whose payload may crash the target."""
+    return argv[0] == b"RESTORE" and len(argv) > 3 and form_of_payload(argv[3]) != 0
+
+
+@final
+class Forwarder:
+    """Queues the writes that can be sent as they are, and marks the keys of all others stale.
+
+    `positions` has the first key, the last key and the step of ordinary commands. For any other command,
+    `find_names(database, argv)` gives the keys; if there is none, `on_keyless(database, argv)` gets the command.
+    `check_database` raises unless the target can select a database.
+    """
+
+    def __init__(
+        self,
+        selection: KeySelection,
+        into_db: i64,
+        positions: dict[bytes, tuple[int, int, int]],
+        find_names: Callable[[int, list[bytes]], list[Name]],
+        on_keyless: Callable[[int, list[bytes]], object],
+        check_database: Callable[[int], object],
+    ) -> None:
+        self.selection: KeySelection = selection
+        self.into_db: i64 = into_db  # -1: the same database
+        self.positions: dict[bytes, tuple[int, int, int]] = positions
+        self.find_names: Callable[[int, list[bytes]], list[Name]] = find_names
+        self.on_keyless: Callable[[int, list[bytes]], object] = on_keyless
+        self.check_database: Callable[[int], object] = check_database
+        self.stale: set[Name] = set()  # to be copied
+        self.settling: set[Name] = set()  # copied, but the streams have not yet passed the time of the copy
+        self.touched: set[Name] | None = None  # while a comparison runs: every key that changed
+        self.databases: set[int] = {0}  # those that the streams have written to
+        self.has_imported: bool = False  # a Valkey shard has imported slots atomically
+        self.importers: dict[int, set[str]] = {}  # slot -> the shards that had keys of it without owning it
+        self.origin: str = ""
+        self.origin_slots: set[int] | None = None
+        self.nodes: list[int] = []  # the target's node for each slot; empty if the target is no cluster
+        self.batches: list[NodeBatch] = []
+        self.last_batches: dict[int, NodeBatch] = {}  # of each node
+
+    def mark_stale(self, names: list[Name]) -> None:
+        for name in names:
+            if self.selection.covers(name[0], name[1]):
+                self.stale.add(name)
+
+    def record_import(self, origin: str, key: bytes) -> None:
+        """Record that a shard has a key of a slot that it does not own."""
+        self.importers.setdefault(int(key_slot(key)), set()).add(origin)
+
+    def add_units(self, units: list[Unit], origin: str, origin_slots: set[int] | None) -> None:
+        """Queue writes of the shard `origin`. `origin_slots` is None if the source is not a cluster."""
+        self.origin = origin
+        self.origin_slots = origin_slots
+        for unit in units:
+            writes: list[Write] = []
+            for db_index, argv in unit:
+                names = self._names(db_index, argv)
+                if names:
+                    self._divide(db_index, argv, names, writes)
+                else:
+                    self._enqueue(writes)
+                    writes = []
+                    self.on_keyless(db_index, argv)
+            self._enqueue(writes)
+
+    def add_message(self, argv: list[bytes]) -> None:
+        """Queue a PUBLISH or SPUBLISH."""
+        forwarded = Forwarded([], False)
+        forwarded.commands.append(argv[0])
+        batch = self._batch_for(0, argv[1])
+        batch.add(argv)
+        batch.forwarded.append(forwarded)
+
+    def pop_batches(self) -> list[NodeBatch]:
+        batches = self.batches
+        self.batches = []
+        self.last_batches = {}
+        return batches
+
+    def check_replies(self, batch: NodeBatch, replies: list[object] | None) -> list[ErrorReply]:
+        """Mark the keys stale whose writes may have failed; None is a lost connection. Returns the error replies."""
+        errors: list[ErrorReply] = []
+        at: i64 = 0
+        for forwarded in batch.forwarded:
+            is_applied = False
+            if replies is not None and forwarded.is_transaction:
+                at += i64(len(forwarded.commands)) + 2
+                results = replies[at - 1]
+                is_applied = isinstance(results, list) and _are_expected(forwarded.commands, results, 0)
+            elif replies is not None:
+                is_applied = _are_expected(forwarded.commands, replies, at)
+                at += i64(len(forwarded.commands))
+            if not is_applied or (self.stale and not self.stale.isdisjoint(forwarded.names)):
+                self.mark_stale(forwarded.names)
+        if replies is not None:
+            for reply in replies:
+                if isinstance(reply, ErrorReply):
+                    errors.append(reply)
+        return errors
+
+    def _names(self, db_index: int, argv: list[bytes]) -> list[Name]:
+        position = self.positions.get(argv[0])
+        if position is None:
+            return self.find_names(db_index, argv)
+        count: i64 = len(argv)
+        at = i64(position[0])
+        last = i64(position[1]) % count
+        names: list[Name] = []
+        while at <= last:
+            names.append((db_index, argv[at]))
+            at += i64(position[2])
+        return names
+
+    def _divide(self, db_index: i64, argv: list[bytes], names: list[Name], writes: list[Write]) -> None:
+        """Append a command's writes. For a cluster, DEL, UNLINK and MSET are split by key."""
+        if self.into_db >= 0:
+            db_index = self.into_db
+        command = argv[0]
+        if len(names) == 1 or not self.nodes or not (is_deleting(command) or command == b"MSET"):
+            if self._admits(argv, names):
+                writes.append(Write(db_index, argv, names))
+            return
+        step = 2 if command == b"MSET" else 1
+        for i, name in enumerate(names):
+            single = [command] + argv[1 + i * step : 1 + (i + 1) * step]
+            if self._admits(single, [name]):
+                writes.append(Write(db_index, single, [name]))
+
+    def _is_moving(self, command: bytes, key: bytes) -> bool:
+        """Whether a write may be part of a slot migration."""
+        slots = self.origin_slots
+        if slots is not None and int(key_slot(key)) not in slots:
+            if not is_deleting(command):
+                self.record_import(self.origin, key)
+            return True
+        if not self.importers or not is_deleting(command):
+            return False
+        importers = self.importers.get(int(key_slot(key)))
+        return importers is not None and len(importers) > (1 if self.origin in importers else 0)
+
+    def _admits(self, argv: list[bytes], names: list[Name]) -> bool:
+        """Whether a write can be sent as it is. If not, its keys become stale."""
+        db_index, key = names[0]
+        is_replayed = not self._is_moving(argv[0], key)
+        if db_index != 0:
+            self.databases.add(db_index)
+        if self.has_imported and len(self.databases) > 1:
+            # Valkey 9.1 mixes the import's SELECTs into its stream, so later writes may name the wrong database.
+            self.mark_stale([(each, name[1]) for each in self.databases for name in names])
+            is_replayed = False
+        if argv[0] in NOT_REPLAYED or is_for_some_releases(argv):
+            is_replayed = False
+        for name in names:
+            if not self.selection.covers(name[0], name[1]):
+                is_replayed = False
+            elif (self.stale and name in self.stale) or (self.settling and name in self.settling):
+                is_replayed = False
+        touched = self.touched
+        if not is_replayed:
+            self.mark_stale(names)
+        elif touched is not None:
+            touched.update(names)
+        return is_replayed
+
+    def _enqueue(self, writes: list[Write]) -> None:
+        """Queue the writes as one transaction, or separately if they span slots of the target."""
+        if not writes:
+            return
+        is_transaction = len(writes) > 1
+        names = [name for write in writes for name in write.names] if is_transaction else writes[0].names
+        if is_transaction and self.nodes and _span_slots(names):
+            for write in writes:
+                self._enqueue([write])
+            return
+        home = writes[0].db_index
+        for write in writes:
+            if write.db_index != home:
+                self.check_database(write.db_index)
+        forwarded = Forwarded(names, is_transaction)
+        batch = self._batch_for(home, names[0][1])
+        if is_transaction:
+            batch.add([b"MULTI"])
+        for write in writes:
+            if write.db_index != home:
+                _add(batch, forwarded, [b"SELECT", format_int(write.db_index)])
+            if write.argv[0] in RENEWING:
+                _add(batch, forwarded, [b"PTTL", write.argv[1]])
+            _add(batch, forwarded, write.argv)
+            if write.db_index != home:
+                _add(batch, forwarded, [b"SELECT", format_int(home)])
+        if is_transaction:
+            batch.add([b"EXEC"])
+        batch.forwarded.append(forwarded)
+
+    def _batch_for(self, db_index: i64, key: bytes) -> NodeBatch:
+        node = self.nodes[key_slot(key)] if self.nodes else 0
+        batch = self.last_batches.get(node)
+        if batch is None or batch.db_index != db_index:
+            batch = NodeBatch(node, db_index)
+            self.last_batches[node] = batch
+            self.batches.append(batch)
+        return batch
+
+
+def _add(batch: NodeBatch, forwarded: Forwarded, argv: list[bytes]) -> None:
+    batch.add(argv)
+    forwarded.commands.append(argv[0])
+
+
+def _span_slots(names: list[Name]) -> bool:
+    slot = key_slot(names[0][1])
+    for name in names:
+        if key_slot(name[1]) != slot:
+            return True
+    return False
+
+
+def _are_expected(commands: list[bytes], replies: list[object], at: i64) -> bool:
+    if at + i64(len(commands)) > i64(len(replies)):
+        return False
+    for command in commands:
+        if suggests_divergence(command, replies[at]):
+            return False
+        at += 1
+    return True

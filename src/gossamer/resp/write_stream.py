@@ -1,0 +1,101 @@
+"""Parses a replication stream into writes, each with its database, and encodes writes as such a stream again.
+
+A transaction is delivered completely or not at all.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from librt.strings import BytesWriter
+from mypy_extensions import i64
+
+from gossamer.base.intrinsics import upper
+from gossamer.base.limits import Limits
+from gossamer.base.numbers import format_int
+from gossamer.resp.parser import RequestParser
+from gossamer.resp.requests import write_request
+
+UNLIMITED_BYTES: Final = 1 << 40  # the source has accepted these requests under its own limits
+
+Unit = list[tuple[int, list[bytes]]]  # database and arguments of each command
+
+
+@final
+class UnitParser:
+    """Its methods raise ProtocolError."""
+
+    def __init__(self, db_index: int) -> None:
+        limits = Limits()
+        limits.proto_max_bulk_len_bytes = UNLIMITED_BYTES
+        self.parser: RequestParser = RequestParser(limits)
+        self.db_index: int = db_index
+        self.transaction: Unit | None = None
+
+    def commands(self, data: bytes) -> list[list[bytes]]:
+        """The commands that `data` completes, with their names in upper case."""
+        commands: list[list[bytes]] = []
+        self.parser.feed(data)
+        while True:
+            argv = self.parser.next()
+            if argv is None:
+                return commands
+            if argv:
+                argv[0] = upper(argv[0])
+                commands.append(argv)
+
+    def units(self, data: bytes) -> list[Unit]:
+        """The single writes and the transactions that `data` completes."""
+        units: list[Unit] = []
+        for argv in self.commands(data):
+            name = argv[0]
+            transaction = self.transaction
+            if name == b"SELECT":
+                self.db_index = int(argv[1])
+            elif name == b"MULTI":
+                self.transaction = []
+            elif name == b"EXEC":
+                units.append([] if transaction is None else transaction)
+                self.transaction = None
+            elif name == b"PING" or name == b"REPLCONF":
+                pass
+            elif transaction is None:
+                units.append([(self.db_index, argv)])
+            else:
+                transaction.append((self.db_index, argv))
+        return units
+
+
+@final
+class StreamEncoder:
+    """Encodes writes, with a SELECT wherever the database changes. `names` has the commands that it was given."""
+
+    def __init__(self, db_index: i64) -> None:
+        self.db_index: i64 = db_index
+        self.out: BytesWriter = BytesWriter()
+        self.names: set[bytes] = set()
+
+    def add_units(
+        self, units: list[Unit], special: frozenset[bytes], on_special: Callable[[int, list[bytes]], object]
+    ) -> None:
+        """Encode the writes in order; a command that is in `special` is passed to `on_special` instead."""
+        for unit in units:
+            for db_index, argv in unit:
+                self.names.add(argv[0])
+                if argv[0] in special:
+                    on_special(db_index, argv)
+                else:
+                    self.add(db_index, argv)
+
+    def add(self, db_index: i64, argv: list[bytes]) -> None:
+        if db_index != self.db_index:
+            self.db_index = db_index
+            write_request(self.out, [b"SELECT", format_int(db_index)])
+        write_request(self.out, argv)
+
+    def size_bytes(self) -> i64:
+        return len(self.out)
+
+    def pop_bytes(self) -> bytes:
+        data = self.out.getvalue()
+        self.out = BytesWriter()
+        return data
