@@ -12,6 +12,7 @@ from bench import (
     memory,
     production,
     quorum,
+    recovery,
     replication,
     report,
     singles,
@@ -22,7 +23,7 @@ from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 
-USUAL_PARTS = ("production", "footprint", "quorum")
+USUAL_PARTS = ("production", "footprint", "quorum", "recovery")
 PARTS = (
     *USUAL_PARTS,
     "commands",
@@ -74,6 +75,7 @@ def arguments() -> argparse.Namespace:
         help=f"write a narrowed run, or another part, to {OUTPUT.name} as well",
     )
     command_part.add_arguments(parser, words)
+    recovery.add_arguments(parser, words)
     chosen = parser.parse_args()
     chosen.command_pairs = chosen.pairs or (1 if chosen.quick else 3)
     chosen.load_pairs = chosen.pairs or 15
@@ -108,6 +110,8 @@ def main() -> None:
         missed += run_footprint(chosen, commands, output)
     if "quorum" in chosen.only and not chosen.rows:
         missed += run_quorum(chosen, commands, output)
+    if "recovery" in chosen.only and not chosen.rows:
+        missed += recovery.run(chosen, commands, output)
     if "commands" in chosen.only:
         missed += command_part.run(chosen, commands, output)
     if output is not None and set(chosen.only) & set(USUAL_PARTS):

@@ -1,6 +1,8 @@
 """A restore that exits 0 has put everything into the target; otherwise it names what is missing."""
 
+import gzip
 import random
+import socket
 import subprocess
 import sys
 import tracemalloc
@@ -8,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from gossamer.ops.data import reader as reader_module
+from gossamer.ops.data import writer as writer_module
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.writer import Writer
@@ -153,6 +157,68 @@ def test_a_restore_survives(event, source, target, monkeypatch):
         after_first_batch(monkeypatch, events[event])
         succeeds("restore", source, target)
         assert data(replica if event == "failover" else target) == data(source)
+
+
+def test_a_connection_that_is_lost_with_batches_in_flight_loses_no_key(source, target, monkeypatch):
+    source.call("EVAL", "for n = 1, 6000 do redis.call('SET', 'key:' .. n, n) end", 0)
+    monkeypatch.setattr(writer_module, "PIPELINED_KEYS", 500)
+    submit, in_flight = KeyWriter.submit, []
+
+    def submit_then_disconnect(writer, entries):
+        submit(writer, entries)
+        in_flight.append(len(writer.in_flight))
+        if len(in_flight) % 4 == 0:
+            writer.router.link(writer.router.owners[0]).connection.socket.shutdown(socket.SHUT_RDWR)
+
+    monkeypatch.setattr(KeyWriter, "submit", submit_then_disconnect)
+    succeeds("restore", source, target)
+    assert any(in_flight) and do(target, "DBSIZE") == 6000 and do(target, "GET key:6000") == b"6000"
+    succeeds("compare", source, target)
+
+
+def test_strings_go_by_restore_where_set_is_denied(source, target):
+    do(source, *(f"SET key:{n} {n} EX 9000" for n in range(700)))
+    do(target, "ACL SETUSER default -set")
+    succeeds("restore", source, target)
+    assert data(target) == data(source)
+    assert int(target.info("commandstats")["cmdstat_set"].split("rejected_calls=")[1].split(",")[0]) <= 501
+
+
+def test_shards_are_written_side_by_side_and_an_interrupted_restore_resumes(monkeypatch, tmp_path):
+    with ClusterOfProcesses([REDIS], 2, 0, AT_ONCE) as cluster:
+        for node, tag in zip(cluster.nodes, ("{b}", "{a}"), strict=True):
+            do(node, *(f"SET {tag}{n} {n}" for n in range(1200 if tag == "{b}" else 3000)))
+        expected = data(*cluster.nodes)
+        succeeds("backup", cluster.nodes[0], tmp_path)
+        monkeypatch.setattr(reader_module, "BATCH_BYTES", 4000)
+        add_all, tags = KeyWriter.add_all, []
+
+        def add_all_until_interrupted(writer, entries):
+            tags.append(entries[0].key[:3])
+            if tags.count(b"{a}") == 8:
+                raise KeyboardInterrupt
+            add_all(writer, entries)
+
+        for node in cluster.nodes:
+            do(node, "FLUSHALL")
+        with monkeypatch.context() as patch:
+            patch.setattr(KeyWriter, "add_all", add_all_until_interrupted)
+            fails("restore", tmp_path, cluster.nodes[0], status=130)
+        assert sorted(tags[:4]) == [b"{a}", b"{a}", b"{b}", b"{b}"]
+        assert "1 of 2 parts are already written" in succeeds("restore", tmp_path, cluster.nodes[0])
+        assert data(*cluster.nodes) == expected
+
+
+@pytest.mark.parametrize("origin", ["server", "files"])
+def test_progress_covers_the_whole_job(origin, source, target, tmp_path):
+    for name in "ab":
+        do(source, "FLUSHALL", *(f"SET {name}{n} {'x' * 20}" for n in range(300)), "SAVE")
+        (tmp_path / f"{name}.rdb.gz").write_bytes(gzip.compress((source.directory / "dump.rdb").read_bytes()))
+    output = succeeds("restore", source if origin == "server" else tmp_path, target, "--progress")
+    if origin == "server":
+        assert "300 of 300 keys" in output
+    else:
+        assert "and 1 more" in output and " left" in output and output.count("100%") == 1
 
 
 def test_a_cluster_with_databases_gets_its_keys_while_a_slot_moves(source, monkeypatch):
