@@ -96,7 +96,7 @@ def test_human_readable_durations():
         "0 s",
         "59 s",
         "1 min 1 s",
-        "60 min 0 s",
+        "1 h 0 min",
     ]
 
 

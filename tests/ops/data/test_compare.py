@@ -71,7 +71,7 @@ def test_a_restored_backup_is_equal_although_its_expiry_times_are_shifted(pair, 
     manifest["shards"][0]["taken_ms"] -= 3_600_000
     path.write_text(json.dumps(manifest))
     succeeds("restore", tmp_path, pair[1], "--replace")
-    assert "60 min" in succeeds("compare", tmp_path, pair[1])
+    assert "1 h 0 min" in succeeds("compare", tmp_path, pair[1])
     assert "timed" in fails("compare", tmp_path, pair[1], "--ttl", "keep", "--rechecks", 0, status=3)
 
 
