@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from gossamer import Server
 from gossamer.ops.common.read_commands import requests_in
-from gossamer.ops.data.dataset import KeyTally
+from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, KeyTally
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.writer import KeyWriter, encoded_for
 from gossamer.rdb.crc64 import with_footer
@@ -18,7 +19,6 @@ from gossamer.rdb.key_fingerprints import KeyFingerprints
 from gossamer.rdb.payload import dump
 from gossamer.rdb.write_requests import LARGE_BYTES, RequestEncoder, crc_table, payload_checksum
 from gossamer.resp.pipelines import requests_bytes
-from gossamer import Server
 
 FILES = sorted((Path(__file__).resolve().parents[1] / "data" / "rdb").glob("*.rdb"))
 NOW_MS = 1_800_000_000_000
@@ -81,13 +81,19 @@ def test_strings_that_set_cannot_carry_go_by_restore_or_are_left():
     assert (batch.left, batch.expired) == ([large], 1)
 
 
-def test_a_conversion_is_batched_only_if_it_loses_nothing():
+def test_a_conversion_in_a_batch_equals_that_of_a_single_key():
     entry, encoder = expiring_hash(LATER_MS, 0), RequestEncoder(False)
     encoder.rejected_versions.add(12)
-    [request] = requests_in(encoder.encode([entry], NOW_MS).data)
-    assert request[3] == encoded_for(entry, 80).entry.payload()
-    encoder.rejected_versions.add(80)
-    assert encoder.encode([entry], NOW_MS).left == [entry]
+    for rejected, version, lost in (
+        (12, 80, {}),
+        (80, 11, {entry: LOST_FIELD_EXPIRY}),
+        (10, 9, {entry: LOST_FIELD_EXPIRY}),
+    ):
+        encoder.rejected_versions.add(rejected)
+        batch = encoder.encode([entry], NOW_MS)
+        [request] = requests_in(batch.data)
+        assert request[3] == encoded_for(entry, version).entry.payload() and batch.lost == lost
+    assert encoder.encode([entry], LATER_MS).left == [entry]  # no loss: the field has expired
 
 
 def test_the_short_checksum_equals_the_librarys():

@@ -70,8 +70,6 @@ def options_of(arguments: Arguments, source: str, target: str) -> BackupRestoreO
 
 
 def restore(arguments: Arguments) -> int:
-    from gossamer.ops.backup.jobs import report
-    from gossamer.ops.backup.live_copy import LiveCopy
     from gossamer.ops.backup.restore_jobs import run_restore
     from gossamer.ops.common.progress import Progress
     from gossamer.ops.data.sources import is_server
@@ -95,6 +93,9 @@ def restore(arguments: Arguments) -> int:
         raise UsageError(
             f"--ttl {options.ttl} cannot be used with --follow: the source deletes the keys that expire"
         )
+    from gossamer.ops.backup.jobs import report
+    from gossamer.ops.backup.live_copy import LiveCopy
+
     source = target_of(arguments, arguments.backup, uses_database=True)
     with event_on("SIGTERM", "SIGINT") as stop, event_on("SIGUSR1") as switch:
         LiveCopy(source, target, progress, report, options=options).run(stop, switch)

@@ -108,6 +108,10 @@ def has_expired(entry: Entry, at_ms: i64) -> bool:
     return 0 <= end_ms <= at_ms
 
 
+def has_field_expiring_after(entry: Entry, at_ms: i64) -> bool:
+    return has_field_expiry(entry.value_type) and _field_times(entry, 0).latest_ms > at_ms
+
+
 def with_fields_expiring(entries: list[Entry], after_ms: i64, until_ms: i64) -> list[Entry]:
     """The entries that have a field which expires in that period."""
     return [

@@ -2,7 +2,7 @@
 
 A string goes by SET, which costs a server half as much as RESTORE; everything else goes by RESTORE. Both answer
 +OK. Must not know how the requests are sent. Entries that need more than that are left to the caller: large and
-ambiguous values, module values, and those that lose something in the target.
+ambiguous values, module values, and those that lose more in the target than the expiry times of fields.
 """
 
 from typing import Final, final
@@ -12,13 +12,14 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError
 from gossamer.base.intrinsics import is_interpreted, write_number, write_span
+from gossamer.base.limits import Limits
 from gossamer.base.numbers import decimal_bytes, write_decimal
-from gossamer.datatypes.back_lengths import UNKNOWN
-from gossamer.rdb.ambiguous import form_of_payload, form_of_value
-from gossamer.rdb.conversion import Losses, can_hold, payload_for
+from gossamer.datatypes.back_lengths import LONG, UNKNOWN
+from gossamer.rdb.ambiguous import form_of_value
+from gossamer.rdb.conversion import Losses, can_hold, downgraded
 from gossamer.rdb.crc64 import crc64, with_footer
 from gossamer.rdb.entries import Entry, oldest_version
-from gossamer.rdb.entry_times import has_expired
+from gossamer.rdb.entry_times import has_expired, has_field_expiring_after
 from gossamer.rdb.format import (
     PAYLOAD_FOOTER_BYTES,
     TYPE_HASH_2,
@@ -26,9 +27,10 @@ from gossamer.rdb.format import (
     TYPE_STRING,
     VERSION_VALKEY,
     VERSION_WITH_FIELD_EXPIRY,
-    type_of_byte,
 )
 from gossamer.rdb.input import Input
+from gossamer.rdb.output import Output
+from gossamer.rdb.values import Decoder, value_type_of, version_for, write_value
 from gossamer.rdb.writer import VERSIONS_WRITTEN
 from gossamer.resp.pipelines import write_argument, write_head
 
@@ -105,6 +107,9 @@ class EncodedBatch:
         self.entries: list[Entry] = []  # those that `data` has a request for, in its order
         self.left: list[Entry] = []  # those that the caller must write
         self.expired: i64 = 0
+        self.lost: dict[
+            Entry, str
+        ] = {}  # those of `entries` whose fields will no longer expire, with that message
 
 
 @final
@@ -116,6 +121,7 @@ class RequestEncoder:
         self.rejected_versions: set[int] = set()
         self.uses_set: bool = True
         self.source: Input = Input(b"")
+        self.decoder: Decoder = Decoder(Limits())
 
     def encode(self, entries: list[Entry], now_ms: i64) -> EncodedBatch:
         """Raises DamagedEntry."""
@@ -127,7 +133,7 @@ class RequestEncoder:
             elif (
                 len(entry.value) < LARGE_BYTES
                 and not entry.is_protected
-                and (self._write_set(out, entry) or self._write_restore(out, entry, now_ms))
+                and (self._write_set(out, entry) or self._write_restore(out, entry, now_ms, batch))
             ):
                 batch.entries.append(entry)
             else:
@@ -169,18 +175,18 @@ class RequestEncoder:
             _write_integer(out, entry.expire_at_ms)
         return True
 
-    def _write_restore(self, out: BytesWriter, entry: Entry, now_ms: i64) -> bool:
+    def _write_restore(self, out: BytesWriter, entry: Entry, now_ms: i64, batch: EncodedBatch) -> bool:
         value_type = entry.value_type
         value = entry.value
         if value_type == TYPE_MODULE_2 or form_of_value(value_type, value) != UNKNOWN:
             return False
         version = oldest_version(value_type)
         if self.rejected_versions and version in self.rejected_versions:
-            payload = self._converted(entry, now_ms)
-            if not payload or len(payload) >= LARGE_BYTES or form_of_payload(payload) != UNKNOWN:
+            converted = self._converted(entry, now_ms, batch)
+            if converted is None:
                 return False
-            value_type = _type_of(payload)
-            value = payload[1 : len(payload) - PAYLOAD_FOOTER_BYTES]
+            value_type = converted[0]
+            value = converted[1]
             version = oldest_version(value_type)
         count: i64 = 5 if self.replaces else 4
         if entry.expire_at_ms > 0:
@@ -215,23 +221,33 @@ class RequestEncoder:
         write_i64_le(out, payload_checksum(crc_table(), type_byte, value, version))
         write_number(out, 2, _LINE_END)
 
-    def _converted(self, entry: Entry, now_ms: i64) -> bytes:
-        """The payload in the best version that the server has not rejected; empty if anything would be lost."""
+    def _converted(self, entry: Entry, now_ms: i64, batch: EncodedBatch) -> tuple[int, bytes] | None:
+        """Type and value in the best version that the server has not rejected; None if it is left to the caller."""
         is_valkey = entry.value_type == TYPE_HASH_2
+        self.decoder.is_valkey = is_valkey
         for version in VERSIONS:
             if version in self.rejected_versions or can_hold(entry.value_type, version, is_valkey):
                 continue
             losses = Losses()
             try:
-                payload = payload_for(entry, is_valkey, version, now_ms, losses)
+                decoded = self.decoder.read(Input(entry.value), entry.value_type)
             except CorruptError:
-                break
-            if payload is None or losses.counts:
-                break
-            if oldest_version(_type_of(payload)) not in self.rejected_versions:
-                return payload
-        return b""
-
-
-def _type_of(payload: bytes) -> i64:
-    return type_of_byte(payload[0], payload[len(payload) - PAYLOAD_FOOTER_BYTES] >= VERSION_VALKEY)
+                return None
+            kept = downgraded(entry.key, decoded, entry.value_type, version, now_ms, losses)
+            if kept is None:
+                return None
+            output = Output(version_for(kept, version, False), None)
+            output.back_lengths = LONG
+            value_type = value_type_of(kept, output.version)
+            if oldest_version(value_type) in self.rejected_versions:
+                continue
+            write_value(output, kept)
+            value = output.drain()
+            if len(value) >= LARGE_BYTES or form_of_value(value_type, value) != UNKNOWN:
+                return None
+            if losses.counts:
+                if len(losses.counts) > 1 or not has_field_expiring_after(entry, now_ms):
+                    return None
+                batch.lost[entry] = next(iter(losses.counts))
+            return int(value_type), value
+        return None

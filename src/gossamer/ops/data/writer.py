@@ -151,6 +151,7 @@ class Sent(NamedTuple):
 
     pipeline: Pipeline
     entries: list[Entry]
+    lost: dict[Entry, str]  # what some of them lose there
 
 
 class KeyWriter:
@@ -223,7 +224,7 @@ class KeyWriter:
             if batch.entries:
                 pipeline = self.router.send(address, entries[0].db_index, batch.data, len(batch.entries))
                 self.may_have_written = True
-                sent.append(Sent(pipeline, batch.entries))
+                sent.append(Sent(pipeline, batch.entries, batch.lost))
         self.receive(sent)
         if left or not self.ledger.written:  # a target that refuses everything gets only one batch
             self.receive([])
@@ -250,13 +251,16 @@ class KeyWriter:
                 code = reply.code() if isinstance(reply, ErrorReply) else b""
                 if reply == OK:
                     written.append(entry)
-                elif code == b"BUSYKEY" or (reply is None and not self.replaces):
+                elif (code == b"BUSYKEY" and entry not in sent.lost) or (reply is None and not self.replaces):
                     self.conflicts.append(Encoded(entry, entry))
                 else:
                     failed.append(entry)
                     if entry.value_type == TYPE_STRING and code in (b"ERR", b"NOPERM"):
                         self.encoders[sent.pipeline.link.address].uses_set = False  # such as PXAT before 6.2
         self.ledger.written += len(written)
+        for entry in written if sent.lost else ():
+            if what := sent.lost.get(entry):
+                self.ledger.losses.add(what, label(entry.db_index, entry.key))
         if written and self.on_stored is not None:
             self.on_stored(written)
         return failed
