@@ -7,8 +7,8 @@ import sys
 import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
+from typing import Final
 
-from gossamer.ops.backup.jobs import UNHEALTHY
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
 from gossamer.ops.backup.records import Manifest, backups_at
 from gossamer.ops.backup.restore import BackupRestoreOptions, restore
@@ -25,6 +25,8 @@ from gossamer.ops.data.sides import Side, common_shard, live_side
 from gossamer.ops.data.sources import is_server
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.conversion import Losses
+
+UNHEALTHY: Final = 3  # as in jobs.py, whose imports a restore need not wait for
 
 
 def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
