@@ -56,6 +56,7 @@ def run_backup(arguments: Arguments) -> int:
         arguments.allow_shrink,
         arguments.allow_loss,
     )
+    options.shows_progress = arguments.progress
     return jobs.run_backup(target_of(arguments, arguments.source), arguments.store, options)
 
 
@@ -156,6 +157,7 @@ SUBCOMMANDS: Final = (
             KEY_FILE,
             flag("--scan", help="use SCAN and DUMP; not a point-in-time snapshot", needs=SCAN_COMMANDS),
             flag("--allow-loss", help="make a backup even if SCAN cannot read search indexes or libraries"),
+            PROGRESS,
         ],
         Writes.FILES,
         ["gossamer backup 10.0.0.1:6379 /var/backups/redis --keep daily=7,weekly=4"],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import sys
 import threading
 import time
@@ -33,6 +34,7 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.write_stream import WriteStream
 from gossamer.ops.stores.stores import open_place
 from support.clusters import ClusterOfProcesses
+from support.data_path import do, succeeds
 from support.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until
 
@@ -279,3 +281,18 @@ def test_only_complete_commands_and_transactions_pass() -> None:
             unit for start in range(0, cut, 7) for unit in writes.units(stream[start : min(start + 7, cut)])
         ]
         assert units == [[(3, [b"DEL", b"a\r\nbc"])] * count for end, count in ends.items() if end <= cut]
+
+
+@pytest.mark.peers
+def test_a_backup_a_replay_and_the_check_of_the_target_show_their_progress(tmp_path: Path) -> None:
+    with ServerProcess("redis-server", AT_ONCE) as source, ServerProcess("redis-server") as target:
+        do(source, "MSET a 1 b 2")
+        assert "2 of 2 keys" in succeeds("backup", source, tmp_path / "plain", "--progress")
+        with following(source.port, tmp_path / "store"):
+            do(source, "SET c 3")
+            archived_until(tmp_path / "store", settle())
+        do(target, "SET a 0")
+        output = succeeds("restore", tmp_path / "store", target, "--to", "latest", "--replace", "--progress")
+        assert re.search(r"replaying shard-0\S+ .* left", output)
+        assert re.search(r"(?m)^shard-0\S+ +100% .* 3 of 3 keys", output)
+        assert re.search(r"checking the target +100% .* 3 of 3 keys", output)

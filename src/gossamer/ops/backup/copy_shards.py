@@ -43,6 +43,8 @@ from gossamer.resp.write_stream import Unit
 ITERATION_S: Final = 0.1
 SURVEY_S: Final = 1.0
 RESTARTS_MAX: Final = 10
+CATCHING_UP: Final = "catching up"
+SHOWN_BACKLOG_BYTES: Final = 1 << 20
 READS_AT_ONCE: Final = 8
 BEHIND_BYTES: Final = 1 << 14  # after a read of this size, more has probably arrived
 
@@ -228,6 +230,12 @@ class SourceShards:
 
     def catch_up(self) -> None:
         """Wait until the streams have been applied up to the current offsets of the source's primaries."""
+        try:
+            self.wait_for_offsets()
+        finally:
+            self.reporter.progress.end()
+
+    def wait_for_offsets(self) -> None:
         goals: dict[ShardCopy, tuple[Shard, int]] = {}
         offsets, moved_s = [-1], time.monotonic()
         while True:
@@ -242,10 +250,19 @@ class SourceShards:
                     return
                 time.sleep(ITERATION_S / 10)
             behind = [copy.done_offset for copy, (_, offset) in goals.items() if copy.done_offset < offset]
+            self.show_backlog(goals)
             if behind != offsets:
                 offsets, moved_s = behind, time.monotonic()
             elif time.monotonic() - moved_s > WAIT_LIMIT_S:
                 raise DataError(f"the writes of {self.reading.target} no longer arrive")
+
+    def show_backlog(self, goals: dict[ShardCopy, tuple[Shard, int]]) -> None:
+        progress = self.reporter.progress
+        left_bytes = sum(max(offset - copy.feed.offset, 0) for copy, (_, offset) in goals.items())
+        if progress.title == CATCHING_UP:
+            progress.advance(max(progress.total_bytes - left_bytes - progress.done_bytes, 0))
+        elif left_bytes >= SHOWN_BACKLOG_BYTES:
+            progress.begin(CATCHING_UP, left_bytes)
 
     def survey(self) -> dict[ShardCopy, tuple[Shard, int]]:
         """Give every shard a thread. Returns each thread with its shard and the offset of its primary."""

@@ -7,6 +7,7 @@ store, and its keys are counted.
 
 from __future__ import annotations
 
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -30,11 +31,11 @@ from gossamer.ops.backup.states import State, collapse_at, in_order, snapshot_st
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
-from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Readable, key_text
 from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
-from gossamer.ops.data.reader import Discarding
+from gossamer.ops.data.reader import UNLIMITED, Discarding
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_info import check_count, counts_by_database, info_of
@@ -43,6 +44,7 @@ from gossamer.ops.stores.encryption import SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import EntryReader
+from gossamer.rdb.entry_batches import batches_of
 from gossamer.rdb.format import OPCODE_EOF, VERSION_LAST, VERSION_VALKEY
 
 BATCH_BYTES: Final = 1 << 20
@@ -66,6 +68,7 @@ class BackupOptions:
     system: str = ""  # the name that groups the backups; empty: recognize the system
     allows_shrink: bool = False  # apply retention even after a collapse in key count
     allows_loss: bool = False  # accept that SCAN cannot read search indexes, or is denied the libraries
+    shows_progress: bool | None = False  # None: only on a terminal
 
 
 class Snapshot(Protocol):
@@ -97,7 +100,12 @@ class Passing:
 
 
 def store_snapshot(
-    snapshot: Snapshot, store: Store, name: str, key: bytes | None, shard: ShardRecord
+    snapshot: Snapshot,
+    store: Store,
+    name: str,
+    key: bytes | None,
+    shard: ShardRecord,
+    progress: Progress | None = None,
 ) -> None:
     """Store a snapshot, and record what it holds. Raises CorruptError or DataError if it is damaged."""
     path = f"{name}/{shard.file}"
@@ -111,7 +119,10 @@ def store_snapshot(
             reader = EntryReader(passing.read, True, Discarding())
             version = reader.version()
             while batch := reader.batch(BATCH_BYTES):
-                keys.update(int(entry.db_index) for entry in batch)
+                for entries in batches_of(batch, len(batch), UNLIMITED):
+                    keys[entries[0].db_index] += len(entries)
+                if progress is not None:
+                    progress.advance(len(batch))
         except NewerVersionError:
             shard.is_parsed = False
         except CorruptError:
@@ -219,8 +230,13 @@ class Backup:
             record.replication_id, record.offset = snapshot.replication_id, snapshot.offset
         else:
             self.manifest.method = "scan"
-        with closing(snapshot):
-            store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record)
+        progress = Progress(sys.stderr, self.options.shows_progress)
+        progress.begin(record.node, sum(counts_by_database(self.source.info).values()), "keys")
+        try:
+            with closing(snapshot):
+                store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record, progress)
+        finally:
+            progress.end()
         check_omitted(snapshot, self.options, self.print_line)
         self.check_record(record, node, self.source.info)
         return record

@@ -265,7 +265,14 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
         offset = manifest.shards[index].offset
         frames = frames_of(store, window.segments[index], offset, to_ms, choice.key)
         stream = with_counts(frames, offset, window.counts[index])
-        replayed = Replayed(snapshots[index], stream, manifest, choice.replay_server)
+        progress = parts[index].progress or Progress(sys.stderr, False)
+        end = max((each.end for each in window.segments[index] if each.first_ms <= to_ms), default=offset)
+        progress.begin(f"replaying {parts[index].name}", snapshots[index].size_bytes + max(end - offset, 0))
+        try:
+            replayed = Replayed(snapshots[index], stream, manifest, progress, choice.replay_server)
+        finally:
+            progress.end()
+        parts[index].key_estimate = replayed.key_count
         parts[index].missing, parts[index].surplus = replayed.missing, replayed.surplus
         parts[index].importing = replayed.importing()
         parts[index].module_aux = replayed.module_aux

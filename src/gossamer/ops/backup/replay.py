@@ -17,6 +17,7 @@ from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import remedy_for, unknown_among
+from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
@@ -40,7 +41,12 @@ class Replayed:
     """The snapshot that a shard would have given at a past moment. `read` works as for any snapshot."""
 
     def __init__(
-        self, snapshot: Part, stream: Iterable[bytes | KeyCount], manifest: Manifest, program: str = ""
+        self,
+        snapshot: Part,
+        stream: Iterable[bytes | KeyCount],
+        manifest: Manifest,
+        progress: Progress,
+        program: str = "",
     ) -> None:
         # Messages about the first offset at which the replay had fewer, or more, keys than the source.
         self.missing = self.surplus = ""
@@ -50,6 +56,7 @@ class Replayed:
         self.outgoing = StreamEncoder(0)
         self.module_aux: list[bytes] = []  # the snapshot's module aux records that the server does not keep
         self.program = program
+        self.progress = progress
         self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
         with ExitStack() as resources:
             with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -63,6 +70,7 @@ class Replayed:
                     self.send_stream(stream)
                 except (ConnectionError, TimeoutError):
                     raise self.server.failure(f"cannot replay {snapshot.name} ({self.advice()})") from None
+            self.key_count = self.count_keys()
             self.result = resources.enter_context(closing(self.server.snapshot()))
             self.resources = resources.pop_all()
 
@@ -89,6 +97,7 @@ class Replayed:
             def pass_on(size: int) -> bytes:
                 data = source.read(size)
                 self.peer.sendall(data)
+                self.progress.advance(len(data))
                 return data
 
             reader = EntryReader(pass_on, True, Discarding())
@@ -108,15 +117,19 @@ class Replayed:
                 self.reconcile(data)
                 continue
             self.outgoing.add_units(writes.units(data), INTERPRETED, self.apply_write)
+            self.progress.advance(len(data))
             if self.outgoing.size_bytes() >= READ_BYTES:
                 self.flush()
         self.wait()
         if self.server.info("stats").get("unexpected_error_replies", "0") != "0":
             raise self.server.failure(f"could not replay some writes ({self.advice()})")
 
+    def count_keys(self) -> int:
+        return sum(counts_by_database(self.server.info("keyspace")).values())
+
     def reconcile(self, source: KeyCount) -> None:
         self.wait()
-        keys = sum(counts_by_database(self.server.info("keyspace")).values())
+        keys = self.count_keys()
         text = f"at offset {source.offset} the source had {source.keys:,} keys and the replay {keys:,}"
         if keys < source.keys:
             self.missing = self.missing or text

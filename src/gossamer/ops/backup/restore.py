@@ -266,7 +266,7 @@ class ServerRestore:
         width = min(len(self.router.addresses), SHARDS_AT_ONCE)
         reader = DataReader(self.parts, self.scope, ledger, self.progress, width)
         with closing(
-            Destination(self.router, ledger, self.replaces, self.options.allows_loss)
+            Destination(self.router, ledger, self.replaces, self.options.allows_loss, self.progress)
         ) as destination:
             if self.options.dry_run:
                 destination.writer = TrialWriter(self.router, ledger, self.replaces)

@@ -111,6 +111,7 @@ class Progress:
 
     def end(self) -> None:
         """Remove the bar: the work is done, or was given up."""
+        self.title = ""
         if self.drawn_characters:
             self.stream.write("\r" + " " * self.drawn_characters + "\r")
             self.stream.flush()

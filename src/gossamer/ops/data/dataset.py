@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
+    from gossamer.ops.common.progress import Progress
     from gossamer.rdb.conversion import Losses
     from gossamer.rdb.entry_batches import KeySelection
 
@@ -57,7 +58,8 @@ class Part:
     missing: str = ""  # the evidence that a replay has fewer keys than its source had
     surplus: str = ""  # the evidence that it has more, as when the snapshot came from a writable replica
     has_repeats: bool = False  # SCAN may have returned a key twice
-    key_estimate: int = -1  # for the progress of a part whose size is unknown
+    key_estimate: int = -1  # for the progress of a part whose size is unknown; opening may set it
+    progress: Progress | None = None  # set by the reader, for an opener that takes long
     module_aux: Sequence[bytes] = ()  # module aux records of this part that its RDB stream lacks
 
 

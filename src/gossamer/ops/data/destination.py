@@ -6,12 +6,14 @@ key is kept, and looked up again unless the target's own counts already agree.
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Final
 
 from gossamer.ops.common.client import Refused, key_count, text_of
+from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import (
@@ -124,7 +126,15 @@ def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
 class Destination:
     """One pass of writing: `add` every entry, then `reconcile`. Eviction stops it unless `allows_loss`."""
 
-    def __init__(self, router: Router, ledger: KeyTally, replaces: bool, allows_loss: bool = False) -> None:
+    def __init__(
+        self,
+        router: Router,
+        ledger: KeyTally,
+        replaces: bool,
+        allows_loss: bool = False,
+        progress: Progress | None = None,
+    ) -> None:
+        self.progress = progress or Progress(sys.stderr, False)
         self.router = router
         self.ledger = ledger
         self.allows_loss = allows_loss
@@ -178,7 +188,11 @@ class Destination:
         self.has_failed_over = not self.before.processes() <= after.processes()
         evictions = after.evictions_since(self.before)
         if evictions or self.ledger.identical or after.databases() != +self.expected:
-            self.find_missing()
+            self.progress.begin("checking the target", self.stored.count, "keys")
+            try:
+                self.find_missing()
+            finally:
+                self.progress.end()
         if evictions and not self.allows_loss:
             raise DataError("; ".join([f"out of memory: {evictions}", *loss_lines(self.ledger.losses)]))
         if evictions:
@@ -187,6 +201,7 @@ class Destination:
     def find_missing(self) -> None:
         for db_index, keys, ends_ms in self.stored.records():
             absent = absent_keys(self.router, db_index, keys)
+            self.progress.advance(len(keys))
             times_ms = dict(zip(keys, ends_ms, strict=True)) if absent else {}
             for key in absent:
                 if 0 <= times_ms[key] <= now_ms() + CLOCK_TOLERANCE_MS:

@@ -87,11 +87,13 @@ class KeyLog:
 
     def __init__(self) -> None:
         self.file = TemporaryFile()
+        self.count = 0
 
     def append(self, entries: list[Entry]) -> None:
         """Add entries of one database. Raises DamagedEntry."""
         record = marshal.dumps((entries[0].db_index, keys_of(entries), end_times_ms(entries)), 2)
         self.file.append(len(record).to_bytes(HEAD_BYTES, "little") + record)
+        self.count += len(entries)
 
     def records(self) -> Iterator[tuple[int, list[bytes], list[int]]]:
         """The database, keys and times of each `append`."""

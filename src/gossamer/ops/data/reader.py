@@ -95,15 +95,15 @@ def to_released_form(entry: Entry) -> None:
 
 
 class PartReader:
-    """One pass over one part. `progress` gets its stored bytes, or with `counts_keys` its keys."""
+    """One pass over one part. `progress` gets its stored bytes, or its keys if it counts those."""
 
-    def __init__(self, part: Part, index: int, progress: Progress, counts_keys: bool) -> None:
+    def __init__(self, part: Part, index: int, progress: Progress) -> None:
         self.part = part
         self.index = index
         self.progress = progress
-        self.counts_keys = counts_keys
         self.counts: Counter[int] = Counter()
         self.taken_bytes = 0
+        part.progress = progress
         self.source = part.opener()
         self.ranks = None if part.slots is None else slot_ranks(part)  # opening may set `importing`
         self.reader: EntryReader | None = None
@@ -111,7 +111,7 @@ class PartReader:
 
     def read(self, size: int) -> bytes:
         data = self.source.read(size)
-        if not self.counts_keys:
+        if not self.progress.unit:
             taken_bytes = getattr(self.source, "taken_bytes", self.taken_bytes + len(data))  # if compressed
             self.progress.advance(taken_bytes - self.taken_bytes)
             self.taken_bytes = taken_bytes
@@ -129,7 +129,7 @@ class PartReader:
                 self.check_end(reader)
         except CorruptError as error:
             raise DataError(f"{self.part.name}: {error.describe()}") from None
-        if self.counts_keys:
+        if self.progress.unit:
             self.progress.advance(len(entries))
         batches = batches_of(entries, UNLIMITED, UNLIMITED)
         for batch in batches:
@@ -257,25 +257,36 @@ class DataReader:
             yield batch
 
     def begin_progress(self) -> bool:
-        """Begin one bar for all parts. Returns whether it counts keys, because their size is unknown."""
+        """Begin one bar for all parts, if their sizes or else their keys are known. Returns whether it did."""
         parts = self.parts
         title = parts[0].name if len(parts) == 1 else f"{parts[0].name} and {len(parts) - 1} more"
-        is_sized = all(part.size_bytes >= 0 for part in parts)
-        if not is_sized and all(part.key_estimate >= 0 for part in parts):
+        if all(part.size_bytes >= 0 for part in parts):
+            self.progress.begin(title, sum(part.size_bytes for part in parts))
+        elif all(part.is_live and part.key_estimate >= 0 for part in parts):
             self.progress.begin(title, sum(part.key_estimate for part in parts), "keys")
-            return True
-        self.progress.begin(title, sum(part.size_bytes for part in parts) if is_sized else -1)
-        return False
+        else:
+            return False
+        return True
+
+    def open(self, index: int, has_bar: bool) -> PartReader:
+        part = self.parts[index]
+        reader = PartReader(part, index, self.progress)
+        if not has_bar:
+            self.progress.end()
+            if part.key_estimate >= 0:
+                self.progress.begin(part.name, part.key_estimate, "keys")
+            else:
+                self.progress.begin(part.name, part.size_bytes)
+        return reader
 
     def read_parts(self) -> Generator[tuple[PartReader, list[Entry]]]:
-        waiting = deque(enumerate(self.parts))
+        waiting = deque(range(len(self.parts)))
         readers: deque[PartReader] = deque()
-        counts_keys = self.begin_progress()
+        has_bar = self.begin_progress()
         try:
             while readers or waiting:
                 if waiting and len(readers) < self.width:
-                    index, part = waiting.popleft()
-                    readers.appendleft(PartReader(part, index, self.progress, counts_keys))
+                    readers.appendleft(self.open(waiting.popleft(), has_bar))
                 reader = readers[0]
                 self.index, self.completed = reader.index, min(each.index for each in readers)
                 batches = reader.batches()
