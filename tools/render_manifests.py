@@ -23,6 +23,7 @@ VALUES = (
     "auth.existingSecret=redis,cluster.agentScales=false,"
     "backup.mode=scheduled,backup.suspend=true,backup.store=s3://backups/redis,backup.existingSecret=redis-backup"
 )
+HELM_ONLY = ("checksum/config", "gossamer/tls", "gossamer/persistence", "gossamer/primary-name")
 FILES = {"cluster": {"servers.yaml": "nodes.yaml"}, "sentinel": {}}
 KUSTOMIZATION = """\
 # See docs/kubernetes.md.
@@ -83,7 +84,7 @@ def without_helm(node: Any) -> Any:
     kept = {
         key: "gossamer" if key == "image" else without_helm(value)
         for key, value in node.items()
-        if not key.startswith("app.kubernetes.io/") and key != "checksum/config"
+        if not key.startswith("app.kubernetes.io/") and key not in HELM_ONLY
     }
     return {key: value for key, value in kept.items() if (key, value) != ("annotations", {})}
 

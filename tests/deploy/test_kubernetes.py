@@ -135,6 +135,8 @@ def test_the_chart_lints_and_renders_valid_objects(helm, values):
         ({"durability": "quorum", "topology": "cluster"}, "at least 2"),
         ({"durability": "quorum", "topology": "standalone"}, "at least 2"),
         ({"config": "hz 20\nRequirePass x"}, "RequirePass"),
+        ({"config": "durability quorum"}, "`durability` is set by the chart"),
+        ({"podLabels": {"app": "shop"}}, "`app` is set by the chart"),
         ({"backup": {"store": "s3://a"}}, "backup.mode"),
         ({"backup": {"mode": "continuous", "store": "s3://a/"}, "restore": {"from": "s3://a"}}, "afterwards"),
         ({"fullnameOverride": "no"}, "as text"),
@@ -168,6 +170,8 @@ def test_scaling_and_a_new_password_restart_no_server(helm, topology, change):
 
     before, after = servers({}), servers({topology: change, "auth": {"password": "new"}})
     assert before["template"] == after["template"] != servers({"config": "hz 20"})["template"]
+    quorum = servers({"durability": "quorum", topology: {"replicas": 2}})
+    assert quorum["template"] == before["template"], "running pods switch it"
     assert after.get("replicas") == {"sentinel": 5, "cluster": None}[topology], "the agent scales a cluster"
 
 

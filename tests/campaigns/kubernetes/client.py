@@ -139,10 +139,20 @@ def call(host, user, password, *words):
         print(error)
 
 
+def issuer(host, port):
+    context = ssl.create_default_context(cafile="/run/tls/ca.crt")
+    with context.wrap_socket(
+        socket.create_connection((host, int(port)), 5), server_hostname=host
+    ) as connection:
+        print(connection.getpeercert()["issuer"])
+
+
 def last():
     rows = RECORD.read_text().split("\n")[:-1]
     print(time.time() - float(rows[-1].split()[1]) if len(rows) > PRELOADED else "inf")
 
 
 if __name__ == "__main__":
-    {"write": write, "verify": verify, "call": call, "last": last}[sys.argv[1]](*sys.argv[2:])
+    {"write": write, "verify": verify, "call": call, "issuer": issuer, "last": last}[sys.argv[1]](
+        *sys.argv[2:]
+    )

@@ -64,7 +64,7 @@ def build_image(tag: str, wheel: str | None, is_compiled: bool) -> None:
     shutil.rmtree(context, ignore_errors=True)
     context.mkdir(parents=True)
     if tag == "released":
-        export_released(context, *CONTEXT)
+        export_released(context)
     else:
         subprocess.run(["cp", "-a", *CONTEXT, context], cwd=PROJECT, check=True)
     if wheel or not is_compiled:

@@ -31,7 +31,7 @@ VARIANTS = {
     },
 }
 SCENARIOS = """delete_primary delete_all delete_all_and_volume torn_aof rolling_restart scale rotate_password
-replace_password metrics restore upgrade""".split()
+replace_password renew_certificate reinstall metrics restore upgrade""".split()
 NEED_REPLICAS = ("delete_all_and_volume", "scale")
 
 
@@ -76,18 +76,26 @@ def run_in_namespace(kube: Kube, variant: str, names: list[str], image: str, set
         kube("delete", "namespace", kube.namespace)
 
 
+def applies(name: str, variant: str) -> bool:
+    if name == "renew_certificate":
+        return "tls" in VARIANTS[variant]
+    if name == "upgrade":  # the last release has no quorum; the other variants switch to it after the upgrade
+        return "durability" not in VARIANTS[variant]
+    return name != "install" and not (variant == "standalone" and name in NEED_REPLICAS)
+
+
 def run_variant(kube: Kube, variant: str, given: argparse.Namespace, setting: Setting) -> bool:
     names = []
     for name in given.scenarios.split(","):
         if name == "restore" and not setting.store or name == "upgrade" and not setting.released_image:
             print(f"{variant} {name}: skipped without --store or --released-image")
-        elif name != "install" and not (variant == "standalone" and name in NEED_REPLICAS):
+        elif applies(name, variant):
             names += [name] * (given.repeat if name == "delete_all_and_volume" else 1)
     runs = (
         [["install", *(name for name in names if name != "upgrade")]] if given.scenarios != "upgrade" else []
     )
-    if "upgrade" in names and "durability" not in VARIANTS[variant]:
-        runs.append(["upgrade"] if variant == "standalone" else ["upgrade", "adopt"])
+    if "upgrade" in names:
+        runs.append(["upgrade"] if variant == "standalone" else ["upgrade", "adopt", "switch_durability"])
     return all([run_in_namespace(kube, variant, each, given.image, setting) for each in runs])
 
 

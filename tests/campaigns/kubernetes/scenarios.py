@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import secrets
 import shutil
+import subprocess
 import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from campaigns.kubernetes.kube import PROJECT, SMALL, Release, export_released, pod_spec, resource, wait
+from campaigns.kubernetes.kube import (
+    PROJECT,
+    SMALL,
+    WAIT_LIMIT_S,
+    Release,
+    export_released,
+    pod_spec,
+    resource,
+    wait,
+)
 
 CRASH_LOSS = 10  # a second of writes, which asynchronous replication may lose
 SYNC_DELAY_S = 25
@@ -109,7 +120,7 @@ def torn_aof(release: Release, setting: Setting) -> str:
 
 
 def scale(release: Release, setting: Setting) -> str:
-    """Up, and down again with a primary on a pod that is removed."""
+    """Up, and down again with a primary on a pod that is removed; in a cluster, the shards and then the replicas."""
     begun_s = time.time()
     name = "shards" if release.topology == "cluster" else "replicas"
     usual = 3 if release.topology == "cluster" else release.copies() - 1
@@ -121,6 +132,86 @@ def scale(release: Release, setting: Setting) -> str:
         options += ["--cacert=/run/tls/ca.crt"] if release.values.get("tls") else []
         release.kube("exec", f"{release.name}-client", "--", "gossamer", "failover", target, *options)
     release.helm({release.topology: {name: usual}})
+    if release.topology == "cluster":
+        replicas = release.copies() - 1
+        for count in (replicas + 1, replicas):
+            release.verify(begun_s)
+            release.helm({"cluster": {"replicas": count}})
+    figures = release.verify(begun_s)
+    release.test()
+    if release.values.get("durability") == "quorum":
+        check_members(release)
+    return figures
+
+
+def check_members(release: Release) -> None:
+    """Every group has as many members as it has pods."""
+    for pod in release.pods():
+        wait(
+            lambda pod=pod: f"quorum_members:{release.copies()}" in release.call(pod, "INFO"),
+            f"the group of {pod}",
+        )
+
+
+def switch_durability(release: Release, setting: Setting) -> str:
+    """To quorum, and back by a rollback."""
+    begun_s, before = time.time(), release.values
+    release.helm({"durability": "quorum", release.topology: {"replicas": 2}})
+    release.test()
+    check_members(release)
+    release.verify(begun_s)
+    release.kube.run("helm", "rollback", release.name, "--wait", f"--timeout={WAIT_LIMIT_S}s")
+    release.values = before
+    release.test()
+    assert not any("quorum_state" in release.call(pod, "INFO") for pod in release.pods())
+    return release.verify(begun_s)
+
+
+def reinstall(release: Release, setting: Setting) -> str:
+    """The volumes, the passwords and the certificate outlast the release."""
+    begun_s = time.time()
+    release.kube.run("helm", "uninstall", release.name, "--wait")
+    wait(lambda: not any(map(release.owns, release.kube.get("pods")["items"])), "the end of all pods")
+    release.helm({})
+    assert release.secret("REDISCLI_AUTH") == release.password
+    return release.verify(begun_s)
+
+
+def new_certificate(hosts: list[str]) -> dict[str, bytes]:
+    """Self-signed, so it is its own CA."""
+    with tempfile.TemporaryDirectory() as directory:
+        command = (
+            "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=renewed -keyout tls.key -out tls.crt -addext"
+        )
+        names = "subjectAltName=" + ",".join(f"DNS:{host}" for host in hosts)
+        subprocess.run([*command.split(), names], cwd=directory, capture_output=True, check=True)
+        return {path.name: path.read_bytes() for path in Path(directory).iterdir()}
+
+
+def renew_certificate(release: Release, setting: Setting) -> str:
+    """Follows the manual for another CA: all pods trust it before they present its certificate."""
+    begun_s, kube, name = time.time(), release.kube, release.name
+    domains = [f"{name}-{each}.{kube.namespace}.svc" for each in ("nodes", "sentinels")]
+    files = new_certificate([name, f"{name}-replicas", *(f"*.{domain}" for domain in domains)])
+    ports = {release.host(pod): 6379 for pod in release.pods()}
+    if release.topology == "sentinel":
+        ports |= {f"{name}-sentinel-{number}.{domains[1]}": 26379 for number in range(3)}
+
+    def patch(data: dict[str, bytes]) -> None:
+        document = {"data": {key: base64.b64encode(value).decode() for key, value in data.items()}}
+        kube("patch", "secret", f"{name}-tls", "--type=merge", "-p", json.dumps(document))
+
+    old = base64.b64decode(kube.get("secret", f"{name}-tls")["data"]["ca.crt"])
+    patch({"ca.crt": old + files["tls.crt"]})
+    for pod in [host.partition(".")[0] for host in ports]:
+        wait(lambda pod=pod: "renewed certificate" in kube("logs", pod), f"the CA on {pod}")
+    wait(
+        lambda: files["tls.crt"].decode() in kube("exec", f"{name}-client", "--", "cat", "/run/tls/ca.crt"),
+        "the client",
+    )
+    patch(files)
+    for host, port in ports.items():
+        wait(lambda host=host, port=port: "renewed" in release.client("issuer", host, port), host)
     figures = release.verify(begun_s)
     release.test()
     return figures

@@ -19,7 +19,9 @@ from support import namespaces
 from support.clusters import ClusterOfProcesses
 from support.manager import run
 from support.programs import require
+from support.quorum import QUORUM
 from support.servers import free_port, wait_until
+from support.wire import parse_info
 
 TESTS = Path(__file__).resolve().parents[2]
 SERVICE = "_redis._tcp.redis.test"
@@ -96,6 +98,37 @@ def test_two_agents_make_one_cluster_that_grows_with_dns(records: Records) -> No
         info = run(["info", at])[1]
         assert info.count("4096 slots | 1 slaves.") == 4 and "[OK] 30 keys in 4 masters." in info
         assert run(["check", at])[0] == 0
+
+
+@pytest.mark.peers
+@pytest.mark.slow
+def test_a_cluster_with_a_quorum_gains_and_loses_a_shard(records: Records) -> None:
+    def groups() -> list[str | None]:
+        infos = [parse_info(node.value("INFO", "replication")) for node in nodes.nodes]
+        return [info.get("quorum_members_online") for info in infos if info["quorum_state"] == "serving"]
+
+    def scale(shards: int) -> None:
+        status, output, errors = run(
+            words_for(
+                records, "--once", "--wait", "300", "--shards", str(shards), "--replicas", "2", "--scale-in"
+            )
+        )
+        assert status == 0, output + errors
+
+    options = [*QUORUM, "--repl-diskless-sync-delay", "0", "--cluster-node-timeout", "15000"]
+    with ClusterOfProcesses(["gossamer"], shards=4, replicas=2, arguments=options, join=False) as nodes:
+        ports = [node.port for node in nodes.nodes]
+        for index in range(len(ports)):
+            nodes.call(index, "CONFIG", "SET", "cluster-announce-hostname", f"redis-{index}.redis.test")
+        records.set(ports[:9])
+        scale(3)
+        for number in range(20):
+            assert b"+OK\r\n" in [nodes.call(index, "SET", f"k{number}", "x") for index in range(9)]
+        records.set(ports)
+        for shards in (4, 3):
+            scale(shards)
+            assert "[OK] 20 keys in" in run(["info", f"127.0.0.1:{ports[0]}"])[1]
+            assert groups() == ["3"] * shards
 
 
 def test_pods_come_back_with_other_addresses_and_are_one_cluster_again() -> None:

@@ -12,9 +12,12 @@ from contextlib import suppress
 
 import pytest
 
-from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.cluster.session import Stop
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.kubernetes.config_files import sentinel_file, sentinel_state
+from gossamer.ops.kubernetes.release import ReleaseError
+from gossamer.ops.kubernetes.self_test import check_rules
 from support.servers import PACKAGE_ROOT, free_port, start_gossamer, wait_until
 
 AWKWARD = "a \"b\\ #'é"
@@ -185,6 +188,58 @@ def test_users_and_passwords_follow_the_files_without_a_restart(pods):
         lambda: not pods.accepts(ip, AWKWARD) and not pods.accepts(ip, "third", "shop"), 60, "their end"
     )
     assert "second" not in pods.log(ip) and AWKWARD not in pods.log(ip)
+
+
+def test_a_user_with_a_bad_rule_or_no_password_does_not_keep_a_server_from_starting(pods):
+    pods.topology, ip = "standalone", SERVERS[0]
+    pods.write("secret/USER_good", "one")
+    pods.write("secret/USER_bad", "two")
+    pods.configure(
+        servers=1, sentinels=0, users={"bad": "+gett", "keyless": "+get", "good": "~it's:* +ping +get"}
+    )
+    pods.start(ip)
+    pods.wait_ready()
+    assert pods.call(ip, "GET", "it's:1", user="good", password="one") is None
+    assert not pods.accepts(ip, "two", "bad")
+    wait_until(lambda: "the user bad is not updated" in pods.log(ip), 60, "the reason")
+
+
+def test_the_self_test_notices_rules_that_are_invalid_or_not_applied():
+    with (
+        start_gossamer("redis:7.2") as server,
+        Connection(Address("127.0.0.1", server.port), Access(), 30) as connection,
+    ):
+        connection.call("ACL", "SETUSER", "shop", "on", ">one", "~shop:*", "+get", "(~x +set)")
+        check_rules(connection, "shop", "~shop:* +get (~x +set)")
+        for name, rules in (("shop", "~shop:* +get"), ("absent", "+get")):
+            with pytest.raises(Stop, match="does not have the rules"):
+                check_rules(connection, name, rules)
+        with pytest.raises(ReleaseError, match="gett"):
+            check_rules(connection, "shop", "+gett")
+        assert connection.call("ACL", "USERS") == [b"default", b"shop"]
+
+
+def test_the_volume_of_a_cluster_node_is_not_used_by_another_topology(pods):
+    pods.write(f"data-{SERVERS[0]}/nodes.conf", "vars currentEpoch 1\n")
+    pods.start(SERVERS[0])
+    assert pods.processes[SERVERS[0]].wait(60) == 1
+    assert "holds a cluster node" in pods.log(SERVERS[0])
+
+
+@pytest.mark.slow
+def test_running_servers_switch_the_durability_the_primary_first(pods):
+    def states():
+        infos = [info_fields(pods.call(ip, "INFO", "replication").decode()) for ip in SERVERS]
+        return [(info.get("quorum_is_member"), info.get("quorum_is_saved")) for info in infos]
+
+    pods.start(*SERVERS, *SENTINELS)
+    pods.wait_ready()
+    plain = {ip: (pods.directory / f"config-{ip}/server.conf").read_text() for ip in SERVERS}
+    for line, state in (("\ndurability quorum", ("1", "1")), ("", (None, None))):
+        for ip in reversed(SERVERS):
+            pods.write(f"config-{ip}/server.conf", plain[ip] + line)
+        wait_until(lambda state=state: states() == [state] * 3, 120, "the switch", pause_s=0.3)
+        assert pods.call(pods.primary(), "SET", "key", line) == b"OK"
 
 
 def test_a_server_waits_for_the_sentinels_and_is_not_ready(pods):

@@ -21,6 +21,17 @@
 {{- end -}}
 {{- end -}}
 
+{{/* What an upgrade cannot change, as annotations of the StatefulSet. */}}
+{{- define "gossamer.fixed" -}}
+{{- $volumes := .Values.persistence -}}
+gossamer/topology: {{ .Values.topology }}
+gossamer/tls: {{ .Values.tls.enabled | quote }}
+gossamer/persistence: {{ ternary (trim (printf "%s %s" $volumes.size $volumes.storageClass)) "none" $volumes.enabled | quote }}
+{{- if eq .Values.topology "sentinel" }}
+gossamer/primary-name: {{ .Values.sentinel.primaryName | quote }}
+{{- end }}
+{{- end -}}
+
 {{/* The following take a list: the root context, and the suffix of a component's name, such as "-sentinel". */}}
 
 {{- define "gossamer.labels" -}}

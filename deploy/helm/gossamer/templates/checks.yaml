@@ -12,6 +12,16 @@
 {{- if ne $installed $v.topology }}
 {{- fail (printf "the release has the topology %s: install a new one, and copy the data with `gossamer restore`" $installed) }}
 {{- end }}
+{{- $reinstall := "uninstall the release and install it again, which keeps the volumes and the passwords" }}
+{{- $advice := dict "gossamer/tls" (printf "tls.enabled cannot change while pods run, as they could not reach each other: %s" $reinstall) }}
+{{- $_ := set $advice "gossamer/persistence" "Kubernetes cannot change persistence in a StatefulSet: to enlarge the volumes, edit their claims" }}
+{{- $_ := set $advice "gossamer/primary-name" "sentinel.primaryName cannot be changed: the Sentinels' state is stored under it" }}
+{{- $annotations := .metadata.annotations | default dict }}
+{{- range $key, $wanted := include "gossamer.fixed" $ | fromYaml }}
+{{- if ne (dig $key $wanted $annotations) $wanted }}
+{{- fail (printf "%s (installed: %s)" (get $advice $key) (get $annotations $key)) }}
+{{- end }}
+{{- end }}
 {{- if and (eq $v.topology "sentinel") (eq $v.durability "quorum") (le (mul 2 (add1 $v.sentinel.replicas)) (int .spec.replicas)) }}
 {{- fail "a quorum needs more than half of its present members: lower sentinel.replicas in smaller steps" }}
 {{- end }}
@@ -28,8 +38,13 @@
 {{- end }}
 {{- end }}
 {{- range $text := list $v.config $v.sentinel.config }}
-{{- with regexFind "(?mi)^[ \t]*(requirepass|(master|primary)(auth|user)|aclfile|(replica|slave)(of|-priority)|(tls-)?port|daemonize|dir)[ \t]" $text }}
+{{- with regexFind "(?mi)^[ \t]*(requirepass|(master|primary)(auth|user)|aclfile|(replica|slave)(of|-priority)|(tls-)?port|daemonize|dir|durability|cluster-enabled|cluster-config-file)[ \t]" $text }}
 {{- fail (printf "config: `%s` is set by the chart" (trim .)) }}
+{{- end }}
+{{- end }}
+{{- range $key := list "app" "gossamer/role" "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+{{- if hasKey $v.podLabels $key }}
+{{- fail (printf "podLabels: `%s` is set by the chart" $key) }}
 {{- end }}
 {{- end }}
 {{- if $v.auth.existingSecret }}

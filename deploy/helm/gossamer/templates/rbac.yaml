@@ -20,6 +20,9 @@ rules:
     resources: [statefulsets/scale]
     resourceNames: [{{ $name }}]
     verbs: [get, patch]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

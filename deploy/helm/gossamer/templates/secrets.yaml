@@ -7,7 +7,9 @@
 {{- end }}
 apiVersion: v1
 kind: Secret
-metadata: {{- include "gossamer.metadata" (list . "") | nindent 2 }}
+metadata:
+  {{- include "gossamer.metadata" (list . "") | nindent 2 }}
+  annotations: {helm.sh/resource-policy: keep} # like the volumes
 data:
   GOSSAMER_STAT_USER: {{ b64enc "prometheus" }}
   {{- range $key, $login := $logins }}
@@ -21,7 +23,9 @@ data:
 ---
 apiVersion: v1
 kind: Secret
-metadata: {{- include "gossamer.metadata" (list . "-tls") | nindent 2 }}
+metadata:
+  {{- include "gossamer.metadata" (list . "-tls") | nindent 2 }}
+  annotations: {helm.sh/resource-policy: keep}
 type: kubernetes.io/tls
 data:
   {{- with (lookup "v1" "Secret" .Release.Namespace (include "gossamer.tlsSecret" .)).data }}

@@ -5,7 +5,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "gossamer.metadata" (list . "") | nindent 2 }}
-  annotations: {gossamer/topology: {{ .Values.topology }}}
+  annotations: {{- include "gossamer.fixed" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-nodes
   {{- if not (and $isCluster .Values.cluster.agentScales) }}
@@ -21,7 +21,8 @@ spec:
     metadata:
       labels: {{- include "gossamer.podLabels" (list . "") | nindent 8 }}
       annotations:
-        {{- merge (dict "checksum/config" (include "gossamer.serverConf" . | sha256sum)) .Values.podAnnotations | toYaml | nindent 8 }}
+        {{- /* The running pods switch the durability themselves. */}}
+        {{- merge (dict "checksum/config" (include "gossamer.serverConf" . | replace "\ndurability quorum" "" | sha256sum)) .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- include "gossamer.pod" . | nindent 6 }}
       {{- include "gossamer.spread" (list . "") | nindent 6 }}

@@ -45,6 +45,7 @@ from gossamer.ops.cluster.steps import (
 from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.server_info import copy_in
 
@@ -117,7 +118,11 @@ class Agent:
             node.slots for m in members.values() for node in m.known
         )
         self.remember()
-        links = {m.node_id: m.info("replication") for m in members.values() if not m.is_primary}
+        replication = {node_id: member.info("replication") for node_id, member in members.items()}
+        self.state.quorums = {
+            i: quorum_in(fields) for i, fields in replication.items() if "quorum_state" in fields
+        }
+        links = {i: fields for i, fields in replication.items() if not members[i].is_primary}
         self.state.syncing = frozenset(
             node_id for node_id, fields in links.items() if fields.get("master_link_status") != "up"
         )

@@ -20,6 +20,7 @@ from gossamer.base.copies import Copy, objection
 from gossamer.ops.cluster.create import interleave_hosts, knows_all
 from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
+from gossamer.ops.cluster.quorum_steps import found_groups, guarded, incomplete_quorum, replicas_of
 from gossamer.ops.cluster.rebalance import Share, by_slots
 from gossamer.ops.cluster.steps import (
     Assign,
@@ -62,14 +63,20 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         return Meet(what, tuple(pairs), not clusters)
     if not all(knows_all(member, members) for member in members):
         return Wait("the nodes are connecting to each other", is_for_links=True)
-    return (
+    step = (
         unowned(state, members, wanted)
         or orphaned(state, members)
         or left_open(state, members)
         or new_shards(state, members, wanted)
         or roles_step(state, members, wanted, not absent_nodes(members))
         or long_dead(state, members, wanted)
+        or incomplete_quorum(state, members)
     )
+    safe = guarded(state, members, step)
+    if isinstance(safe, Wait) and state.quorums:  # a group counts a dead member until it is forgotten
+        forget = long_dead(state, members, wanted)
+        return forget if isinstance(forget, Forget) else safe
+    return safe
 
 
 def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayout) -> str:
@@ -205,7 +212,12 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
         if len(empty) < lacking:
             return release(members, wanted)
         ordered = interleave_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
-        takers = [member for member in ordered if member in empty][:lacking]
+        takers = [member for member in ordered if member in empty]
+        if state.quorums:  # keep to those whose groups have been begun
+            takers.sort(key=lambda member: -len(replicas_of(member, members)))
+        takers = takers[:lacking]
+        if step := found_groups(state, members, takers, wanted):
+            return step
     leaving = surplus(primaries, -lacking) if lacking < 0 and wanted.scales_in else []
     if lacking < 0 and not leaving:
         return None  # more shards than wanted, but --scale-in was not given

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from gossamer.base.copies import Copy
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.view import Member
+from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address
 
 
@@ -42,6 +43,7 @@ class State:
     keys: dict[str, int] = field(default_factory=dict)  # id of a replica without a link -> its number of keys
     offsets: dict[str, int] = field(default_factory=dict)  # id of a replica -> its replication offset
     histories: dict[str, Copy] = field(default_factory=dict)  # id of a replica -> its replication history
+    quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # of nodes with `durability quorum`, by id
     pods: int | None = None  # how many pods the StatefulSet has, if the agent can ask Kubernetes
     open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open
 
@@ -92,7 +94,7 @@ class Attach(Step):
 
 @dataclass(frozen=True)
 class Release(Step):
-    """Make a surplus replica an empty primary."""
+    """Make a node without slots an empty primary that belongs to no shard."""
 
     replica: str = ""
 

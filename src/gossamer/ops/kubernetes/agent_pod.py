@@ -10,10 +10,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.ops.cluster.agent import ROUND_S, Agent, Joining
+from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.placement import ordinal
 from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.api import Api, ApiError
 from gossamer.ops.kubernetes.credentials import Credentials
 from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, log
@@ -30,6 +32,23 @@ def may_shrink(members: Sequence[Member], pods: int, wanted: int) -> bool:
         for member in members
         if ordinal(member) >= wanted
     )
+
+
+class ServiceLookup(Lookup):
+    """Asks the API for a Service's pods, because DNS caches keep the addresses of deleted pods for up to 30 s."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.api = Api()
+        self.log_problem = StatusLog()
+
+    def addresses(self) -> set[Address]:
+        try:
+            found = self.api.addresses(self.place.host.partition(".")[0])
+        except ApiError as error:
+            self.log_problem(f"asking DNS instead: {error}")
+            found = set()
+        return {Address(ip, self.place.port) for ip in found} or super().addresses()
 
 
 class AgentPod:

@@ -68,6 +68,12 @@ class Api:
         """Set a pod's label. An empty value removes it."""
         self.request("PATCH", "api/v1", f"pods/{pod}", {"metadata": {"labels": {key: value or None}}})
 
+    def addresses(self, service: str) -> set[str]:
+        """The IP addresses of a Service's pods, ready or not."""
+        path = f"endpointslices?labelSelector=kubernetes.io/service-name%3D{service}"
+        slices = self.request("GET", "apis/discovery.k8s.io/v1", path)["items"]
+        return {endpoint["addresses"][0] for each in slices for endpoint in each.get("endpoints") or []}
+
     def replicas(self, statefulset: str) -> int:
         return int(
             self.request("GET", "apis/apps/v1", f"statefulsets/{statefulset}/scale")["spec"].get(

@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Access, Address
-from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log, words_of
+from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log
 
 PREVIOUS: Final = "_PREVIOUS"  # suffix of the Secret key that holds an old, still valid password
 RETIRE_AFTER_S: Final = 300.0  # the kubelet updates a mounted Secret within about 90 s
@@ -36,6 +36,11 @@ def login_rules(passwords: Sequence[str]) -> list[str]:
     return ["on", *(f"#{digest}" for digest in sorted(digests))]
 
 
+def rule_words(rules: str) -> list[str]:
+    """Rules cannot contain blanks, so quotes in them are ordinary characters."""
+    return rules.split()
+
+
 class Credentials:
     """The passwords of one pod."""
 
@@ -43,6 +48,7 @@ class Credentials:
         self.release = release
         self.outgoing = self.passwords(PASSWORD_VARIABLE)[0]
         self.seen_s: dict[str, float] = {}  # when each password was last in the Secret, or in use
+        self.lacking = ""  # names a user without a password
 
     def passwords(self, key: str) -> list[str]:
         """The current password, and the previous one if there is one."""
@@ -59,7 +65,9 @@ class Credentials:
         self.seen_s.update(dict.fromkeys(listed, now_s))
         return list(dict.fromkeys([*listed, *self.seen_s]))
 
-    def users(self, is_sentinel: bool) -> Users:
+    def users(self, is_sentinel: bool, applied: Users) -> Users:
+        """The users as they should be. One without a password in the Secret stays as it is in `applied`."""
+        self.lacking = ""
         users = {
             "default": [*login_rules(self.passwords(PASSWORD_VARIABLE)), *EVERYTHING],
             self.release.user: [*login_rules(self.own_passwords()), *EVERYTHING],
@@ -67,10 +75,13 @@ class Credentials:
         for name, rules in self.release.setting("users").items():
             if name in users:
                 raise ReleaseError(f"the user name {name} is reserved")
-            users[name] = [
-                *login_rules(self.passwords(f"USER_{name}")),
-                *words_of(DISCOVERY if is_sentinel else rules),
-            ]
+            try:
+                login = login_rules(self.passwords(f"USER_{name}"))
+            except ReleaseError as error:
+                self.lacking = str(error)
+                users |= {name: applied[name]} if name in applied else {}
+            else:
+                users[name] = [*login, *rule_words(DISCOVERY if is_sentinel else rules)]
         return users
 
     def access(self) -> Access:

@@ -32,6 +32,7 @@ class Peer:
     is_promotable: bool = False
     is_outdated: bool = False  # a primary that has found a replica with more data
     is_serving: bool = False  # a primary that accepts writes and replicas
+    durability: str = ""  # async or quorum
 
     def has_data(self) -> bool:
         return self.keys > 0 or self.offset > 1

@@ -84,9 +84,6 @@ class GroupPod(ReplicatedPod):
             if reason:
                 log(f"{'may' if priority else 'must not'} be promoted: {reason}")
 
-    def primary(self) -> Address:
-        return Address(self.info("replication").get("master_host", ""), self.local.port)
-
     def check(self) -> str:
         me = self.me()
         if not me.role:

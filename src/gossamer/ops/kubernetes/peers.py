@@ -33,6 +33,10 @@ def is_in_sync(fields: dict[str, str]) -> bool:
     return fields.get("master_link_status") == "up" and not divergence_in(fields) and is_member
 
 
+def durability_in(fields: dict[str, str]) -> str:
+    return "quorum" if "quorum_state" in fields else "async"
+
+
 def absent_members(fields: dict[str, str]) -> list[str]:
     """The addresses of the quorum's members that have no link to this primary."""
     lines = [value for name, value in fields.items() if re.fullmatch("quorum_member[0-9]+", name)]
@@ -55,6 +59,7 @@ def with_info(peer: Peer, fields: dict[str, str]) -> Peer:
         is_promotable=role == "slave" and fields.get("slave_priority") != "0",
         is_outdated=role == "master" and guard == "outdated",
         is_serving=role == "master" and guard in ("serving", "conflict"),
+        durability=durability_in(fields),
     )
 
 

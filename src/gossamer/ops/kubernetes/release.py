@@ -113,6 +113,11 @@ class Release:
                 return words[2]
         raise ReleaseError("sentinel.conf lacks the line `sentinel monitor NAME PRIMARY PORT QUORUM`")
 
+    def durability(self) -> str:
+        """The value of that directive in server.conf."""
+        lines = map(words_of, self.config_text("server.conf").lower().splitlines())
+        return ["async", *(words[1] for words in lines if len(words) == 2 and words[0] == "durability")][-1]
+
     def secret(self, key: str) -> str:
         """The value of a key of the Secret, without the line end that `echo` adds; empty if there is none."""
         try:
@@ -130,7 +135,10 @@ class Release:
     def certificate(self) -> bytes:
         """The contents of the certificate and CA files, to detect a renewal."""
         tls = self.tls()
-        return b"" if tls is None else Path(tls.cert_file).read_bytes() + Path(tls.ca_file).read_bytes()
+        try:
+            return b"" if tls is None else Path(tls.cert_file).read_bytes() + Path(tls.ca_file).read_bytes()
+        except FileNotFoundError as error:
+            raise ReleaseError(f"the TLS Secret lacks the key {Path(error.filename).name}") from None
 
     def access(self, password: str) -> Access:
         return Access(self.user, password, self.tls())

@@ -10,12 +10,12 @@ from typing import Final
 
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.session import Stop
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
 from gossamer.ops.common.discovery import read_cluster
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.kubernetes.credentials import Credentials
-from gossamer.ops.kubernetes.peers import is_in_sync
-from gossamer.ops.kubernetes.release import Release, StatusLog, connect, log
+from gossamer.ops.kubernetes.credentials import Credentials, rule_words
+from gossamer.ops.kubernetes.peers import durability_in, is_in_sync
+from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
 
 RETRY_S: Final = 2.0
 KEY_TTL_MS: Final = 10_000
@@ -31,16 +31,47 @@ def write_and_read(connection: Connection, slots: range | None = None) -> None:
     connection.call("DEL", key)
 
 
+def check_rules(connection: Connection, name: str, rules: str) -> None:
+    """Compare a user's permissions with those of a temporary user, which has the same rules and cannot log in."""
+
+    def permissions(user: str) -> list[object]:
+        fields = pairs(connection.call("ACL", "GETUSER", user) or [])
+        return [value for field, value in fields.items() if field not in ("flags", "passwords")]
+
+    model = f"gossamer.test.{secrets.token_hex(4)}"
+    try:
+        connection.call("ACL", "SETUSER", model, "reset", *rule_words(rules), "off")
+    except Refused as error:
+        if "ACL SETUSER" not in str(error):
+            raise
+        raise ReleaseError(f"the rules of the user {name} are not valid: {error}") from None
+    try:
+        if permissions(name) != permissions(model):
+            raise Stop(f"{connection.address} does not have the rules of the user {name}")
+    finally:
+        connection.call("ACL", "DELUSER", model)
+
+
+def check_server(release: Release, connection: Connection) -> None:
+    fields = info_fields(text_of(connection.call("INFO")))
+    if fields.get("loading") == "1" or (fields.get("role") == "slave" and not is_in_sync(fields)):
+        raise Stop(f"{connection.address} is not in sync")
+    if durability_in(fields) != release.durability() or fields.get("quorum_state") == "pending":
+        raise Stop(f"{connection.address} has not switched to durability {release.durability()}")
+    for name, rules in release.setting("users").items():
+        check_rules(connection, name, rules)
+
+
 def check_once(release: Release, service: Address) -> None:
     credentials = Credentials(release)
     access: Access = replace(credentials.access(), user="")
     for address in release.server_addresses() + release.sentinel_addresses():
         with connect(address, credentials.access()) as connection:
-            fields = info_fields(text_of(connection.call("INFO")))
-            if fields.get("role") == "slave" and not is_in_sync(fields):
-                raise Stop(f"{address} is not in sync")
+            if address.port == release.servers.port:
+                check_server(release, connection)
         for name in release.setting("users"):
-            connect(address, replace(access, user=name, password=release.secret(f"USER_{name}"))).close()
+            password = credentials.passwords(f"USER_{name}")[0]
+            connect(address, replace(access, user=name, password=password)).close()
     with connect(service, access) as connection:
         if release.topology != "cluster":
             write_and_read(connection)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +15,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.config_files import Directive, listening, server_file, user_directives
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, Peer
 from gossamer.ops.kubernetes.peers import in_parallel, with_info
-from gossamer.ops.kubernetes.release import Release, StatusLog, connect, log
+from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
 from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, Pod, Supervisor, write_private
 
 CLUSTER_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
@@ -36,6 +37,11 @@ class ServerPod(Supervisor):
     def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
         super().__init__(release, pod, release.servers, stop)
         self.status.has_files = has_data_files(pod.data_directory)
+        if release.topology != "cluster" and (pod.data_directory / "nodes.conf").exists():
+            raise ReleaseError(
+                "this volume holds a cluster node, whose data would be overwritten: "
+                "install with topology=cluster, or under another name, or delete the volume claims"
+            )
 
     def defaults(self) -> list[Directive]:
         """Directives that server.conf may override."""
@@ -88,6 +94,33 @@ class ServerPod(Supervisor):
 
 class ReplicatedPod(ServerPod):
     """A server that hands over to a replica before it stops."""
+
+    durability = ""  # as server.conf had it when it was last applied
+
+    def prepare(self) -> list[str]:
+        self.durability = self.release.durability()
+        return super().prepare()
+
+    def follow_configuration(self) -> None:
+        """Switch `durability` in the running servers, the primary first.
+
+        A rolling restart cannot: a restarted replica would wait for a quorum, or take one away.
+        """
+        wanted = self.release.durability()
+        if wanted == self.durability or not (me := self.me()).role:
+            return
+        if me.role == "slave":
+            primary = self.observer.server(self.primary())
+            if primary is None or primary.durability != wanted:
+                return
+        self.call("CONFIG", "SET", "durability", wanted)
+        self.call("CONFIG", "REWRITE")
+        self.durability = wanted
+        log(f"switched to durability {wanted}")
+
+    def primary(self) -> Address:
+        """The server that this replica follows."""
+        return Address(self.info("replication").get("master_host", ""), self.local.port)
 
     def defaults(self) -> list[Directive]:
         return [*super().defaults(), ("safe-start-guard", "yes")]
@@ -153,6 +186,14 @@ class ClusterPod(ReplicatedPod):
             ("cluster-announce-human-nodename", f"{self.pod.name.partition('.')[0]}_on_{self.pod.node}"),
             *([("tls-cluster", "yes")] if self.release.tls_directory else []),
         ]
+
+    def check_address(self) -> None:
+        """Nodes know each other by ID, so a cached address misleads nobody."""
+
+    def primary(self) -> Address:
+        me, known = self.nodes()
+        hostname = next((node.hostname for node in known if node.node_id == me.primary), "")
+        return replace(super().primary(), hostname=hostname)
 
     def nodes(self) -> tuple[DiscoveredNode, list[DiscoveredNode]]:
         known = parse_nodes(text_of(self.call("CLUSTER", "NODES")), self.local)

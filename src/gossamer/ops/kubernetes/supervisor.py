@@ -20,7 +20,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.kubernetes.credentials import Credentials, Users, apply_users
-from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING
+from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, WAITING
 from gossamer.ops.kubernetes.peers import Observer, addresses_of, in_parallel
 from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError, StatusLog, connect, log
 from gossamer.ops.kubernetes.status import Status, serve_status
@@ -66,6 +66,8 @@ class Supervisor:
         self.connection: Connection | None = None
         self.users: Users = {}  # as the child has them
         self.password = ""  # with which the child logs in to its peers
+        self.has_answered = False
+        self.defers_users = False  # the applications' users are added to the running child
         self.certificate = b""
         self.files_read_s = 0.0
         self.log_problem = StatusLog()
@@ -85,12 +87,24 @@ class Supervisor:
     def use_new_certificate(self) -> None:
         raise NotImplementedError
 
+    def follow_configuration(self) -> None:
+        """Apply the directives that change without a restart."""
+
     def drain(self, end_s: float) -> None:
         """Do what must precede the child's shutdown."""
         raise NotImplementedError
 
     def run(self) -> int:
         serve_status(self.status, self.pod.ip, self.release.status_port)
+        status = self.supervise()
+        if status == 1 and not self.has_answered and not self.stop.is_set() and len(self.users) > 2:
+            log("starting again without auth.users, in case one has an invalid rule; the others follow")
+            self.status.phase, self.defers_users = WAITING, True
+            status = self.supervise()
+        return status
+
+    def supervise(self) -> int:
+        """Run the child until it ends, and return its exit status."""
         if not self.start():
             return 0
         log_readiness = StatusLog()
@@ -136,13 +150,15 @@ class Supervisor:
     def spawn(self) -> None:
         check_change(f"start the server of {self.pod.name}")
         self.users, self.password = self.wanted_users(), self.credentials.outgoing
+        if self.defers_users:
+            self.users = {name: self.users[name] for name in ("default", self.release.user)}
         self.certificate = self.release.certificate()
         self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
         self.status.answered_s = time.monotonic()
         self.status.phase = RUNNING
 
     def wanted_users(self) -> Users:
-        return self.credentials.users(self.pods is self.release.sentinels)
+        return self.credentials.users(self.pods is self.release.sentinels, self.users)
 
     def peers(self) -> list[Address]:
         everybody = self.release.server_addresses() + self.release.sentinel_addresses()
@@ -157,8 +173,8 @@ class Supervisor:
 
     def follow_files(self) -> None:
         """Apply changes of the Secrets and of the users. If they are not usable, the child keeps what it has."""
-        self.files_read_s = time.monotonic()
         self.call("PING")
+        self.files_read_s = time.monotonic()
         assert self.connection is not None
         try:
             problem = apply_users(self.connection, self.users, self.wanted_users())
@@ -170,7 +186,8 @@ class Supervisor:
                 log("logging in to the peers with another password")
             if self.certificate != self.release.certificate():
                 self.use_new_certificate()
-            self.log_problem(problem)
+            self.follow_configuration()
+            self.log_problem(problem or self.credentials.lacking)
         except (ReleaseError, Refused, OSError) as error:
             self.log_problem(f"a change is not applied: {error}")
 
@@ -187,7 +204,7 @@ class Supervisor:
             if was_connected:
                 return self.call(*words)
             raise
-        self.status.answered_s = time.monotonic()
+        self.status.answered_s, self.has_answered = time.monotonic(), True
         if isinstance(reply, ErrorReply) and words[0] != "PING":
             raise Refused(self.local, reply)
         return reply

@@ -28,10 +28,10 @@ version = 2
     bin_dir = "/usr/lib/cni"
     conf_dir = "/etc/cni/net.d"
 END
-# 29 addresses, so that they are soon reused.
+# 61 addresses, so that they are soon reused.
 cat >/etc/cni/net.d/10-pods.conflist <<END
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{"type": "bridge", "bridge": "cni0", "isDefaultGateway": true,
- "hairpinMode": true, "ipam": {"type": "host-local", "subnet": "10.244.0.0/27"}}]}
+ "hairpinMode": true, "ipam": {"type": "host-local", "subnet": "10.244.0.0/26"}}]}
 END
 background containerd containerd -c containerd.toml
 (
@@ -123,7 +123,7 @@ background s3 weed server -dir /k/s3 -ip $ip -master.telemetry=false -master.vol
 {
     echo '{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
       "metadata": {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}}'
-    for number in $(seq 200); do
+    for number in $(seq 300); do
         mkdir -p /k/pv/$number
         echo '{"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv'$number'"}, "spec": {
           "storageClassName": "local", "capacity": {"storage": "4Gi"}, "accessModes": ["ReadWriteOnce"],

@@ -1,0 +1,68 @@
+"""What `durability quorum` adds to the decisions of `gossamer cluster join`. No I/O.
+
+Invariants: a new shard gets slots only when its group serves. A member leaves a shard with slots, and a primary is
+switched, only while all members of that shard confirm writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gossamer.ops.cluster.placement import attach_apart, serving, shards_of, staying
+from gossamer.ops.cluster.steps import Attach, DesiredLayout, Promote, Release, State, Step, Wait
+from gossamer.ops.cluster.view import Member
+from gossamer.ops.common.quorum import MEMBERS_MIN
+
+
+def replicas_of(primary: Member, members: Sequence[Member]) -> list[Member]:
+    return [member for member in members if not member.is_primary and member.me.primary == primary.node_id]
+
+
+def quorum_problem(state: State, members: Sequence[Member], primary: Member) -> str:
+    """Why the group of this primary is not complete; empty if it is, or if the shard has no quorum."""
+    status = state.quorums.get(primary.node_id)
+    if status is None:
+        return ""
+    nodes = [primary, *replicas_of(primary, members)]
+    wanted = {state.quorums[node.node_id].member_id for node in nodes if node.node_id in state.quorums}
+    if status.is_serving and not status.offline() and wanted == {each.member_id for each in status.members}:
+        return ""
+    return f"the quorum of {primary} is not complete: {status.summary()}"
+
+
+def incomplete_quorum(state: State, members: Sequence[Member]) -> Step | None:
+    problems = (quorum_problem(state, members, primary) for primary in serving(members))
+    return next((Wait(problem) for problem in problems if problem), None)
+
+
+def found_groups(
+    state: State, members: Sequence[Member], takers: Sequence[Member], wanted: DesiredLayout
+) -> Step | None:
+    """The next step until these primaries, which have no slots yet, can accept some."""
+    kept = staying(members, wanted)
+    shards = shards_of(members, kept)
+    primaries = {primary.node_id for primary in [*takers, *serving(members)]}
+    free = [m for m in kept if m.node_id not in primaries and m.me.primary not in primaries]
+    surplus = [m for _, replicas in shards if len(replicas) > wanted.replicas for m in replicas]
+    for taker in takers:
+        status, replicas = state.quorums.get(taker.node_id), replicas_of(taker, members)
+        if status is None:
+            continue
+        if status.group and not replicas:
+            return Release(f"{taker}, whose former shard is gone", taker.node_id)
+        if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or surplus):
+            return attach_apart(free or surplus, [taker])
+    problems = (quorum_problem(state, members, taker) for taker in takers)
+    return next((Wait(problem) for problem in problems if problem), None)
+
+
+def guarded(state: State, members: Sequence[Member], step: Step | None) -> Step | None:
+    """The step, or a Wait if it could cost a shard its quorum."""
+    if not isinstance(step, Attach | Release | Promote):
+        return step
+    for primary in serving(members):
+        is_in_shard = any(replica.node_id == step.replica for replica in replicas_of(primary, members))
+        is_staying = isinstance(step, Attach) and step.primary == primary.node_id
+        if is_in_shard and not is_staying and (problem := quorum_problem(state, members, primary)):
+            return Wait(problem)
+    return step
