@@ -9,7 +9,7 @@ from typing import cast
 import pytest
 
 from gossamer.base.copies import Copy
-from gossamer.ops.cluster.joining import next_step
+from gossamer.ops.cluster.joining import assumes_nat, next_step
 from gossamer.ops.cluster.steps import (
     Assign,
     Attach,
@@ -216,6 +216,28 @@ def test_two_clusters_are_left_alone() -> None:
     world.nodes |= other.nodes
     assert "two clusters" in world.settle(DesiredLayout(3, 0))
     assert all(set(world.nodes[name].known) == first for name in first)
+
+
+def test_a_replaced_primary_with_old_claims_is_not_drained_as_a_surplus_shard() -> None:
+    world = ToyCluster(random.Random(1))
+    world.add(6)
+    assert world.settle(DesiredLayout(3, 1)) == ""
+    successor = next(node for node in world.nodes.values() if node.primary)
+    successor.slots, successor.primary = set(world.nodes[successor.primary].slots), ""
+    for wanted in (DesiredLayout(3, 1), DesiredLayout(3, 1, scales_in=True)):
+        assert "claim slot" in world.settle(wanted)
+
+
+def test_nat_is_assumed_only_while_a_node_does_not_answer_at_its_own_address() -> None:
+    world = ToyCluster(random.Random(1))
+    world.add(3)
+    members = world.members()
+    direct = {member.address: member.node_id for member in members}
+    forwarded = {Address("192.0.2.1", 7000 + number): member.node_id for number, member in enumerate(members)}
+    assert not assumes_nat(State(members, direct), 600)
+    assert not assumes_nat(State(members, direct, is_translated=True), 0)
+    assert [assumes_nat(State(members, forwarded), meeting_s) for meeting_s in (1, 600)] == [False, True]
+    assert assumes_nat(State(members, forwarded, is_translated=True), 0)
 
 
 def test_a_node_with_keys_of_its_own_is_not_admitted() -> None:

@@ -21,7 +21,7 @@ from typing import Final, TypeVar
 
 from gossamer.ops.cluster.create import unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
-from gossamer.ops.cluster.joining import absent_nodes, next_step
+from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
 from gossamer.ops.cluster.plan import refusal
@@ -57,7 +57,6 @@ THREADS: Final = 32  # most of them wait on addresses that no longer have a node
 REASONS_SHOWN: Final = 3
 NAME: Final = "gossamer-join"
 T = TypeVar("T")
-TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, assume NAT: their addresses cannot be checked
 STABLE_S: Final = 90.0  # longer than a pod takes to step down and terminate
 STALE_ADDRESS_S: Final = 1.0
 WARN_AFTER_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
@@ -306,11 +305,8 @@ class Agent:
         self.read_state()
         step = next_step(self.state, self.joining.wanted)
         self.state.is_balancing = isinstance(step, Migrate)
-        if (
-            self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get("nodes", 0.0)
-            > TRANSLATED_S
-        ):
-            self.state.is_translated = True
+        meeting_s = self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get("nodes", 0.0)
+        self.state.is_translated = assumes_nat(self.state, meeting_s)
         linking = ["links"] if isinstance(step, Wait) and step.is_for_links else []
         linking_s = self.lasting("linking", linking).get("links", 0.0)
         if step is None:

@@ -12,6 +12,7 @@ is handled like any other state.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -40,6 +41,7 @@ OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a ki
 ELECTION_S: Final = 10.0  # replicas get this long to replace a lost primary by themselves
 MEETINGS_AT_ONCE: Final = 100  # gossip introduces the others
 LOST: Final = frozenset(("handshake", "noaddr"))
+TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, their addresses may be translated
 MOVES_AT_ONCE: Final = 512  # then the state is examined again
 
 
@@ -67,6 +69,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         unowned(state, members, wanted)
         or orphaned(state, members)
         or left_open(state, members)
+        or disputed(members)
         or new_shards(state, members, wanted)
         or roles_step(state, members, wanted, not absent_nodes(members))
         or long_dead(state, members, wanted)
@@ -136,6 +139,12 @@ def is_stale(state: State, node: DiscoveredNode) -> bool:
     return not state.is_translated and state.places.get(node.address) != node.node_id
 
 
+def assumes_nat(state: State, meeting_s: float) -> bool:
+    """Whether the nodes' addresses cannot be checked. A slow meeting alone may be due to a busy machine."""
+    is_elsewhere = any(state.places.get(member.me.address) != member.node_id for member in state.members)
+    return (is_elsewhere or not state.members) and (state.is_translated or meeting_s > TRANSLATED_S)
+
+
 def absent_nodes(members: Sequence[Member]) -> dict[str, DiscoveredNode]:
     """Nodes that members know, but that do not answer. If members disagree, the entry with slots counts."""
     answering = {member.node_id for member in members}
@@ -194,6 +203,17 @@ def left_open(state: State, members: Sequence[Member]) -> Step | None:
     return Migrate(
         f"slots {ranges_text(move.slot for move in old)}, whose migration was interrupted", tuple(old)
     )
+
+
+def disputed(members: Sequence[Member]) -> Step | None:
+    """Wait for a replaced primary that has not learned of it. It would count as a shard, and its data is old."""
+    claims = sorted(
+        (first, last, str(member)) for member in serving(members) for first, last in member.me.slots
+    )
+    for (_, last, one), (first, _, other) in itertools.pairwise(claims):
+        if first <= last:
+            return Wait(f"both {one} and {other} claim slot {first}")
+    return None
 
 
 def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:

@@ -28,6 +28,7 @@ from gossamer.resp.reply_reader import ErrorReply
 
 TICK_S: Final = 1.0
 FILES_EVERY_S: Final = 3.0
+NEGOTIATE_EVERY_S: Final = 15.0  # while the pod is not ready; it connects to every peer
 LINGER_S: Final = 3.0  # pods that are deleted together get their signals within this time
 
 
@@ -70,6 +71,7 @@ class Supervisor:
         self.defers_users = False  # the applications' users are added to the running child
         self.certificate = b""
         self.files_read_s = 0.0
+        self.negotiated_s = time.monotonic()
         self.log_problem = StatusLog()
         self.child: subprocess.Popen[bytes]
 
@@ -178,8 +180,10 @@ class Supervisor:
         assert self.connection is not None
         try:
             problem = apply_users(self.connection, self.users, self.wanted_users())
-            if self.status.unready or not self.credentials.is_current():
+            is_due = self.status.unready and time.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
+            if is_due or not self.credentials.is_current():
                 problem = self.credentials.negotiate(self.peers()) or problem
+                self.negotiated_s = time.monotonic()
             if self.password != self.credentials.outgoing:
                 self.use_password(self.credentials.outgoing)
                 self.password = self.credentials.outgoing
