@@ -20,7 +20,7 @@ maxmemoryPercent: 50
 resources:
   requests: {cpu: 250m, memory: 1Gi}
   limits: {memory: 1536Mi}
-persistence:
+persistence: # cannot be changed in an installed release
   enabled: true
   size: 4Gi
   storageClass: ""
@@ -61,7 +61,7 @@ auth:
   #     previousPassword: ""
 
 tls:
-  enabled: false
+  enabled: false # to change it, uninstall the release and install it again
   existingSecret: "" # with ca.crt, tls.crt and tls.key, as cert-manager writes it; else a CA is generated once
   authClients: false # require client certificates
 clusterDomain: cluster.local # for the generated certificate
