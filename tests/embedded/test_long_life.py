@@ -124,13 +124,42 @@ def test_root_leaves_a_store_to_its_owner_and_others_are_shown_the_owner(tmp_pat
         os.seteuid(0)
 
 
-def test_a_full_disk_is_named_and_the_store_recovers(tmp_path):
+def on_small_disk(tmp_path):
+    """The prefix of a command that runs with 1 MB mounted on `tmp_path`."""
     mount = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs -o size=1m none "$0" && exec "$@"', str(tmp_path)]
     if (
         not shutil.which("unshare")
         or subprocess.run([*mount, "true"], capture_output=True, check=False).returncode
     ):
         pytest.skip("needs a mount namespace")
+    return mount
+
+
+def test_a_store_that_is_reopened_without_a_free_byte_can_delete(tmp_path):
+    code = """
+        import contextlib, gossamer, pytest, redis, sys
+        store = sys.argv[1] + "/store"
+        def fill_disk():
+            with open(sys.argv[1] + "/other", "ab", 0) as file, contextlib.suppress(OSError):
+                while True:
+                    file.write(bytes(4096))
+        with gossamer.open(store) as db:
+            db.mset({"large": "x" * 300_000, "kept": 1, "small": 2})
+        fill_disk()
+        with gossamer.open(store) as db:
+            with pytest.raises(redis.ResponseError, match="No space left"):
+                db.set("new", 1)
+            assert db.delete("large") == 1
+            fill_disk()
+            with pytest.raises(redis.ResponseError, match="remove another file"):
+                db.delete("small")
+        with gossamer.open(store) as db:
+            assert sorted(db.keys()) == [b"kept", b"small"]
+    """
+    run_python(code, tmp_path, prefix=on_small_disk(tmp_path))
+
+
+def test_a_full_disk_is_named_and_the_store_recovers(tmp_path):
     code = """
         import gossamer, pytest, redis, sys
         with gossamer.open(sys.argv[1]) as db:
@@ -149,7 +178,7 @@ def test_a_full_disk_is_named_and_the_store_recovers(tmp_path):
         with gossamer.open(sys.argv[1]) as db:
             assert db.set("a", "x" * 500_000) and db.dbsize() == 2
     """
-    run_python(code, tmp_path, prefix=mount)
+    run_python(code, tmp_path, prefix=on_small_disk(tmp_path))
 
 
 def test_a_server_whose_installation_was_deleted_is_replaced(tmp_path):

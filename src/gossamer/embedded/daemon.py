@@ -42,13 +42,13 @@ class EmbeddedHost(Host):
 
     def attach(self, persistence: Persistence) -> None:
         self.persistence = persistence
-        self.space = DiskSpace(persistence)
+        self.space = DiskSpace(persistence, Path(HERE.place("reserve")))
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
         self.alive.acquire(ENDS_WITHIN_S)
+        self.space.measure()
         HERE.return_to_owner()
         RESTART.unlink(missing_ok=True)
-        self.space.measure()
         crc64(b"")  # import the CRC library now, so that a rewrite works after the installation is removed
         scripts = self.persistence.engine.scripts
         sys.meta_path.insert(0, ImportGuard(lambda: scripts.running is not None))

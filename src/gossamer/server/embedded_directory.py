@@ -9,6 +9,7 @@
         start.lock            a server from its start until it listens
         server.lock           an embedded server, until its process has exited
         server.log
+        reserve               disk space that is released for deletions when the disk is full
         restart               empty; asks an embedded server whose installation is gone to stop
         write-error.REASON    empty, since the disk may be full; why the last embedded server had to exit
 
