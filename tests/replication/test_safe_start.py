@@ -102,6 +102,69 @@ def test_an_empty_primary_yields_to_an_unguarded_replica_that_restarted_from_its
     await_copy(replica, 0)
 
 
+def logged_in(server, password, *words):
+    with server.client() as client:
+        return client.pipeline([["AUTH", password], words])[1].plain()
+
+
+def await_keys(replica, password, keys):
+    def is_complete():
+        text = logged_in(replica, password, "INFO")
+        wanted = (b"master_link_status:up", b"aof_rewrite_in_progress:0", b"aof_rewrite_scheduled:0")
+        return all(each in text for each in wanted) and logged_in(replica, password, "DBSIZE") == keys
+
+    wait_until(is_complete, 60, "the replica's copy")
+
+
+def await_state_with_password(primary, state):
+    wait_until(lambda: b"safe_start_state:" + state in logged_in(primary, "secret", "INFO"), 60, "the state")
+
+
+@pytest.mark.parametrize(
+    ("kind", "password"),
+    [("gossamer", "other"), pytest.param("redis-server", "secret", marks=pytest.mark.peers)],
+)
+def test_an_empty_primary_yields_to_an_unguarded_replica_with_a_password(start, kind, password):
+    primary = start(*GUARD, "--requirepass", "secret")
+    replica = start(*AOF, "--requirepass", password, "--masterauth", "secret", kind=kind, primary=primary)
+    await_keys(replica, password, 0)  # a first start needs no operator
+    logged_in(primary, "secret", "MSET", "a", "1", "b", "2")
+    await_keys(replica, password, 2)
+    replica.terminate()
+    lose_disk(primary)
+    primary.start()
+    replica.start()
+    await_state_with_password(primary, b"outdated")
+    assert logged_in(replica, password, "DBSIZE") == 2
+
+
+@pytest.mark.peers
+def test_an_empty_primary_does_not_overwrite_a_redis_whose_password_it_lacks(start):
+    primary = start(*GUARD, "--requirepass", "secret")
+    replica = start("--requirepass", "other", "--masterauth", "secret", kind="redis-server")
+    logged_in(replica, "other", "MSET", "a", "1", "b", "2")
+    logged_in(replica, "other", "CONFIG", "SET", "appendonly", "yes")
+    wait_until(lambda: "AOF rewrite finished" in replica.log_tail(), 60, "the AOF")
+    replica.terminate()
+    replica.arguments += [*AOF, "--replicaof", "127.0.0.1", str(primary.port)]
+    replica.start()
+    await_state_with_password(primary, b"conflict")
+    assert "it replies WRONGPASS" in primary.log_tail()
+    assert logged_in(replica, "other", "DBSIZE") == 2
+    logged_in(primary, "secret", "REPLICAOF", "NO", "ONE")
+    await_keys(replica, "other", 0)
+
+
+@pytest.mark.peers
+def test_a_replica_is_not_sent_the_password_of_another_user(start):
+    link_user = ("--user", "link", "on", ">weak", "+psync", "+replconf", "+ping")
+    primary = start(*GUARD, "--requirepass", "secret", "--masterauth", "secret", *link_user)
+    credentials = ("--masteruser", "link", "--masterauth", "weak")
+    start("--requirepass", "secret", *credentials, kind="redis-server", primary=primary)
+    await_state_with_password(primary, b"conflict")
+    assert "it replies NOAUTH" in primary.log_tail()
+
+
 def test_a_primary_with_a_truncated_aof_yields(start):
     primary, replica = pair(start, *AOF)
     (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
@@ -279,7 +342,9 @@ def test_without_the_guard_the_files_hold_no_history(start):
     (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
     assert b"#" not in increment.read_bytes()
     assert b"repl-history" not in (primary.directory / "dump.rdb").read_bytes()
-    assert primary.value("REPLCONF", "copy", "x").startswith(b"-ERR Unrecognized REPLCONF option")
+    for option in ("copy", "key-count"):
+        assert primary.value("REPLCONF", option, "1").startswith(b"-ERR Unrecognized REPLCONF option")
+    assert primary.value("REPLCONF", "capa", "stops-at-errors") == b"OK"
 
 
 # -- a server's own files -------------------------------------------------------------------------------------

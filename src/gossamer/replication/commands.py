@@ -14,10 +14,17 @@ from gossamer.engine.engine import Caller
 from gossamer.engine.interfaces import NO_REPLICATION
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.history import COPY_OPTION
+from gossamer.replication.key_count import KEYS_MAX
 from gossamer.replication.primary_link import CONNECTED, STATE_NAMES
 from gossamer.replication.quorum.commands import quorum_command
 from gossamer.replication.quorum.service import QuorumService
-from gossamer.replication.replica import ONLINE, STOPS_AT_ERRORS, WITHOUT_DATA, WITHOUT_FUNCTIONS
+from gossamer.replication.replica import (
+    ONLINE,
+    SEND_KEY_COUNT,
+    STOPS_AT_ERRORS,
+    WITHOUT_DATA,
+    WITHOUT_FUNCTIONS,
+)
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX
@@ -166,7 +173,10 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
                 link.acknowledge()
             return
         configure(replicas, client, name, value)
-    client.reply.ok()
+    if argv[-1] == STOPS_AT_ERRORS and client.engine.config.settings.safe_start_guard:
+        client.reply.simple(SEND_KEY_COUNT)  # only Gossamer replicas have this capability
+    else:
+        client.reply.ok()
 
 
 def acknowledge(replicas: Replicas, client: Caller, argv: list[bytes], at: i64) -> None:
@@ -200,6 +210,10 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
             replica.knows_psync2 = True
         elif value.lower() == STOPS_AT_ERRORS:
             replica.stops_at_errors = True
+    elif name == b"key-count" and client.engine.config.settings.safe_start_guard:
+        if not is_int64(value) or to_int64(value) < 0:
+            raise CommandError(NOT_INTEGER)
+        replicas.replica_of(client).reported_keys = min(to_int64(value), KEYS_MAX)
     elif name == b"quorum-log":
         replicas.replica_of(client).quorum_log = value
     elif name == b"rdb-only":

@@ -1,6 +1,7 @@
-"""Asks a replica without `safe-start-guard` how many keys it has, because after a restart from its AOF its PSYNC
-looks like an empty replica's. Like probe.py it sends no credentials; a replica that does not answer counts as
-empty.
+"""Asks a Redis or Valkey replica how many keys it has, because after a restart from its AOF its PSYNC looks like an
+empty replica's. Gossamer replicas report the count in the handshake. A replica that cannot be reached counts as empty.
+
+Invariant: a replica is sent only a password that gives it no rights on this server beyond those that it has.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import offset_of
 from gossamer.replication.probe import PROBE_REPLY_BYTES
 from gossamer.replication.replica import Replica
-from gossamer.resp.reply_reader import NOTHING, ReplyReader
+from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
 from gossamer.resp.requests import request_bytes
 
 KEYS_MAX: Final = 1 << 40
@@ -32,9 +33,26 @@ def add_keys(keys: i64, line: bytes) -> i64:
     return min(keys + max(offset_of(value[5:].partition(b",")[0]), 0), KEYS_MAX)
 
 
+def logins_for(engine: Engine, replica: Replica) -> list[list[bytes]]:
+    """The AUTH requests to try on a replica: this server's own credentials, if they are those of the replica's user."""
+    user = replica.client.user
+    if user.needs_no_password and not user.unrestricted:
+        return []
+    config = engine.config
+    logins: list[list[bytes]] = []
+    for name, password in (
+        (config.text("masteruser") or b"default", config.text("masterauth")),
+        (b"default", config.text("requirepass")),
+    ):
+        login = [b"AUTH", name, password]
+        if password and name == user.name and user.accepts(password) and login not in logins:
+            logins.append(login)
+    return logins
+
+
 @final
 class KeyCountRequest(OutgoingHandler):
-    """Sets `replica.keys`, and then calls `then` between commands."""
+    """Sets `replica.keys` or `replica.key_count_error`, and then calls `then` between commands."""
 
     def __init__(self, engine: Engine, replica: Replica, then: Callable[[Replica], None]) -> None:
         self.engine: Engine = engine
@@ -43,6 +61,8 @@ class KeyCountRequest(OutgoingHandler):
         self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
         self.send: Callable[[bytes], None] | None = None
         self.close: Callable[[], None] | None = None
+        self.logins: list[list[bytes]] = logins_for(engine, replica)
+        self.is_logging_in: bool = False
         self.is_over: bool = False
         self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
 
@@ -61,9 +81,14 @@ class KeyCountRequest(OutgoingHandler):
         environment.add_timer(PROBE_POLL_MS, self.poll)
 
     def on_connected(self) -> None:
+        self.request([b"INFO"])
+
+    def request(self, argv: list[bytes]) -> None:
         send = self.send
         assert send is not None
-        send(request_bytes([b"INFO"]))
+        self.is_logging_in = argv[0] == b"AUTH"
+        self.deadline_us = self.engine.loop_state.now_us + PROBE_CONNECT_US
+        send(request_bytes(argv))
 
     def on_data(self, data: bytes) -> None:
         try:
@@ -73,7 +98,18 @@ class KeyCountRequest(OutgoingHandler):
             reply = None
         if reply is NOTHING or self.is_over:
             return
+        if isinstance(reply, ErrorReply):
+            self.replica.key_count_error = reply.code()[:20].decode("ascii", "replace")
+            if self.logins:
+                self.request(self.logins.pop(0))
+            else:
+                self.is_over = True
+            return
+        if self.is_logging_in:
+            self.request([b"INFO"])
+            return
         self.is_over = True
+        self.replica.key_count_error = ""
         lines = reply.split(b"\r\n") if isinstance(reply, bytes) else []
         if b"role:slave" in lines:  # otherwise another server answers at its address
             for line in lines:

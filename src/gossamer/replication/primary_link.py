@@ -22,7 +22,7 @@ from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.interfaces import LinkBackend
 from gossamer.replication.position import ID_BYTES, NO_OFFSET, is_replication_id, offset_of
-from gossamer.replication.replica import STOPS_AT_ERRORS
+from gossamer.replication.replica import SEND_KEY_COUNT, STOPS_AT_ERRORS
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.sync_guard import CONNECT_TIMEOUT_US, SyncGuard
 from gossamer.resp.writer import ReplyWriter
@@ -49,6 +49,7 @@ ASKED_CAPABILITIES: Final = 4
 ASKED_VERSION: Final = 5
 ASKED_PSYNC: Final = 6
 ASKED_QUORUM: Final = 7
+ASKED_KEY_COUNT: Final = 8
 ASKED_COPY: Final = 20  # these three before PSYNC, with safe-start-guard
 ASKED_INFO: Final = 21
 ASKED_INFO_END: Final = 22
@@ -313,6 +314,11 @@ class PrimaryLink:
             if line.startswith(b"-") and self.replicas.quorum.has_group():
                 self.abort_link(
                     "this replica belongs to a quorum group, and its primary does not support one"
+                )
+        elif what == ASKED_CAPABILITIES and line[1:] == SEND_KEY_COUNT:
+            if not self.guard.is_on():
+                self.send_request(
+                    ASKED_KEY_COUNT, [b"REPLCONF", b"key-count", b"%d" % self.engine.keyspace.size()]
                 )
         elif what == ASKED_COPY:
             if not self.guard.read_copy(line):

@@ -18,6 +18,7 @@ STATE_NAMES: Final = (
     b"wait_bgsave", b"wait_bgsave", b"wait_bgsave", b"send_bulk", b"online", b"rdb_transmitted",
 )  # fmt: skip
 
+SEND_KEY_COUNT: Final = b"OK send-key-count"  # a guarded primary's reply to the capability below
 STOPS_AT_ERRORS: Final = b"stops-at-errors"  # REPLCONF capa; other servers ignore it
 
 WITHOUT_DATA: Final = 1  # bits of Replica.filter
@@ -41,7 +42,9 @@ class Replica:
         self.back_lengths: i64 = UNKNOWN
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
-        self.keys: i64 = -1  # the key count from its INFO; -1 if it was not asked
+        self.keys: i64 = -1  # its key count; -1 if it was not asked
+        self.reported_keys: i64 = -1  # from REPLCONF key-count, which spares asking it
+        self.key_count_error: str = ""  # its reply, if it refused to reveal the count
         self.copy: Copy | None = None  # what it holds, if it has safe-start-guard
         self.quorum_log: bytes = b""  # its position, if it has `durability quorum`
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything

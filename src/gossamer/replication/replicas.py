@@ -176,8 +176,10 @@ class Replicas(ReplicationBackend):
         replica.wanted_offset = offset
         environment = self.capabilities.environment
         if environment is not None and self.safe_start.needs_key_count(replica, offset):
-            KeyCountRequest(self.engine, replica, self.on_probed).start(environment)
-            return
+            if replica.reported_keys < 0:
+                KeyCountRequest(self.engine, replica, self.on_probed).start(environment)
+                return
+            replica.keys = replica.reported_keys
         refusal = self.safe_start.refusal(replica, replication_id, offset)
         if refusal:
             client.reply.error(refusal)

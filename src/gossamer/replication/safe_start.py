@@ -52,6 +52,7 @@ class SafeStart:
         self.history: History = History(engine, stream)
         self.decided: bool = False  # ended by a role change or by an operator
         self.has_resumed: bool = False  # a replica has confirmed that this data set continues its history
+        self.started_empty: bool = False
         self.waiting: bool = False
         self.holding: bool = False  # in the outdated state
         self.reported: set[bytes] = set()  # the replicas that have reported during the wait
@@ -66,6 +67,7 @@ class SafeStart:
     def begin(self, fields: dict[bytes, bytes]) -> None:
         """A guarded server has loaded its data set, from a file with these auxiliary fields."""
         self.history.restore(fields)
+        self.started_empty = self.engine.keyspace.size() == 0 and self.history.held().offset == 0
         if not self.engine.is_replica:
             self.since_us = self.engine.clock.now_us()
             self.waiting = True
@@ -177,6 +179,11 @@ class SafeStart:
             reason = objection(offered, copy)
             if relation(offered, copy) == UNRELATED and (not self.has_resumed or self.is_refused(copy)):
                 reason = "it has another replication history"
+        elif replica.key_count_error and self.started_empty and not self.decided:
+            reason = (
+                f"this server started empty, and the replica does not reveal whether it has keys: it replies "
+                f"{replica.key_count_error} to this server's masterauth and requirepass"
+            )
         self.assess(replica, copy, reason)
 
     def is_refused(self, copy: Copy) -> bool:
