@@ -244,6 +244,32 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
         "a_kill_precedes_a_power_failure",
         edit(Rewrites, "open_at_start", "disk.sync_directory(self.directory)", "pass"),
     ),
+    "R13 ignores an accepted proposal": (
+        "a_founder_misses_the_first_entry",
+        edit(Quorum, "propose", "accepted = voter.proposal", "accepted = None"),
+    ),
+    "R13 proposes on old reports": (
+        "a_founder_has_left_an_old_report",
+        edit(Quorum, "find_group", " if each.term == self.vote.term]", "]"),
+    ),
+    "R13 a proposal is not saved": (
+        "a_founder_misses_the_first_entry",
+        edit(
+            Quorum, "accept", "self.backend.save(vote)", "self.state == FOLLOWER or self.backend.save(vote)"
+        ),
+    ),
+    "R13 founds without a majority of the members": (
+        "a_founder_misses_the_first_entry",
+        edit(Quorum, "is_chosen", " and members >= needed", ""),
+    ),
+    "R13 founds before three have accepted": (
+        "a_founder_misses_the_proposal",
+        edit(Quorum, "is_chosen", "len(acceptors) >= MEMBERS_MIN and ", ""),
+    ),
+    "R13 founds without three of the members": (
+        "three_of_seven_founders_miss_the_proposal",
+        edit(Quorum, "is_chosen", "members >= needed", "members >= proposal.majority()"),
+    ),
     "R4 acknowledges a full sync before its rewrite": (
         "the_power_fails_after_a_full_sync",
         edit(Log, "durable_position", " or self.persistence.rewrites.state != ON", ""),
@@ -309,10 +335,6 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     "Adds a replacement beside a silent member": (
         "a_replacement_arrives_before_the_member_times_out",
         edit(Quorum, "next_to_join", "not self.may_be_restart(peer)", "True"),
-    ),
-    "Founds a group on old reports": (
-        "the_primary_changes_during_the_founding",
-        edit(Quorum, "find_group", " if each.term == self.vote.term]", "]"),
     ),
     "Removes a member that is needed": (
         "the_operator_removes_a_member_that_is_needed",

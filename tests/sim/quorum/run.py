@@ -98,7 +98,7 @@ class Run:
         world.backlog_entries = rng.choice([1, 1000])
         for node in world.nodes:
             node.clock_rate = rng.choice(CLOCK_RATES)
-        if seed % 12 == 0:  # faults during the founding too
+        if seed % 12 in (0, 4, 5):  # faults during the founding too
             for node in world.nodes:
                 node.follow(world.nodes[0])
                 node.start()

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from gossamer.base.errors import CommandError
+from gossamer.replication.quorum.messages import Vote
 from sim.quorum.history import contains
 from sim.quorum.network import between
 from sim.quorum.run import form_group, member_id, recover
@@ -400,6 +401,62 @@ def the_primary_changes_during_the_founding(s: Scene) -> None:
     s.promote(a, wait_ms=300)
 
 
+def start_founding(s: Scene, size: int, founders: int) -> list[Node]:
+    """The first nodes begin to found a group, and the others are not started."""
+    s.nodes = [Node(s, number) for number in range(size)]
+    for node in s.nodes[:founders]:
+        node.follow(s.nodes[0])
+        node.start()
+    return s.nodes
+
+
+def a_founder_misses_the_first_entry(s: Scene) -> None:
+    """The group serves without it. Then it restarts, and is one of three nodes without a log."""
+    a, b, c, d, e = start_founding(s, 5, 3)
+    s.when("elected", a, lambda: s.separate(a, b))
+    s.wait(ELECTION_MS)
+    s.write(a)
+    restart(c)
+    c.follow(None)
+    s.promote(c, d, e)
+    s.write(c)
+
+
+def a_founder_misses_the_proposal(s: Scene) -> None:
+    a, b, c, d, e = start_founding(s, 5, 3)
+    s.when("proposed", a, lambda: s.separate(a, b))
+    s.wait(ELECTION_MS)
+    s.promote(c, d, e)
+    s.write(c)
+
+
+def a_founder_has_left_an_old_report(s: Scene) -> None:
+    """The second primary has a report of c from before c accepted the first one's proposal."""
+    s.nodes = a, b, c, d, e = [Node(s, number) for number in range(5)]
+    b.primary, c.primary, e.primary = a, d, d
+    e.stored_vote = Vote(b"e", 5, b"", 0).encode()
+    d.start()
+    c.start()
+    s.wait(300)
+    process(c).channel = None  # the other end does not learn that it is closed
+    s.when("elected", a, lambda: s.separate(a, b))
+    a.start()
+    s.promote(a, b, c, wait_ms=500)
+    s.write(a)
+    e.start()
+    s.wait(500)
+    s.promote(d, c)
+    s.write(d)
+
+
+def three_of_seven_founders_miss_the_proposal(s: Scene) -> None:
+    a, *_, e, f, g = start_founding(s, 7, 7)
+    s.when("proposed", a, lambda: s.separate(e, f, g))
+    s.wait(ELECTION_MS)
+    s.promote(e, f, g)
+    s.write(e)
+
+
 def a_primary_comes_back_empty(s: Scene) -> None:
     a, _, _ = s.group()
     s.write(a)
@@ -466,6 +523,10 @@ SCENES: Final = {
         a_replacement_arrives_before_the_member_times_out,
         the_operator_removes_a_member_that_is_needed,
         the_primary_changes_during_the_founding,
+        a_founder_misses_the_first_entry,
+        a_founder_misses_the_proposal,
+        a_founder_has_left_an_old_report,
+        three_of_seven_founders_miss_the_proposal,
         a_primary_comes_back_empty,
         a_member_is_pointed_at_another_group,
         a_survivor_that_is_behind_is_forced,

@@ -317,7 +317,8 @@ class Process(QuorumBackend):
         if is_saved or rng.random() > node.save_failures:  # the rename may have happened all the same
             node.stored_vote = vote.encode()
         if is_saved and vote.voted_for:
-            self.world.on_event("voted", node)
+            is_proposal = vote.proposal is not None and vote.proposal.term == vote.term
+            self.world.on_event("proposed" if is_proposal else "voted", node)
         return is_saved
 
     def add(self, membership: Membership | None, state: State) -> None:

@@ -17,7 +17,7 @@ from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.resp.requests import request_bytes
 
 STATUS_PREFIX: Final = b"+STATUS "
-STATUS_LINE_MAX_BYTES: Final = 4096
+STATUS_LINE_MAX_BYTES: Final = 8192
 
 
 @final

@@ -39,7 +39,7 @@ def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> N
     membership = machine.membership
     members = [] if membership is None else membership.members
     info_fields[b"quorum_state"] = state_name(machine)
-    problem = service.channel_error.encode("ascii", "replace") if machine.state == FOLLOWER else b""
+    problem = service.control.error.encode("ascii", "replace") if machine.state == FOLLOWER else b""
     if machine.state != FOLLOWER and not machine.is_serving:
         problem = service.problem()
     if problem:

@@ -1,6 +1,6 @@
 """The quorum protocol of one node: elections, commits, the read lease and membership changes.
 
-docs/design/quorum.md has the safety argument, whose rules R1 to R11 are marked here. Sentinel, Cluster or an operator
+docs/design/quorum.md has the safety argument, whose rules are marked here. Sentinel, Cluster or an operator
 chooses the primary by pointing replicas at it. This machine decides whether that primary may serve.
 
     FOLLOWER --become_primary()--> CANDIDATE --votes of a majority--> LEADER --a higher term--> CANDIDATE
@@ -178,10 +178,23 @@ class Quorum:
     def store(self, term: i64, voted_for: bytes, log_term: i64) -> bool:
         """Save the vote. R1: it is on the disk before it is used, or a restart would allow a second vote."""
         vote = Vote(self.vote.member_id, term, voted_for, log_term)
+        vote.proposal = self.vote.proposal if log_term == 0 else None
         if not self.backend.save(vote):
             return False
         self.vote = vote
         return True
+
+    def accept(self, proposal: Membership) -> None:
+        """Save a proposal for a new group. R13: it is on the disk before it is reported."""
+        vote = Vote(self.vote.member_id, self.vote.term, self.vote.voted_for, self.vote.log_term)
+        vote.proposal = proposal
+        if self.backend.save(vote):
+            self.vote = vote
+
+    def current_proposal(self) -> Membership | None:
+        """The proposal that this node has accepted in its current term, if any."""
+        proposal = self.vote.proposal
+        return proposal if proposal is not None and proposal.term == self.vote.term else None
 
     def renew_identity(self) -> None:
         """R2: a node without its log is a new node. Under its old ID it would vote as if it had acknowledged nothing.
@@ -262,7 +275,7 @@ class Quorum:
         self.was_promoted = False
 
     def forget_group(self) -> None:
-        if self.membership is not None:
+        if self.membership is not None or self.vote.proposal is not None:
             self.renew_identity()
         self.membership = None
         self.durable = no_position()
@@ -338,6 +351,11 @@ class Quorum:
                 self.lease_holder = status.sender
                 self.promised_until_us = self.backend.now_us() + PROMISE_US
                 self.stamp_us = status.stamp_us
+        proposal = status.proposal
+        if proposal is not None and not position.group and self.current_proposal() is None:
+            # R13: a later founder relies on the proposal that this node reported with its vote.
+            if proposal.term == self.vote.term and self.vote.voted_for == status.sender:
+                self.accept(proposal)
         if position.group == status.position.group and position.term == status.position.term:
             self.committed = max(self.committed, status.committed)
         self.backend.send_report(self.report())
@@ -359,6 +377,7 @@ class Quorum:
         report.is_linked = self.backend.is_linked()
         upstream = self.upstream
         report.names_primary = upstream is not None and self.is_member(upstream.sender)
+        report.proposal = self.vote.proposal
         return report
 
     # -- as the source of a log ---------------------------------------------------------------------------
@@ -384,6 +403,8 @@ class Quorum:
         status.committed = self.committed
         status.stamp_us = self.backend.now_us()
         status.origin = self.origin()
+        if self.is_asking and self.membership is None:
+            status.proposal = self.current_proposal()
         return status
 
     def broadcast(self) -> None:
@@ -456,12 +477,47 @@ class Quorum:
         if not self.is_asking or any([self.is_promised_elsewhere(each) for each in founders]):
             self.ask_for_votes(reports)
             return
-        voters = [each.sender for each in founders if each.term == self.vote.term]
+        proposal = self.current_proposal()
+        if proposal is not None:
+            if self.is_chosen(proposal, [self.report(), *reports]):
+                self.lead(Membership(proposal.group, proposal.term, proposal.members, proposal.origin))
+            return
+        voters = [each for each in founders if each.term == self.vote.term]
         if len(voters) == len(founders) or (
             len(voters) >= MEMBERS_MIN - 1 and self.grace_ticks >= GRACE_TICKS
         ):
-            members = [self.myself(), *voters]
-            self.lead(Membership(self.backend.new_id(), self.vote.term, members, no_position()))
+            self.propose([self.report(), *voters])
+
+    def propose(self, voters: list[Report]) -> None:
+        """Propose a group of these voters.
+
+        R13: if one of them has accepted a proposal, that group may exist already, so it is proposed again.
+        """
+        latest: Membership | None = None
+        for voter in voters:
+            accepted = voter.proposal
+            if accepted is not None and (latest is None or accepted.term > latest.term):
+                latest = accepted
+        group = self.backend.new_id() if latest is None else latest.group
+        members = [each.sender for each in voters] if latest is None else latest.members
+        self.accept(Membership(group, self.vote.term, members, no_position()))
+        if self.current_proposal() is not None:
+            self.broadcast()
+
+    def is_chosen(self, proposal: Membership, reports: list[Report]) -> bool:
+        """R13: whether three nodes have accepted this node's proposal, and at most two of its members have not.
+
+        The former include a majority of the members, who thereby elect this node.
+        """
+        acceptors: list[bytes] = []
+        for report in reports:
+            accepted = report.proposal
+            if accepted is not None and accepted.term == proposal.term and accepted.group == proposal.group:
+                if report.term == proposal.term and report.voted_for == self.vote.member_id:
+                    acceptors.append(report.sender.member_id)
+        members: i64 = len([each for each in proposal.members if each.member_id in acceptors])
+        needed: i64 = max(proposal.majority(), i64(len(proposal.members)) - (MEMBERS_MIN - 1))
+        return len(acceptors) >= MEMBERS_MIN and members >= needed
 
     def may_adopt(self, grouped: list[Report]) -> bool:
         """Whether the group's log may replace this data set, which must not be the only copy of other data.

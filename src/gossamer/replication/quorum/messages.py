@@ -25,6 +25,7 @@ CANDIDATE: Final = 3  # a primary that has not been elected
 LEADER: Final = 4
 
 UNKNOWN_NODE: Final = b"?"
+PROPOSAL: Final = b"proposal"
 
 
 class MalformedMessage(GossamerError):
@@ -39,8 +40,11 @@ class Words:
         self.words: list[bytes] = text.split()
         self.index: i64 = 0
 
+    def has_more(self) -> bool:
+        return self.index < len(self.words)
+
     def text(self) -> bytes:
-        if self.index >= len(self.words):
+        if not self.has_more():
             raise MalformedMessage("too few words")
         word = self.words[self.index]
         self.index += 1
@@ -134,18 +138,31 @@ class Membership:
         return b" ".join([*words, self.slots] if self.slots else words)
 
 
-def decode_membership(text: bytes) -> Membership:
-    words = Words(text)
+def read_membership(words: Words) -> Membership:
     group = words.text()
     term: i64 = words.number()
     origin = read_position(words)
     members = [read_member(words) for _ in range(words.number())]
     if not group.isalnum() or not members:
         raise MalformedMessage("a group without an ID or without members")
-    membership = Membership(group, term, members, origin)
-    if words.index < len(words.words):
+    return Membership(group, term, members, origin)
+
+
+def decode_membership(text: bytes) -> Membership:
+    words = Words(text)
+    membership = read_membership(words)
+    if words.has_more():
         membership.slots = words.text()
     return membership
+
+
+def with_proposal(text: bytes, proposal: Membership | None) -> bytes:
+    return text if proposal is None else b"%b %b %b" % (text, PROPOSAL, proposal.encode())
+
+
+def read_proposal(words: Words) -> Membership | None:
+    """The proposal for a new group with which a message may end."""
+    return read_membership(words) if words.has_more() and words.text() == PROPOSAL else None
 
 
 @final
@@ -157,9 +174,11 @@ class Vote:
         self.term: i64 = term  # the node acknowledges nothing of an older one
         self.voted_for: bytes = voted_for
         self.log_term: i64 = log_term  # a log that ends before this term is not the one that was acknowledged
+        self.proposal: Membership | None = None  # the last one that it accepted, until it has a log
 
     def encode(self) -> bytes:
-        return b"%b %d %b %d" % (self.member_id, self.term, self.voted_for or b"-", self.log_term)
+        text = b"%b %d %b %d" % (self.member_id, self.term, self.voted_for or b"-", self.log_term)
+        return with_proposal(text, self.proposal)
 
 
 def decode_vote(text: bytes) -> Vote:
@@ -169,7 +188,9 @@ def decode_vote(text: bytes) -> Vote:
         raise MalformedMessage("a member ID was expected")
     term: i64 = words.number()
     voted_for = words.text()
-    return Vote(member_id, term, voted_for, words.number())
+    vote = Vote(member_id, term, voted_for, words.number())
+    vote.proposal = read_proposal(words)
+    return vote
 
 
 @final
@@ -187,9 +208,10 @@ class Report:
         self.is_intact: bool = False  # its data set is exactly its log, so others can copy it
         self.is_linked: bool = False  # it receives the replication stream
         self.names_primary: bool = False  # the primary is a member, as far as this node knows
+        self.proposal: Membership | None = None  # as in its Vote
 
     def encode(self) -> bytes:
-        return b"%b %b %d %b %d %d %b %d" % (
+        text = b"%b %b %d %b %d %d %b %d" % (
             self.sender.encode(),
             self.position.encode(),
             self.term,
@@ -199,6 +221,7 @@ class Report:
             self.lease_holder or b"-",
             int(self.is_intact) | int(self.is_linked) << 1 | int(self.names_primary) << 2,
         )
+        return with_proposal(text, self.proposal)
 
 
 def decode_report(text: bytes) -> Report:
@@ -214,6 +237,7 @@ def decode_report(text: bytes) -> Report:
     report.is_intact = flags & 1 != 0
     report.is_linked = flags & 2 != 0
     report.names_primary = flags & 4 != 0
+    report.proposal = read_proposal(words)
     return report
 
 
@@ -230,9 +254,10 @@ class Status:
         self.stamp_us: i64 = 0  # the sender's clock; receivers only echo it
         self.origin: LogPosition = no_position()
         self.primary: bytes = b""  # host:port that the receiver should follow instead
+        self.proposal: Membership | None = None  # the group that it wants to found in `term`
 
     def encode(self) -> bytes:
-        return b"%b %d %b %d %d %d %b %b" % (
+        text = b"%b %d %b %d %d %d %b %b" % (
             self.sender or b"-",
             self.state,
             self.position.encode(),
@@ -242,6 +267,7 @@ class Status:
             self.origin.encode(),
             self.primary or b"-",
         )
+        return with_proposal(text, self.proposal)
 
 
 def decode_status(text: bytes) -> Status:
@@ -254,4 +280,5 @@ def decode_status(text: bytes) -> Status:
     status.stamp_us = words.number()
     status.origin = read_position(words)
     status.primary = words.text()
+    status.proposal = read_proposal(words)
     return status

@@ -20,10 +20,11 @@ from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import ReplicationEnvironment
-from gossamer.replication.position import NO_OFFSET, offset_of, position_of
-from gossamer.replication.primary_link import CONNECT, CONNECTED, CONNECTING, HANDSHAKE, PrimaryLink
+from gossamer.replication.position import offset_of, position_of
+from gossamer.replication.primary_link import CONNECTED, HANDSHAKE, PrimaryLink
 from gossamer.replication.quorum import state_file
-from gossamer.replication.quorum.channel import STATUS_PREFIX, Channel
+from gossamer.replication.quorum.channel import STATUS_PREFIX
+from gossamer.replication.quorum.control_link import ControlLink, own_address
 from gossamer.replication.quorum.hooks import EVERYTHING, QuorumHooks
 from gossamer.replication.quorum.log import ENTRY_PREFIX, Log
 from gossamer.replication.quorum.machine import (
@@ -49,7 +50,6 @@ from gossamer.replication.quorum.messages import (
     Words,
     as_word,
     decode_membership,
-    decode_status,
     no_position,
     read_position,
 )
@@ -59,8 +59,6 @@ from gossamer.replication.role import Role
 
 NEEDS_AOF: Final = "durability quorum requires appendonly yes"
 UNCOMMITTED_MAX_BYTES: Final = 32 << 20  # commands wait while more of the stream is uncommitted
-UNSUPPORTED_RETRY_TICKS: Final = 10
-RECENT_TICKS: Final = 20
 
 
 def never_left(member: Member) -> bool:
@@ -97,6 +95,7 @@ class QuorumService(QuorumHooks):
         self.events: EventLog = engine.backends.log
         self.log: Log = Log(engine, persistence, role.link)
         self.machine: Quorum = Quorum(ServerQuorumBackend(self))
+        self.control: ControlLink = ControlLink(self.machine, role, environment)
         self.is_started: bool = False  # the data set was loaded
         self.has_timer: bool = False
         self.waiting_ticks: i64 = 0  # since data commands began to wait for an election
@@ -109,13 +108,6 @@ class QuorumService(QuorumHooks):
         self.local_host: bytes = b""  # the local address to which the last replica connected
         self.controls: dict[bytes, Client] = {}  # the control connections, by member ID
         self.inbox: list[tuple[Client, Report | None, i64, i64]] = []  # a report, or a term and an offset
-        # As a replica
-        self.channel: Channel | None = None
-        self.retry_at_tick: i64 = 0
-        self.groupless_at_tick: i64 = -RECENT_TICKS  # when the primary was last seen serving without a group
-        self.channel_error: str = ""
-        self.link_offset: i64 = 0
-        self.link_stuck_ticks: i64 = 0
         role.replicas.quorum = self
         engine.config.on_change("durability", self.apply_directive)
         engine.config.listeners.setdefault("appendonly", []).insert(
@@ -220,10 +212,10 @@ class QuorumService(QuorumHooks):
         aof.batch_header = self.batch_header
         aof.follow()
         self.link.set_server_flags()
-        self.machine.address = self.own_address(b"")
+        self.machine.address = own_address(self.link, b"")
         self.machine.enable(vote, membership, state)
         self.start_timer()
-        self.connect()
+        self.control.connect()
 
     def switch_off(self) -> None:
         hold = self.engine.reply_hold
@@ -234,8 +226,22 @@ class QuorumService(QuorumHooks):
         aof.batch_header = None
         aof.follow()
         hold.is_on = False
-        self.close_channel()
+        self.control.close()
         self.link.set_server_flags()
+
+    def leave(self) -> None:
+        """The cluster resets this node, or moves it to another shard. A leader ends the group for its replicas too."""
+        if self.has_group():
+            self.events.notice("Leaving the quorum group")
+            if self.machine.state == LEADER:
+                self.log.append(None)
+            self.machine.leave()
+        else:
+            self.machine.forget_group()  # a proposal that it has accepted
+
+    def close(self) -> None:
+        """The server ends."""
+        self.control.close()
 
     def batch_header(self, size: i64, is_new_file: bool) -> bytes:
         return self.log.header(self.machine.membership, size, is_new_file)
@@ -248,16 +254,15 @@ class QuorumService(QuorumHooks):
     def before_follow(self) -> None:
         self.close_waiting_clients()
         self.machine.become_follower()
-        self.close_channel()
-        self.groupless_at_tick = -RECENT_TICKS
+        self.control.reset()
 
     def after_follow(self) -> None:
-        self.connect()
+        self.control.connect()
 
     def on_promoted(self) -> None:
-        self.close_channel()
-        self.machine.address = self.own_address(self.local_host)  # replicas may be attached already
-        self.machine.become_primary(self.machine.ticks - self.groupless_at_tick < RECENT_TICKS)
+        self.control.close()
+        self.machine.address = own_address(self.link, self.local_host)  # replicas may be attached already
+        self.machine.become_primary(self.control.primary_had_no_group())
 
     def introduction(self) -> list[bytes]:
         text = b"%b %d" % (self.machine.position().encode(), int(self.engine.keyspace.size() > 0))
@@ -324,13 +329,7 @@ class QuorumService(QuorumHooks):
                 elif self.has_group() or not report.position.group or self.may_adopt_from(report):
                     self.controls[report.sender.member_id] = client
                     machine.on_report(report)
-        channel = self.channel
-        if channel is not None and channel.lines:
-            lines = channel.lines
-            channel.lines = []
-            for line in lines:
-                if channel is self.channel:
-                    self.read_line(line)
+        self.control.receive()
 
     def after_sync(self) -> None:
         """The AOF was written: acknowledge it, and send the replies that are committed."""
@@ -370,8 +369,7 @@ class QuorumService(QuorumHooks):
             return -1
         machine.tick()
         self.waiting_ticks += 1
-        self.watch_channel()
-        self.watch_link()
+        self.control.tick()
         self.update_admission()
         return TICK_MS
 
@@ -446,8 +444,12 @@ class QuorumService(QuorumHooks):
             return b"this primary is fetching writes from " + machine.source.address
         if machine.has_conflict():
             return b"the replicas belong to a quorum group, and this primary has other data"
+        linked = [peer for peer in machine.peers.values() if peer.report.is_linked]
+        proposal = machine.current_proposal()
+        if membership is None and proposal is not None and len(linked) >= MEMBERS_MIN - 1:
+            addresses = b" ".join([member.address for member in proposal.members])
+            return b"a group is being founded and needs more of its members: " + addresses
         if membership is None or len(membership.members) < MEMBERS_MIN:
-            linked = [peer for peer in machine.peers.values() if peer.report.is_linked]
             return b"two replicas with durability quorum must synchronize first (%d so far)" % len(linked)
         attached: i64 = len(machine.attached_members()) + int(machine.is_member(machine.vote.member_id))
         if attached < membership.majority():
@@ -469,15 +471,10 @@ class QuorumService(QuorumHooks):
         if not client.quorum_member:
             client.no_evict = True
             self.local_host = client.local_address.rpartition(b":")[0]
-            self.machine.address = self.own_address(self.local_host)
+            self.machine.address = own_address(self.link, self.local_host)
             self.start_timer()
         client.quorum_member = sender.member_id
         self.inbox.append((client, report, 0, 0))
-
-    def own_address(self, local_host: bytes) -> bytes:
-        """This server's host:port. If the host is empty, the primary fills in the one that it sees."""
-        host = self.engine.config.settings.replica_announce_ip or local_host
-        return as_word(host) + b":%d" % self.link.announced_port()
 
     def send_status(self, member_id: bytes, status: Status) -> None:
         client = self.controls.get(member_id)
@@ -489,129 +486,6 @@ class QuorumService(QuorumHooks):
             status.primary = as_word(self.link.host) + b":%d" % self.link.port
         client.reply.raw(STATUS_PREFIX + status.encode() + b"\r\n")
         client.mark_pending()
-
-    # -- the control connection to the primary ------------------------------------------------------------
-
-    def connect(self) -> None:
-        if self.machine.state == FOLLOWER and self.channel is None and not self.environment.is_ending():
-            self.machine.address = self.own_address(b"")
-            channel = Channel(self.greeting)
-            self.channel = channel
-            channel.open(self.environment, self.link.host, self.link.port)
-
-    def greeting(self) -> list[list[bytes]]:
-        login = self.link.login_request()
-        report = [b"REPLCONF", b"QUORUM", b"REPORT", self.machine.report().encode()]
-        return [login, report] if login else [report]
-
-    def close_channel(self) -> None:
-        channel = self.channel
-        self.channel = None
-        if channel is not None:
-            channel.close()
-        self.machine.on_upstream_lost()
-
-    def send(self, kind: bytes, text: bytes) -> None:
-        channel = self.channel
-        if channel is not None:
-            channel.send([b"REPLCONF", b"QUORUM", kind, text])
-
-    def watch_channel(self) -> None:
-        channel = self.channel
-        if channel is not None:
-            channel.silent_ticks += 1
-            if channel.is_closed or channel.silent_ticks > TIMEOUT_TICKS:
-                self.close_channel()
-        if self.machine.ticks >= self.retry_at_tick:
-            self.connect()
-
-    def read_line(self, line: bytes) -> None:
-        if line == b"+OK":
-            return
-        try:
-            if line.startswith(STATUS_PREFIX):
-                self.read_status(decode_status(line[len(STATUS_PREFIX) :]))
-                return
-        except MalformedMessage:
-            pass  # reported below, like any other line that is no status
-        self.close_channel()
-        if line.startswith(b"-LOADING"):
-            return
-        self.retry_at_tick = self.machine.ticks + UNSUPPORTED_RETRY_TICKS
-        if line.startswith(b"-ERR syntax error"):
-            self.on_groupless_primary()
-            self.record_channel_error("it is a server without durability quorum")
-        else:
-            self.record_channel_error(line[:200].decode("ascii", "replace"))
-
-    def record_channel_error(self, text: str) -> None:
-        if text and text != self.channel_error:
-            self.events.warning(f"This replica cannot take part in a quorum with its primary: {text}")
-        self.channel_error = text
-
-    def on_groupless_primary(self) -> None:
-        self.groupless_at_tick = self.machine.ticks
-
-    def leave(self) -> None:
-        """The cluster resets this node, or moves it to another shard. A leader ends the group for its replicas too."""
-        if self.has_group():
-            self.events.notice("Leaving the quorum group")
-            if self.machine.state == LEADER:
-                self.log.append(None)
-            self.machine.leave()
-
-    def read_status(self, status: Status) -> None:
-        machine = self.machine
-        mine = machine.position()
-        if status.state == OFF or status.state == PENDING:
-            self.on_groupless_primary()
-        else:
-            self.groupless_at_tick = -RECENT_TICKS
-        refusal = refusal_to_replace(mine, status.position, status.origin)
-        is_foreign: bool = refusal != "" and mine.group != status.position.group
-        # A candidate that is behind fetches from this node: that is no error.
-        self.record_channel_error(refusal if is_foreign and status.state != CANDIDATE else "")
-        machine.on_status(status)
-        host, _, port = status.primary.rpartition(b":")
-        if (
-            host
-            and mine.group
-            and mine.group == status.position.group
-            and self.engine.backends.cluster is None
-        ):
-            if offset_of(port) != NO_OFFSET and not self.engine.server_flags.bits & SERVER_LOADING:
-                self.events.notice(
-                    "The primary has become a replica: following its primary, where votes count"
-                )
-                self.role.follow(host, offset_of(port))
-                return
-        link = self.link
-        if link.state == CONNECT and not refusal and self.engine.loop_state.now_us >= link.health.retry_at_us:
-            if status.position.group or status.state == CANDIDATE:
-                link.connect()  # commits may be waiting for this replica
-
-    def watch_link(self) -> None:
-        """Reconnect a stuck link: after a partition TCP can take minutes to resume, while a new connection works at
-        once.
-        """
-        link = self.link
-        upstream = self.machine.upstream
-        offset: i64 = link.incoming.read_offset()
-        is_behind: bool = upstream is not None and upstream.position.exceeds(self.machine.position())
-        is_waiting: bool = link.state in (CONNECTING, HANDSHAKE, CONNECTED)
-        is_silent: bool = self.engine.loop_state.now_us - link.last_received_us > TICK_MS * 1000
-        if is_behind and is_waiting and is_silent and offset == self.link_offset:
-            self.link_stuck_ticks += 1
-        else:
-            self.link_stuck_ticks = 0
-        self.link_offset = offset
-        if self.link_stuck_ticks >= TIMEOUT_TICKS:
-            self.link_stuck_ticks = 0
-            link.abort_link("the primary has newer writes, and none arrive")
-
-    def close(self) -> None:
-        """The server ends."""
-        self.close_channel()
 
 
 @final
@@ -677,10 +551,10 @@ class ServerQuorumBackend(QuorumBackend):
         self.service.send_status(member_id, status)
 
     def send_report(self, report: Report) -> None:
-        self.service.send(b"REPORT", report.encode())
+        self.service.control.send(b"REPORT", report.encode())
 
     def send_acknowledgement(self, term: i64, offset: i64) -> None:
-        self.service.send(b"ACK", b"%d %d" % (term, offset))
+        self.service.control.send(b"ACK", b"%d %d" % (term, offset))
 
     def service_changed(self) -> None:
         self.service.service_changed()

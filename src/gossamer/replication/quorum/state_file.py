@@ -9,7 +9,7 @@ from gossamer.persistence.manifest import decode_name
 from gossamer.rdb.crc64 import crc64
 from gossamer.replication.quorum.messages import MalformedMessage, Vote, decode_vote
 
-FILE_MAX_BYTES: Final = 4096
+FILE_MAX_BYTES: Final = 8192
 
 
 def file_name(config: Config) -> str:
