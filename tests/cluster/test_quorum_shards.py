@@ -214,3 +214,38 @@ def test_migrate_reaches_a_redis_that_closes_the_connection_after_the_fence():
         migrate(source[0], redis, "{b}1")
         migrate(source[0], redis, "{b}2")
         assert redis.value("MGET", "{b}1", "{b}2") == [b"one", b"two"]
+
+
+def set_stable(server):
+    return first_answer(server, "CLUSTER", "SETSLOT", SLOT, "STABLE")
+
+
+@pytest.mark.parametrize(("compat", "first"), [("redis:7.0", "target"), ("valkey:9.1", "source")])
+def test_a_cancelled_move_leaves_no_copy_for_a_later_move_to_revive(compat, first):
+    with two_shards(compat) as (source, target):
+        open_slot(source[0], target[0])
+        migrate(source[0], target[0], "{b}1", "COPY")  # as if the source had failed before its DEL
+        assert set_stable(target[0] if first == "target" else source[0]) == b"OK"
+        assert set_stable(source[0]) == b"OK"
+        assert source[0].value("DEL", "{b}1") == 1
+        for server in (*source, *target):
+            wait_until(lambda: b"[" not in server.value("CLUSTER", "NODES"), 30, "a closed slot")  # noqa: B023
+        open_slot(source[0], target[0])
+        assert asking(target[0], "GET", "{b}1") is None
+        assert first_answer(source[0], "GET", "{b}2") == b"two"
+
+
+def test_a_move_is_not_cancelled_while_its_target_may_have_the_only_copy_of_a_key():
+    with two_shards() as (source, target):
+        open_slot(source[0], target[0])
+        migrate(source[0], target[0], "{b}1")
+        migrate(source[0], target[0], "{b}2")
+        for action in (["STABLE"], ["NODE", node_id(source[0])]):
+            assert b"Finish the move" in first_answer(source[0], "CLUSTER", "SETSLOT", SLOT, *action)
+        assert source[0].value("GET", "{b}1").startswith(b"-ASK ")
+        assert asking(target[0], "MGET", "{b}1", "{b}2") == [b"one", b"two"]
+        target_id = node_id(target[0])
+        target[0].crash()
+        assert b"CLUSTER FORGET" in set_stable(source[0])
+        assert source[0].value("CLUSTER", "FORGET", target_id) == b"OK"
+        assert set_stable(source[0]) == b"OK"

@@ -21,6 +21,7 @@ from gossamer.cluster.wire import (
     HANDSHAKE,
     HAS_EXTENSIONS,
     HAS_HANDOVERS,
+    HAS_LOST_LEADER,
     IN_QUORUM_GROUP,
     MEET,
     MEETING,
@@ -81,6 +82,9 @@ class Core:
         self.event_log: EventLog = event_log
         self.group: ShardGroup = ShardGroup()
         self.is_restoring: bool = False  # a new quorum leader does not yet know all nodes named in its log
+        self.has_lost_leader: bool = False  # as of the last tick (lost_leader.py)
+        self.shard_peers: set[bytes] = set()  # while this node has no log (former_shard.py)
+        self.new_owners: set[bytes] = set()  # the nodes that have taken slots of its shard meanwhile
         self.unanswered: dict[bytes, tuple[Link, Message]] = {}  # handover requests that wait for a commit
         self.now_ms: i64 = 0
         self.started_ms: i64 = 0
@@ -136,6 +140,12 @@ class Core:
                 node.ping_sent_ms = now_ms  # restart its timeout
             self.close_links_of(node)
         return False
+
+    def forget_shard(self) -> None:
+        """This node has another primary or none, so what it knew about the former one's shard is void."""
+        self.has_lost_leader = False
+        self.shard_peers = set()
+        self.new_owners = set()
 
     def holds_any(self, slots: list[int]) -> bool:
         return any(self.backend.holds_keys(slot) for slot in slots)
@@ -243,6 +253,8 @@ class Core:
         message.features = SUPPORTS_HANDOVER
         if self.group.exists():
             message.features |= IN_QUORUM_GROUP
+            if self.has_lost_leader:
+                message.features |= HAS_LOST_LEADER
         message.term = primary.term
         if state.handovers:
             message.features |= HAS_HANDOVERS

@@ -15,7 +15,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import failure, gossip, left_keys, quorum, roles, succession
+from gossamer.cluster import failure, gossip, left_keys, lost_leader, quorum, roles, succession
 from gossamer.cluster.core import Core, Election
 from gossamer.cluster.migration.record import ABORTED, CLAIMED
 from gossamer.cluster.nodes import Node, ranges_in, without
@@ -56,7 +56,11 @@ def may_request_votes(core: Core) -> bool:
         return False
     if is_outside_group(core):
         return False
-    return core.manual.can_start or (primary.is_failed() and not core.state.settings.replica_no_failover)
+    if core.manual.can_start:
+        return True
+    return (
+        primary.is_failed() or lost_leader.is_confirmed(core)
+    ) and not core.state.settings.replica_no_failover
 
 
 def is_outside_group(core: Core) -> bool:
@@ -231,7 +235,7 @@ def ask_for_votes(core: Core) -> None:
         return  # after a crash the epoch could be reused; the next attempt uses a new one
     core.log(LOG_WARNING, b"Starting a failover election for epoch %d." % state.current_epoch)
     request = core.new_message(AUTH_REQUEST)
-    if core.manual.end_ms:
+    if core.manual.end_ms or lost_leader.is_confirmed(core):
         request.message_flags |= FORCE_ACK
     core.broadcast(request)
 

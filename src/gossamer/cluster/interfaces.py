@@ -28,6 +28,10 @@ class ShardGroup:
         """Whether this node has the log of a group."""
         return False
 
+    def lacks_log(self) -> bool:
+        """Whether this node has the directive, and waits for a group to give it a log."""
+        return False
+
     def group_id(self) -> bytes:
         return b""
 
@@ -45,6 +49,17 @@ class ShardGroup:
 
     def has_lease(self) -> bool:
         return False
+
+    def has_lost_leader(self) -> bool:
+        """Whether this replica has not reached its primary for longer than an ordinary failover takes to begin."""
+        return False
+
+    def is_majority(self, nodes: list[Node]) -> bool:
+        """Whether these nodes include a majority of the members."""
+        return False
+
+    def cancel_move(self, slot: i64, target: Node) -> None:
+        """Check that a migrating slot can be closed without leaving keys on its target. Raises CommandError."""
 
     def may_assign_slots(self) -> bool:
         """Whether this node may change its slots now: False while the group's log would override the change."""

@@ -19,6 +19,7 @@ from gossamer.cluster import (
     failure,
     gossip,
     left_keys,
+    lost_leader,
     manual_failover,
     membership,
     ownership,
@@ -101,6 +102,7 @@ class Cluster:
             if not core.backend.has_primary():
                 core.backend.follow(primary.ip, primary.port)
         roles.leave_replica(core)
+        lost_leader.notify_members(core)
         manual_failover.advance(core)
         if myself.is_replica():
             election.advance(core)

@@ -22,6 +22,7 @@ from gossamer.cluster.wire import (
     FAILED,
     HANDSHAKE,
     HAS_EXTENSIONS,
+    HAS_LOST_LEADER,
     ID_BYTES,
     IN_QUORUM_GROUP,
     MEETING,
@@ -258,6 +259,7 @@ def record_sender(message: Message, sender: Node) -> None:
     """Record the sender's capabilities, which every packet carries."""
     sender.supports_handover = message.features & SUPPORTS_HANDOVER != 0
     sender.is_in_group = message.features & IN_QUORUM_GROUP != 0
+    sender.has_lost_leader = message.features & HAS_LOST_LEADER != 0
     if message.message_flags & HAS_EXTENSIONS:
         sender.supports_extensions = True
 

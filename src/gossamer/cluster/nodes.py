@@ -135,6 +135,7 @@ class Node:
         self.supports_extensions: bool = False
         self.supports_handover: bool = False
         self.is_in_group: bool = False  # whether it is in a quorum group, as of its last packet
+        self.has_lost_leader: bool = False  # as of its last packet (lost_leader.py)
         self.groups: list[bytes] = []  # the group IDs in its last EXT_QUORUM_GROUP
         self.term: i64 = 0  # see succession.py; NO_TERM for Redis and Valkey nodes
         self.replaced_epoch: i64 = 0  # epoch of the failover that replaced it, until it has noticed

@@ -20,7 +20,7 @@ from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
-from gossamer.cluster import epochs, gossip, imported, left_keys, roles, succession
+from gossamer.cluster import epochs, former_shard, gossip, imported, left_keys, roles, succession
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, State, bitmap_of, common, without
 from gossamer.cluster.wire import NO_ID, NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
@@ -208,8 +208,15 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
     if core.group.exists():
         if from_us and core.group.contains(node) and (node.is_in_group or my_primary.slot_count == 0):
             roles.follow_in_shard(core, node)
-    elif (
+        return
+    knows_shard: bool = from_us > 0 and len(former_shard.known_peers(core)) > 0
+    if knows_shard:
+        core.new_owners.add(node.node_id)
+        if former_shard.follow_successor(core):
+            return
+    if (
         from_us
+        and not knows_shard
         and is_replaced(state, my_primary, node)
         and (state.settings.allow_replica_migration or node.slot_count == from_us)
     ):

@@ -21,7 +21,7 @@ ORPHAN_MS: Final = 5000
 
 def look(core: Core) -> None:
     """Move this replica to an orphaned primary if needed; called once a second."""
-    if core.group.exists():
+    if core.group.exists() or core.group.lacks_log():
         return  # its shard needs it for a majority
     state = core.state
     myself = state.myself

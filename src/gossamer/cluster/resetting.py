@@ -20,6 +20,7 @@ def drop_role(core: Core) -> None:
     """Forget everything that belongs to this node's shard. A replica also drops its data."""
     state = core.state
     core.group.leave()
+    core.forget_shard()
     if state.myself.is_replica():
         roles.promote(core)
         core.backend.empty_data()

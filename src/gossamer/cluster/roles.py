@@ -79,6 +79,7 @@ def follow(core: Core, primary: Node) -> None:
         myself.shard_id = primary.shard_id
     core.backend.follow(primary.ip, primary.port)
     core.left_slots.clear()
+    core.forget_shard()
     if not is_same_shard:
         state.imported.clear()
     core.election = Election()  # votes for replacing another primary do not count for this one
@@ -112,6 +113,7 @@ def leave_replica(core: Core) -> None:
 def promote(core: Core) -> None:
     """Become a primary, with the data that this node has."""
     record_primary(core, core.state.myself)
+    core.forget_shard()
     core.backend.promote()
 
 

@@ -239,6 +239,10 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     elif action != b"stable":
         raise CommandError(BAD_SETSLOT)
     timeout_ms: i64 = timeout_option(client, argv, words)
+    moving_to = state.migrating.get(slot)
+    if moving_to is not None and target is not moving_to and state.myself.owns(slot) and not obeys:
+        if action != b"node" or target is state.myself:
+            core.group.cancel_move(slot, moving_to)
     if client.limits.compat.replicates_setslot and not obeys:
         acknowledgements = client.engine.acknowledgements
         replicas: i64 = client.engine.backends.replication.count_slot_aware_replicas(VERSION_THAT_FOLLOWS)

@@ -105,6 +105,7 @@ HAS_HANDOVERS: Final = 4
 HAS_TERM: Final = 16  # only on the wire: a Message has NO_TERM instead
 REFUSES_CLAIM: Final = 32  # in an UPDATE: the receiver was replaced in a failover
 IN_QUORUM_GROUP: Final = 64
+HAS_LOST_LEADER: Final = 128  # a member of a quorum group cannot reach its primary (lost_leader.py)
 TERM_AT: Final = 2225
 NO_TERM: Final = -1
 

@@ -158,3 +158,18 @@ def test_force_recovers_a_shard_from_one_replica(nodes):
         succeeds("cluster", "add-node", nodes.start(), survivor, "--replica")
     await_group(survivor)
     assert survivor.value("GET", "kept") == b"1"
+
+
+def test_fix_finishes_a_move_that_was_closed_only_on_its_target(nodes):
+    started = nodes.enter_context(Cluster(["gossamer"], 2, 2, [*SETTINGS, *QUORUM])).nodes
+    source, target = started[:2]
+    await_group(source)
+    await_group(target)
+    assert source.value("MSET", "{b}1", "one", "{b}2", "two") == b"OK"
+    assert target.value("CLUSTER", "SETSLOT", 3300, "IMPORTING", node_id(source)) == b"OK"
+    assert source.value("CLUSTER", "SETSLOT", 3300, "MIGRATING", node_id(target)) == b"OK"
+    move = ("MIGRATE", "127.0.0.1", target.port, "{b}1", 0, 10_000)
+    wait_until(lambda: source.value(*move) == b"OK", 30, "a lease")
+    assert target.value("CLUSTER", "SETSLOT", 3300, "STABLE") == b"OK"
+    succeeds("cluster", "fix", source, "--yes")
+    assert target.value("MGET", "{b}1", "{b}2") == [b"one", b"two"]

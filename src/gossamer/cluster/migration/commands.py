@@ -19,10 +19,11 @@ from gossamer.cluster.migration.job import (
     SlotRanges,
 )
 from gossamer.cluster.migration.jobs import SlotJobs
+from gossamer.cluster.migration.key_sources import HAS_KEYS
 from gossamer.cluster.migration.redis_commands import read_task
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.replies import put_fields
-from gossamer.cluster.slot_commands import core_of, router_of, slot_argument
+from gossamer.cluster.slot_commands import check_no_job, core_of, router_of, set_slot, slot_argument
 from gossamer.cluster.wire import ID_BYTES
 from gossamer.commands.arguments import integer_argument
 from gossamer.engine.engine import Caller
@@ -186,6 +187,9 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
     if word == b"discard" and len(argv) > FIRST_WORD + 1 and not client.is_replay_source:
         discard(client, argv)
         return
+    if word == b"close" and len(argv) == FIRST_WORD + 1 and not client.is_replay_source:
+        close_import(client, slot_argument(argv[FIRST_WORD]))
+        return
     client.propagate_nothing()  # replicas are notified separately
     if word == b"capa" and b"handover" in [name.lower() for name in argv[FIRST_WORD:]]:
         word = b"capa handover"
@@ -211,9 +215,8 @@ def discard(client: Caller, argv: list[bytes]) -> None:
     """DISCARD database key [key ...]: see key_sources.py."""
     engine = client.engine
     state = core_of(client).state
-    check_leading(client)
-    if state.myself.is_replica() or engine.pausing.stops_writes():
-        raise CommandError(b"TRYAGAIN This node accepts no writes now")
+    jobs = router_of(client).slot_jobs
+    check_writable(client)
     index: i64 = integer_argument(argv[FIRST_WORD])
     if not 0 <= index < len(engine.keyspace.databases):
         raise CommandError(b"ERR DB index is out of range")
@@ -221,12 +224,35 @@ def discard(client: Caller, argv: list[bytes]) -> None:
     deleted = [b"DEL"]
     for key in argv[FIRST_WORD + 1 :]:
         slot: i64 = key_slot(key)
-        if slot in state.importing and int(slot) not in state.reclaimable and client.db.delete(key):
+        # The slot need not be importing: SETSLOT STABLE may have reached this node first.
+        is_foreign: bool = state.is_stray(slot) and not jobs.is_moving(int(slot), True)
+        if is_foreign and int(slot) not in state.reclaimable and client.db.delete(key):
             client.changed(key, NOTIFY_GENERIC, b"del")
             deleted.append(key)
     if len(deleted) > 1:
         client.propagate(deleted)
     client.reply.ok()
+
+
+def close_import(client: Caller, slot: i64) -> None:
+    """CLOSE slot: see key_sources.py."""
+    core = core_of(client)
+    check_writable(client)
+    check_no_job(client, slot)
+    if core.state.myself.owns(slot) or int(slot) in core.state.reclaimable or core.backend.holds_keys(slot):
+        raise CommandError(HAS_KEYS)
+    client.propagate_nothing()
+    if slot in core.state.importing:
+        set_slot(core, slot, b"stable", None)
+        if client.limits.compat.replicates_setslot:
+            client.engine.effects.add_message(0, [b"CLUSTER", b"SETSLOT", b"%d" % slot, b"STABLE"])
+    client.reply.ok()
+
+
+def check_writable(client: Caller) -> None:
+    check_leading(client)
+    if core_of(client).state.myself.is_replica() or client.engine.pausing.stops_writes():
+        raise CommandError(b"TRYAGAIN This node accepts no writes now")
 
 
 def establish(client: Caller, argv: list[bytes]) -> None:

@@ -1,20 +1,29 @@
 """The target's side of a key-by-key move from a shard with `durability quorum` (server/cluster/stale_copies.py).
 
     CLUSTER SYNCSLOTS KEYS-FROM group        this connection replaces the previous one of that quorum group
-    CLUSTER SYNCSLOTS DISCARD db key ...     delete these keys of importing slots: the source still has them
+    CLUSTER SYNCSLOTS DISCARD db key ...     delete these keys, which the source still has
+    CLUSTER SYNCSLOTS CLOSE slot             stop importing the slot, unless keys of it are here
 
 Invariant: a group has one connection at a time, so a delayed RESTORE of a deposed primary overwrites nothing.
 """
 
 from __future__ import annotations
 
-from typing import final
+from typing import Final, final
+
+from mypy_extensions import i64
 
 from gossamer.engine.client import Client
+
+HAS_KEYS: Final = b"ERR This node has keys of the slot"
 
 
 def fence_request(group: bytes) -> list[bytes]:
     return [b"CLUSTER", b"SYNCSLOTS", b"KEYS-FROM", group]
+
+
+def close_request(slot: i64) -> list[bytes]:
+    return [b"CLUSTER", b"SYNCSLOTS", b"CLOSE", b"%d" % slot]
 
 
 @final

@@ -14,6 +14,7 @@ from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contac
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Move, refusal
+from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.rolling import best_replica
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.session import ClusterSession, Stop
@@ -160,6 +161,15 @@ class Fixer:
                 if self.act(f"Case 1: Moving slot {slot} from {owner} to {target}", reason):
                     Mover(session, self.view, "lines").carry_out([Move(slot, owner.node_id, target.node_id)])
                 return
+        target_id = owner.me.migrating.get(slot)
+        if any(stray.node_id == target_id for stray in strays) and quorum_of(owner).state:
+            reason = "its target has keys of it, so a shard with durability quorum does not cancel the move"
+            if self.act(f"Finishing the move of slot {slot} from {owner}", reason):
+                Mover(session, self.view, "lines").carry_out([Move(slot, owner.node_id, str(target_id))])
+                if len(strays) > 1 or any(member.node_id != target_id for member in importing):
+                    self.view.reread()
+                    self.close_slot(slot)
+            return
         if strays or importing:
             total = sum(keys[member.node_id] for member in strays)
             reason = f"{owner} owns the slot, and no node is set to give it away to one that expects it"

@@ -12,7 +12,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import failure, gossip, logged_slots
+from gossamer.cluster import failure, former_shard, gossip, logged_slots
 from gossamer.cluster.core import Core
 from gossamer.cluster.interfaces import ShardGroup
 from gossamer.cluster.logged_slots import LoggedSlots
@@ -20,8 +20,10 @@ from gossamer.cluster.migration import handover, rounds
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import NO_SLOTS
-from gossamer.replication.quorum.messages import LEADER, Member, Membership, Report
+from gossamer.replication.quorum.machine import TICK_MS, TIMEOUT_TICKS
+from gossamer.replication.quorum.messages import LEADER, PENDING, Member, Membership, Report
 from gossamer.replication.quorum.service import QuorumService
+from gossamer.server.cluster import move_cancellation
 from gossamer.server.cluster.stale_copies import StaleCopies
 from gossamer.server.loop import Loop
 
@@ -52,6 +54,9 @@ class ServerShardGroup(ShardGroup):
     def exists(self) -> bool:
         return self.service.has_group()
 
+    def lacks_log(self) -> bool:
+        return self.service.is_wanted() and not self.exists() and self.service.machine.state != PENDING
+
     def group_id(self) -> bytes:
         return self.service.machine.position().group
 
@@ -73,6 +78,21 @@ class ServerShardGroup(ShardGroup):
         machine = self.service.machine
         return machine.is_serving and machine.lease_until_us > self.service.engine.clock.monotonic_us()
 
+    def has_lost_leader(self) -> bool:
+        timeout_ms: i64 = self.core.state.settings.node_timeout_ms + TIMEOUT_TICKS * TICK_MS
+        return self.exists() and self.service.control.silence_ms() > timeout_ms
+
+    def is_majority(self, nodes: list[Node]) -> bool:
+        membership = self.service.machine.membership
+        if membership is None:
+            return False
+        named = {member.cluster_node for member in membership.members}
+        return i64(len([node for node in nodes if node.node_id in named])) >= membership.majority()
+
+    def cancel_move(self, slot: i64, target: Node) -> None:
+        if self.exists():
+            move_cancellation.cancel_move(self.router, slot, target)
+
     def may_assign_slots(self) -> bool:
         return self.is_leading() or self.logged() is None
 
@@ -90,6 +110,7 @@ class ServerShardGroup(ShardGroup):
 
     def leave(self) -> None:
         if not self.exists():
+            self.service.leave()
             return
         state = self.core.state
         state.reclaimable = set()
@@ -204,6 +225,7 @@ class ServerShardGroup(ShardGroup):
     def tick(self) -> None:
         machine = self.service.machine
         machine.cluster_node = self.core.state.myself.node_id
+        former_shard.update(self.core)
         if not self.exists():
             self.core.state.unannounced = NO_SLOTS
             self.router.frozen_slots.clear()

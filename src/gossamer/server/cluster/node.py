@@ -16,7 +16,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import left_keys, stepping_down
+from gossamer.cluster import former_shard, left_keys, stepping_down
 from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import TICKS_A_SECOND, Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
@@ -260,6 +260,7 @@ class ClusterNode:
         engine.backends.info_sources.append(self.add_info_fields)
         self.follow_config()
         self.machine.start(self.now_ms())
+        former_shard.update(self.machine.core)
 
     def now_ms(self) -> i64:
         return self.engine.loop_state.now_us // 1000

@@ -16,6 +16,7 @@ from gossamer.base.outgoing import OutgoingHandler
 from gossamer.cluster.migration.key_sources import fence_request
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
+from gossamer.engine.engine import Engine
 from gossamer.resp.requests import write_request
 from gossamer.server.cluster.node_request import connect_to, login_requests
 from gossamer.server.loop import Loop
@@ -24,6 +25,22 @@ from gossamer.server.network.outgoing import OutgoingConnection
 
 KEYS_A_REQUEST: Final = 500
 SILENCE_MAX_MS: Final = 3000
+
+
+def discard_requests(engine: Engine, slot: i64) -> list[list[bytes]]:
+    """The requests that make a target delete its copies of the keys that this node has in the slot."""
+    requests: list[list[bytes]] = []
+    for database in engine.keyspace.databases:
+        keys = database.keys_in_slot(slot, -1)
+        for first in range(0, len(keys), KEYS_A_REQUEST):
+            head = [b"CLUSTER", b"SYNCSLOTS", b"DISCARD", b"%d" % database.index]
+            requests.append(head + keys[first : first + KEYS_A_REQUEST])
+    return requests
+
+
+def is_unsupported(fence_reply: bytes) -> bool:
+    """Whether the target is Redis or Valkey, which cannot discard copies."""
+    return fence_reply.startswith(b"-ERR") and not fence_reply.startswith(b"-ERR max number of clients")
 
 
 @final
@@ -109,12 +126,7 @@ class DiscardRequest(OutgoingHandler):
             self.owner.cancel()
 
     def send_keys(self) -> None:
-        requests: list[list[bytes]] = []
-        for database in self.router.engine.keyspace.databases:
-            keys = database.keys_in_slot(self.slot, -1)
-            for first in range(0, len(keys), KEYS_A_REQUEST):
-                head = [b"CLUSTER", b"SYNCSLOTS", b"DISCARD", b"%d" % database.index]
-                requests.append(head + keys[first : first + KEYS_A_REQUEST])
+        requests = discard_requests(self.router.engine, self.slot)
         self.has_sent_keys = True
         if requests:
             self.send(requests)
@@ -131,9 +143,8 @@ class DiscardRequest(OutgoingHandler):
             self.owner.last_error = line
             text = b"The target of slot %d does not discard its copies of keys that are still here: %b"
             self.router.core.log(LOG_WARNING, text % (self.slot, line[1:200]))
-        is_unknown: bool = line.startswith(b"-ERR") and not line.startswith(b"-ERR max number of clients")
-        if is_unknown and not self.has_sent_keys and self.replies_due == 1:
-            self.finish()  # the target is Redis or Valkey, which cannot discard copies
+        if is_unsupported(line) and not self.has_sent_keys and self.replies_due == 1:
+            self.finish()
         else:
             self.owner.cancel()
 
