@@ -24,6 +24,9 @@ SERVERS: Final = {
     "test-server": "start an empty server for a test in any language; it exits with its parent process",
     "pod": "the main process of a Kubernetes pod: a server, a Sentinel or a cluster's agent",
 }
+# These keep batches of thousands of objects, which the garbage collector would by default scan repeatedly.
+DATA_TOOLS: Final = ("backup", "compare", "restore")
+DATA_TOOLS_GC_THRESHOLD: Final = 50_000
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -63,6 +66,8 @@ def dispatch(argv: list[str] | None) -> int:
         return 0
     if first == "serve" and "--sentinel" in words:
         first = "sentinel"
+    if argv is None and first in DATA_TOOLS:
+        gc.set_threshold(DATA_TOOLS_GC_THRESHOLD)
     subcommand = find(first)
     if subcommand is None:
         kind = "option" if first.startswith("-") else "subcommand"

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 SOURCE_HELP: Final = "STORE, STORE/NAME, RDB files, or a live server or cluster"
 # Values that are too large for one RESTORE are built by the commands of their types.
 WRITE_COMMANDS: Final = (
-    "restore exists del function|load rename renamenx pexpireat append strlen rpush llen sadd scard zadd zcard "
-    "@hash @stream"
+    "set restore exists del function|load rename renamenx pexpireat append strlen rpush llen sadd scard zadd "
+    "zcard @hash @stream"
 )
 
 
@@ -156,7 +156,7 @@ SUBCOMMANDS: Final = (
             "gossamer restore /var/backups/redis 10.0.0.1:6379",
             "gossamer restore s3://backups/orders @staging --to '2026-11-22 07:00:00' --keys 'cart:*'",
         ],
-        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} {WRITE_COMMANDS} get set",
+        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} {WRITE_COMMANDS} get",
         failures=failures,
     ),
 )
