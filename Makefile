@@ -231,10 +231,13 @@ kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on a real Kube
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.kubernetes.run $(ARGS)
 
 ##@ Benchmarks
-.PHONY: bench bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes
+.PHONY: bench bench-browse bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
 bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 25 minutes; ARGS="--rows sessions" narrows it
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
+
+bench-browse: setup $(STAMPS)/test-tools ## gossamer browse on five million keys: time to the first rows, slowest command, memory; ARGS="--keys 200000"
+	@PYTHONPATH=tests $(BIN)/python -m bench.browse $(ARGS)
 
 bench-modules: setup $(STAMPS)/test-tools ## the built-in modules beside Redis Stack (GOSSAMER_STACK_MODULES), about 6 minutes; ARGS="json --sizes 20000"
 	@PYTHONPATH=tests $(BIN)/python -m bench.modules $(ARGS)
@@ -279,8 +282,9 @@ lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every depe
 asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
 	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
 
-screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor in docs/images; needs chromium, redis-server, valkey-server
+screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor and the data browser in docs/images; needs chromium, redis-server, valkey-server
 	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m support.browse_screenshots
 
 proof: setup $(STAMPS)/test-tools ## every campaign at full size on one commit, some hours; ARGS="--only chaos,pods"; resumable
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.proof $(ARGS)

@@ -1,5 +1,6 @@
 """Every declared subcommand, run for real: under --dry-run, against a read-only target, and as its ACL user."""
 
+import os
 import re
 import shlex
 import signal
@@ -11,6 +12,7 @@ import pytest
 
 from gossamer.cli.subcommand import Writes
 from gossamer.cli.tools import all_subcommands
+from support.browse import Api, cell, port_in
 from support.servers import PACKAGE_ROOT, wait_until
 from support.tool_runs import READING, WRITING, Stage, succeed
 
@@ -48,6 +50,7 @@ def run(stage, line, *options, meanwhile=None):
             process.stdin.write(b"SET piped 1\r\n" if "--pipe" in words else b"")
             process.stdin.close()
             if meanwhile:
+                stage.output = output
                 meanwhile(stage, process)
             wait_until(lambda: stage.restart_if_asked() or process.poll() is not None, 120, line)
         finally:
@@ -77,6 +80,34 @@ def switch_over(stage, process):
     process.send_signal(signal.SIGUSR1)
 
 
+def use_page(stage, process):
+    """Use every view of `gossamer browse`."""
+
+    def port():
+        return port_in(os.pread(stage.output.fileno(), 4096, 0).decode())
+
+    wait_until(lambda: process.poll() is not None or port(), 60, "the page")
+    api = Api(port())
+    for name in api.names():
+        assert api("value", key=name)["type"] != "none"
+    assert api.command("DBSIZE")[0] == "number" and api("console/commands")["commands"]
+    assert "_up" in api.get("/metrics")
+    if "--allow-actions" in process.args:
+        api(
+            "change/edit",
+            key="k1",
+            type="string",
+            value=cell("new"),
+            version=api("value/editable", key="k1", type="string")["version"],
+        )
+        api("change/rename", key="k2", to="renamed")
+        api("change/publish", channel="news", value=cell("hello"))
+        wait_until(lambda: api("overview")["backup"]["ready"], 60, "the backup")
+        comparison = api.until_done("recovery")["scan"]
+        assert api.change("restore", id=comparison["id"], verdicts=["missing", "changed"])["restored"] == 2
+    process.terminate()
+
+
 def logs_of(stage):
     return "".join(f"\n-- log of {server.port}\n{server.log_tail()}" for server in stage.servers)
 
@@ -93,6 +124,7 @@ def run_as_its_user(stage, line):
         for server in stage.servers:
             assert not server.answers() or server.value(*rule) == b"OK"
     meanwhile = switch_over if "--follow" in line else end_archiving if " follow " in line else None
+    meanwhile = use_page if subcommand.name == "browse" else meanwhile
     status, output = run(stage, line, *login, meanwhile=meanwhile)
     denied = [
         entry[7] for server in stage.servers if server.answers() for entry in server.value("ACL", "LOG")

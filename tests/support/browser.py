@@ -129,8 +129,9 @@ class Browser:
         return time.monotonic() - began
 
     def press(self, key: str) -> None:
-        """Press a key: Tab, Enter, Escape."""
-        code = {"Tab": 9, "Enter": 13, "Escape": 27}[key]
+        """Press a key: Tab, Enter, Escape or an arrow."""
+        arrows = {"ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40}
+        code = {"Tab": 9, "Enter": 13, "Escape": 27, **arrows}[key]
         text = {"text": "\r"} if key == "Enter" else {}
         self.call("Input.dispatchKeyEvent", type="keyDown", key=key, windowsVirtualKeyCode=code, **text)
         self.call("Input.dispatchKeyEvent", type="keyUp", key=key, windowsVirtualKeyCode=code)

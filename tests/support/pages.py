@@ -12,7 +12,8 @@ import pytest
 
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.monitor.stat import StatOptions, open_feed
-from gossamer.web.monitor import Page, PageOptions
+from gossamer.web.monitor import Page
+from gossamer.web.serving import PageOptions
 from support.browser import Browser
 from support.servers import ServerProcess
 

@@ -23,6 +23,7 @@ WRITING = [
     "cli {cli} --rdb out.rdb",
     "stat {primary} 0.1 1 --record out.gz",
     "stat {primary} 0.1 1 --csv=out.csv",
+    "browse <{primary}> --allow-actions --backup {dump} --port 0 --no-password",
     "config set <{pair}> hz 11 --yes",
     "keys delete <{primary}> k* --all-databases --yes",
     "keys expire <{cluster}> k* --in 1w --yes",
@@ -67,6 +68,7 @@ WRITING = [
 READING = [
     "cli {cli} --bigkeys",
     "stat {replicated} 0.5 4 --keys",
+    "browse {replicated} --port 0 --no-password",
     "doctor {cluster} {pair}",
     "config get {cluster} hz",
     "config diff {pair}",

@@ -67,7 +67,7 @@ def test_axe_finds_no_fault(browser: Browser, scheme: str, width: int) -> None:
         assert accessibility_faults(browser) == []
         assert browser.read("document.documentElement.scrollWidth <= innerWidth"), "the page is too wide"
         browser.click("document.querySelector('#rows button')")
-        browser.click("document.querySelector('[data-ask=clients]')")
+        browser.click("document.querySelector('[data-route=clients]')")
         browser.wait_for("document.querySelector('#answer td')")
         assert accessibility_faults(browser) == []
 
@@ -81,7 +81,7 @@ def test_a_hostile_name_stays_text(browser: Browser) -> None:
         open_page(browser, page)
         browser.wait_for(shows("#keys td", "<img src=x"))
         browser.click("document.querySelector('#rows button')")
-        browser.click("document.querySelector('[data-ask=slowlog]')")
+        browser.click("document.querySelector('[data-route=slowlog]')")
         browser.wait_for(shows("#answer td", "<img src=x"))
         assert browser.read("document.images.length") == 0 and browser.messages == []
 
@@ -112,7 +112,7 @@ def test_the_page_has_command_costs_findings_backups_and_slow_log_times(browser,
         browser.click("document.querySelector('#examine')")
         browser.wait_for(shows("#doctor td", "Memory has no limit"))
         browser.click("document.querySelector('#rows button')")
-        browser.click("document.querySelector('[data-ask=slowlog]')")
+        browser.click("document.querySelector('[data-route=slowlog]')")
         browser.wait_for("Date.parse(document.querySelector('#answer td')?.textContent) > 0")
         assert browser.messages == []
 

@@ -12,7 +12,8 @@ import pytest
 
 from gossamer.ops.common.client import info_fields
 from gossamer.ops.monitor.metrics import COUNTERS, GAUGES
-from gossamer.web.monitor import Page, PageError, PageOptions
+from gossamer.web.monitor import Page
+from gossamer.web.serving import PageError, PageOptions
 from support.pages import LOGIN, served
 from support.servers import ServerProcess, wait_until
 

@@ -74,6 +74,8 @@ def rules_of(needs: Sequence[str]) -> str:
     """The rules, without subcommands whose whole command is granted."""
     if "client|no-touch" in needs:
         needs = [*needs, "client", *(f"-{each}" for each in CLIENT_ADMINISTRATION if not covers(needs, each))]
+    if "&*" in needs:  # servers refuse another channel after it
+        needs = [each for each in needs if each == "&*" or each[0] != "&"]
     kept = [each for each in dict.fromkeys(needs) if "|" not in each or each.partition("|")[0] not in needs]
     return " ".join(each if each[0] in "&-" else f"+{each}" for each in kept)
 

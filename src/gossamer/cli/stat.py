@@ -53,7 +53,8 @@ def show(arguments: Arguments, options: StatOptions) -> int:
     from gossamer.ops.monitor import stat as tool
 
     if arguments.server is not None:
-        from gossamer.web.monitor import Page, PageOptions
+        from gossamer.web.monitor import Page
+        from gossamer.web.serving import PageOptions
 
         page = PageOptions(
             arguments.bind,
@@ -90,7 +91,7 @@ def port(text: str) -> int:
 
 def failures() -> tuple[type[Exception], ...]:
     from gossamer.ops.monitor.recording import RecordingError
-    from gossamer.web.monitor import PageError
+    from gossamer.web.serving import PageError
 
     return PageError, RecordingError
 

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 TOOLS: Final = {
     "cli": ("shell", "send commands to a server; accepts the options of redis-cli"),
     "stat": ("stat", "monitor servers in the terminal or a browser, or export Prometheus metrics"),
+    "browse": ("browse", "view and repair the data of a server, a file or a backup in a web browser"),
     "doctor": ("doctor", "find problems and risky settings, and suggest fixes"),
     "config": ("config", "get, set and compare the configuration of all servers of a system"),
     "keys": ("keys", "count, delete or expire keys by pattern on all primaries"),

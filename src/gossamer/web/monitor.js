@@ -14,7 +14,7 @@ function make(tag, properties = {}, ...children) {
   return element;
 }
 
-function say(element, text) {
+function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
@@ -68,7 +68,7 @@ function drawCharts() {
   const first = points[0].at, span = Math.max(1, last.at - first);
   for (const chart of charts) {
     const values = points.map((point) => [point.at, chart.of(point.columns)]).filter(([, value]) => value !== null);
-    say(chart.value, chart.form(chart.of(last.columns)));
+    setText(chart.value, chart.form(chart.of(last.columns)));
     if (!values.length) continue;
     const greatest = Math.max(...values.map(([, value]) => value)), least = Math.min(...values.map(([, value]) => value));
     const line = values.map(([at, value]) =>
@@ -76,8 +76,8 @@ function drawCharts() {
     const left = line[0].split(" ")[0], right = line[line.length - 1].split(" ")[0];
     chart.paths[1].setAttribute("d", `M${line.join("L")}`);
     chart.paths[0].setAttribute("d", `M${left} 100L${line.join("L")}L${right} 100Z`);
-    say(chart.from, minute(first));
-    say(chart.top, `max ${chart.form(greatest)}`);
+    setText(chart.from, minute(first));
+    setText(chart.top, `max ${chart.form(greatest)}`);
     const words = `${chart.title} since ${clock(first)}: between ${chart.form(least)} and ${chart.form(greatest)}`;
     chart.picture.setAttribute("aria-label", words);
   }
@@ -97,7 +97,7 @@ function drawAlerts(alerts) {
       make("strong", {}, `${alert.severity}: ${alert.text}`), " ",
       make("span", { class: "where" }, `${alert.where}, since ${clock(alert.since)}`),
       make("p", {}, alert.why))) : [make("li", { class: "ok" }, "Nothing is wrong.")]));
-  say(by("announcer"), fresh.map((alert) => `${alert.severity}: ${alert.where}: ${alert.text}`).join(". "));
+  setText(by("announcer"), fresh.map((alert) => `${alert.severity}: ${alert.where}: ${alert.text}`).join(". "));
 }
 
 const TINTS = ["#a3cdfc", "#ffd596", "#b7e4b7", "#e4bff3", "#ffbdb5", "#a9e4dd", "#ddd684", "#cdd1d9"];
@@ -157,7 +157,7 @@ function drawCommands(costs) {
 function drawKeys(keys) {
   by("keys-section").hidden = !keys;
   if (!keys) return;
-  say(by("keys-note"), `${short(keys.looked_at)} keys sampled. ${keys.note}`);
+  setText(by("keys-note"), `${short(keys.looked_at)} keys sampled. ${keys.note}`);
   const line = (form) => (key) => [key.name, key.kind, form(key.number), key.address];
   const unit = (value) => `${short(value)} ${keys.heat_unit}`;
   const shape = JSON.stringify([keys.biggest, keys.hottest]);
@@ -209,7 +209,7 @@ function lineOf(row) {
     lines.set(row.address, line);
   }
   line.className = row.role;
-  COLUMNS.forEach(([, name, of], i) => { if (i) say(line.children[i], row.state === "down" && i > 3 && name !== "version" ? "" : of(row)); });
+  COLUMNS.forEach(([, name, of], i) => { if (i) setText(line.children[i], row.state === "down" && i > 3 && name !== "version" ? "" : of(row)); });
   line.children[3].className = `text ${row.state === "ok" ? "ok" : ["down", "no quorum"].includes(row.state) ? "critical" : "warning"}`;
   return line;
 }
@@ -246,40 +246,40 @@ let opened = null;
 function openDetails(address) {
   const row = latest.rows.find((each) => each.address === address);
   opened = address;
-  say(by("details-title"), address);
+  setText(by("details-title"), address);
   const place = row.shard ? ` of shard ${row.shard}` : "";
   const what = row.version ? `${row.version}, answered in ${row.answer_ms.toFixed(1)} ms` : row.problem;
-  say(by("details-facts"), `${row.role}${place}, ${row.state}. ${what}`);
+  setText(by("details-summary"), `${row.role}${place}, ${row.state}. ${what}`);
   by("promote").hidden = !(canAct && row.role === "replica");
   by("answer").replaceChildren();
-  say(by("answer-note"), "");
+  setText(by("answer-note"), "");
   by("details").showModal();
 }
 by("close").addEventListener("click", () => by("details").close());
 
-async function ask(path, options, note = by("answer-note")) {
-  say(note, "Loading");
+async function fetchJson(path, options, note = by("answer-note")) {
+  setText(note, "Loading");
   try {
     const reply = await fetch(new URL(path, location.origin), options);
-    if (!reply.ok) { say(note, await reply.text()); return null; }
+    if (!reply.ok) { setText(note, await reply.text()); return null; }
     return await reply.json();
   } catch (error) {
-    say(note, `The monitor does not answer: ${error.message}`);
+    setText(note, `The monitor does not answer: ${error.message}`);
     return null;
   }
 }
 
 // Fills the element `id` with the table at `path`, and `id`-note with its state.
 async function load(id, path, title) {
-  const answer = await ask(path, {}, by(`${id}-note`));
+  const answer = await fetchJson(path, {}, by(`${id}-note`));
   by(id).hidden = !answer?.length;
   if (!answer) return;
-  say(by(`${id}-note`), answer.length ? `${answer.length} ${answer.length === 1 ? "entry" : "entries"}` : "There are none.");
+  setText(by(`${id}-note`), answer.length ? `${answer.length} ${answer.length === 1 ? "entry" : "entries"}` : "There are none.");
   by(id).replaceChildren(...(answer.length ? [table(title, Object.keys(answer[0]), answer.map(Object.values))] : []));
 }
-for (const button of document.querySelectorAll("[data-ask]")) {
+for (const button of document.querySelectorAll("[data-route]")) {
   button.addEventListener("click", () =>
-    load("answer", `/${button.dataset.ask}?node=${encodeURIComponent(opened)}`, button.textContent));
+    load("answer", `/${button.dataset.route}?node=${encodeURIComponent(opened)}`, button.textContent));
 }
 by("examine").addEventListener("click", () => load("doctor", "/doctor", "Findings"));
 const loadBackups = () => by("backups-section").hidden || load("backups", "/backups", "Newest backup of each system");
@@ -287,8 +287,8 @@ setInterval(loadBackups, 60000);
 by("promote").addEventListener("click", async () => {
   if (!confirm(`Make ${opened} the primary of its shard?`)) return;
   const headers = { "X-Gossamer-Action": "yes", "Content-Type": "application/json" };
-  const answer = await ask("/failover", { method: "POST", headers, body: JSON.stringify({ node: opened }) });
-  if (answer) say(by("answer-note"), answer);
+  const answer = await fetchJson("/failover", { method: "POST", headers, body: JSON.stringify({ node: opened }) });
+  if (answer) setText(by("answer-note"), answer);
 });
 
 // -- the stream ---------------------------------------------------------------------------------------------
@@ -298,10 +298,10 @@ function draw(reading) {
   const names = reading.systems.map((system) => system.name).join(", ");
   const count = (number, word) => `${number} ${word}${number === 1 ? "" : "s"}`;
   const shards = new Set(reading.rows.filter((row) => row.shard).map((row) => `${row.system} ${row.shard}`)).size;
-  say(by("name"), names);
-  say(by("summary"), `${reading.systems.map((system) => system.kind || "not reached yet").join(", ")}: `
+  setText(by("name"), names);
+  setText(by("summary"), `${reading.systems.map((system) => system.kind || "not reached yet").join(", ")}: `
     + `${count(shards, "shard")}, ${count(reading.rows.length, "server")}`);
-  say(by("clock"), new Date(reading.at * 1000).toLocaleString());
+  setText(by("clock"), new Date(reading.at * 1000).toLocaleString());
   document.title = `${reading.alerts.some((alert) => alert.severity === "critical") ? "(!) " : ""}${names} - gossamer stat`;
   drawAlerts(reading.alerts);
   drawCharts();
@@ -319,7 +319,7 @@ stream.addEventListener("history", (event) => {
   by("details-choices").hidden = by("doctor-section").hidden = !first.live;
   by("backups-section").hidden = !first.backups;
   loadBackups();
-  say(by("connection"), first.live ? "live" : "a recording");
+  setText(by("connection"), first.live ? "live" : "a recording");
   by("connection").className = "live";
 });
 stream.addEventListener("reading", (event) => {
@@ -329,6 +329,6 @@ stream.addEventListener("reading", (event) => {
   draw(reading);
 });
 stream.addEventListener("error", () => {
-  say(by("connection"), "no connection to the monitor, trying again");
+  setText(by("connection"), "no connection to the monitor, trying again");
   by("connection").className = "";
 });

@@ -1,0 +1,78 @@
+"""The temporary server in which `gossamer browse` holds a file or a backup.
+
+    python -m gossamer.cli.frozen_server UNIX_MS [--directive value ...]
+
+Its wall clock stands at the time of the snapshot, so no key or field expires and every TTL is as it was then. If its
+parent is killed, it removes its directory, which may hold decrypted data, and exits.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Callable
+
+from gossamer.base.clock import Clock
+from gossamer.base.compat import REDIS_72
+from gossamer.server.host import AddTimer, Host
+from gossamer.server.log import Log
+from gossamer.server.main import read_configuration, set_up_process
+from gossamer.server.server import Server
+
+PARENT_CHECK_MS = 500
+
+
+class FrozenWallClock(Clock):
+    """Durations pass as usual, while the wall clock is continuously set back to one moment."""
+
+    def __init__(self, unix_ms: int) -> None:
+        self.frozen_us = unix_ms * 1000
+        self.now_us()
+
+    def now_us(self) -> int:
+        now_us = time.monotonic_ns() // 1000
+        self.steps_us = self.frozen_us - now_us
+        return now_us
+
+
+class ChildHost(Host):
+    def __init__(self, directory: str) -> None:
+        self.directory = directory
+        self.parent_id = os.getppid()
+
+    def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
+        add_timer(PARENT_CHECK_MS, self.exit_without_parent)
+
+    def exit_without_parent(self) -> int:
+        if os.getppid() != self.parent_id:
+            shutil.rmtree(self.directory, ignore_errors=True)
+            self.exit(0)
+        return PARENT_CHECK_MS
+
+
+def main(unix_ms: int, directives: list[str]) -> int:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the parent
+    host = ChildHost(directives[directives.index("--dir") + 1])
+    log = Log()
+    config = read_configuration(directives, REDIS_72, log)
+    if config is None:
+        return 1
+    set_up_process(config, log)
+    server = Server(config, log, FrozenWallClock(unix_ms), host)
+    server.listen()
+    gc.disable()
+    try:
+        server.load(lambda: None)
+        server.run()
+    except Exception as error:
+        print(error, file=sys.stderr)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(int(sys.argv[1]), sys.argv[2:]))

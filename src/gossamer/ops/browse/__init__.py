@@ -1,0 +1,1 @@
+"""The data access of `gossamer browse`. Nothing here knows HTTP; results are values for JSON."""

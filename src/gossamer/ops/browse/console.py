@@ -1,0 +1,296 @@
+"""Runs the commands that a user types: decides which may run, sends them to the right nodes, and formats the replies.
+
+Read-only mode is an allowlist, and the connection enforces it again (`ops/common/guard.py`). Commands that would
+change the state of a shared connection, wait, or administer the server are refused in every mode.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from functools import cache
+from typing import Any, Final
+
+from gossamer.base.quoting import split_arguments
+from gossamer.ops.browse.connections import ClippedList, Status
+from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, size_of_key
+from gossamer.ops.browse.source import DataSource, Key, SourceRouter
+from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, encoded, escape, size_of
+from gossamer.ops.common.client import Refused, Reply, Unreachable
+from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.read_commands import command_name, is_read
+from gossamer.ops.common.targets import Address
+from gossamer.ops.data.router import Request
+from gossamer.ops.shell.command_help import records, syntax, tokens
+from gossamer.resp.reply_reader import ErrorReply
+
+
+def names(text: str) -> frozenset[bytes]:
+    return frozenset(text.encode().split())
+
+
+REFUSED: Final = {
+    "would block the server; the Keys view scans instead": names("keys"),
+    "would change the connection, which all views share": names(
+        "asking auth discard exec hello multi quit readonly readwrite reset select unwatch watch"
+    ),
+    "turns the connection into a stream; use the Channels view or `gossamer cli`": names(
+        "monitor psubscribe psync punsubscribe replconf ssubscribe subscribe sunsubscribe sync unsubscribe"
+    ),
+    "waits; use its form that does not block": names(
+        "blmove blmovem blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin wait waitaof"
+    ),
+    "administers the server; use `gossamer cli`": names(
+        "acl bgrewriteaof bgsave debug failover lolwut migrate pfdebug pfselftest replicaof save sentinel "
+        "shutdown slaveof"
+    ),
+}
+READ_ONLY_FAMILIES: Final = names("client cluster commandlog config latency memory module slowlog")
+CLIENT_READS: Final = names("help id info list getname")
+SCRIPTS: Final = names("eval evalsha fcall eval_ro evalsha_ro fcall_ro")
+DESTRUCTIVE: Final = names("flushall flushdb sflush swapdb trimslots ft.dropindex ft.drop")
+ON_ALL_PRIMARIES: Final = names(
+    "client commandlog config dbsize flushall flushdb function info latency memory ping pubsub role script slowlog time"
+)
+# Their cost does not grow with the size of the key.
+CHEAP: Final = names(
+    "exists expire expireat expiretime persist pexpire pexpireat pexpiretime pttl ttl type object unlink renamenx "
+    "strlen getbit setbit append hlen hexists hstrlen hset hsetnx hdel hincrby httl hpttl hexpire llen lpush rpush "
+    "scard sismember smismember sadd srem zcard zscore zmscore zrank zrevrank zcount zadd zrem zincrby xlen xadd xack "
+    "xdel vcard vdim vinfo vemb arlen arcount ts.get ts.add ts.info bf.exists bf.add bf.info cf.exists cf.info"
+)
+BY_RANK: Final = names("lrange zrange zrevrange getrange substr")
+BY_ELEMENT: Final = names("lindex hscan sscan zscan xinfo xpending vsim")
+ELEMENTS_MAX: Final = 1000
+KEYS_CHECKED: Final = 50
+SHOWN_NODES: Final = 2000
+SHOWN_BYTES: Final = 512 << 10
+SHOWN_STRING_BYTES: Final = 32 << 10
+SECRETS: Final = (b"pass", b"auth", b"secret")
+
+
+def check_allowed(words: Sequence[bytes], is_writable: bool, confirmed: bool) -> None:
+    command, name = words[0].lower(), command_name(words)
+    lowered = [word.lower() for word in words]
+    for reason, commands in REFUSED.items():
+        if command in commands and lowered[:2] != [b"acl", b"whoami"]:
+            raise BrowseError(f"{name} {reason}.")
+    options = lowered[: lowered.index(b"streams")] if b"streams" in lowered else lowered[2:]
+    if command in (b"xread", b"xreadgroup", b"ts.read") and b"block" in options:
+        raise BrowseError(f"{name} with BLOCK waits; leave that option out.")
+    if command == b"client" and not CLIENT_READS.issuperset(lowered[1:2]):
+        raise BrowseError(f"{name} would change a connection; use `gossamer cli`.")
+    if lowered[:2] == [b"script", b"debug"] or (command in READ_ONLY_FAMILIES and not is_read(words)):
+        raise BrowseError(f"{name} administers the server; use `gossamer cli`.")
+    if not is_writable:
+        if command in SCRIPTS:
+            raise BrowseError("This page is read-only, and even a read-only script can block the server.")
+        if not is_read(words) or command == b"touch":
+            raise BrowseError(f"This page is read-only, and {name} is not a command that only reads.")
+    elif not confirmed:
+        if command in DESTRUCTIVE or lowered[:2] in ([b"function", b"flush"], [b"script", b"flush"]):
+            raise NeedsConfirmation(f"{name} removes or replaces data in bulk, and cannot be undone.")
+        if command in SCRIPTS:
+            raise NeedsConfirmation("The server serves no other client while a script runs.")
+
+
+def keys_of(router: SourceRouter, words: Sequence[bytes]) -> list[bytes]:
+    try:
+        found = router.call(0, b"", "COMMAND", "GETKEYS", *words)
+    except Refused as error:
+        if error.code() != "NOPERM":
+            return []
+        for count in (2, 1):  # the documentation shows whether a key comes first
+            record = records().get(b" ".join(words[:count]).lower().decode("latin-1"), {})
+            if [each["name"] for each in record.get("arguments", [])[:1]] == ["key"]:
+                return list(words[count : count + 1])
+        return []
+    return [key for key in found if isinstance(key, bytes)] if isinstance(found, list) else []
+
+
+def integer(word: bytes) -> int | None:
+    return int(word) if word.removeprefix(b"-").isdigit() and len(word) < 30 else None
+
+
+def requested_elements(words: Sequence[bytes]) -> int | None:
+    """How many elements a command asks for, if its arguments limit them."""
+    command, lowered = words[0].lower(), [word.lower() for word in words]
+    for option, distance in ((b"count", 1), (b"limit", 2)):
+        if option in lowered[2:-distance] and command not in (b"sort", b"sort_ro", b"lpos"):
+            count = integer(words[lowered.index(option, 2) + distance])
+            return count if count is not None and count >= 0 else None
+    if command in BY_RANK and len(words) > 3 and not {b"byscore", b"bylex"} & set(lowered):
+        first, last = integer(words[2]), integer(words[3])
+        return (
+            last - first + 1 if first is not None and last is not None and (first < 0) == (last < 0) else None
+        )
+    if command in (b"srandmember", b"hrandfield", b"zrandmember", b"vrandmember", b"lpop", b"rpop", b"spop"):
+        return abs(integer(words[2]) or 1) if len(words) > 2 else 1
+    return 10 if command in BY_ELEMENT and b"full" not in lowered else None
+
+
+def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys: list[bytes]) -> None:
+    """Raise NeedsConfirmation if the command may block the server."""
+    command, name, count = words[0].lower(), command_name(words), requested_elements(words)
+    in_bytes = command in (b"getrange", b"substr")
+    if count is not None and count > (BLOCKING_BYTES if in_bytes else EXACT_MAX_ELEMENTS):
+        raise NeedsConfirmation(f"{name} asks for {count:,} at once, which can block the server.")
+    is_sampled = command == b"memory" and len(words) == 3
+    if command in CHEAP or is_sampled or (in_bytes and count is not None):
+        return
+    if len(keys) > KEYS_CHECKED:
+        raise NeedsConfirmation(f"{name} has {len(keys):,} keys, whose sizes were not checked.")
+    for each in keys:
+        key = Key(router, db_index, each)
+        if (kind := key.type()) == "none":
+            continue
+        size = size_of_key(key, kind)
+        if kind == "hash" and command in (b"hget", b"hmget"):
+            cost = sum(key.call_each([("HSTRLEN", each, field) for field in words[2:]]))
+        elif count is not None and kind != "string" and not size.has_outliers:
+            cost = count * size.element_bytes() if size.length else 0
+        elif kind != "string" and (size.length or 0) > EXACT_MAX_ELEMENTS:
+            raise NeedsConfirmation(
+                f"{escape(each)} has {size.length:,} elements, so {name} can block the server."
+            )
+        else:
+            cost = size.memory_bytes or 0
+        if cost > BLOCKING_BYTES:
+            raise NeedsConfirmation(f"{name} reads about {size_text(cost)}, which can block the server.")
+
+
+def run_command(
+    source: DataSource, db_index: int, line: str, confirmed: bool
+) -> tuple[Document, list[bytes] | None]:
+    """The replies to a line by node, and the keys that it may have changed (None: any)."""
+    words = split_arguments(encoded(line))
+    if not words:
+        raise BrowseError(
+            "The line is empty." if words == [] else "A quote is not closed, or no space follows it."
+        )
+    check_allowed(words, source.is_writable(), confirmed)
+    with source.router() as router:
+        keys = keys_of(router, words)
+        if not confirmed:
+            check_cost(router, db_index, words, keys)
+        begun_s = time.monotonic()
+        replies = send(router, db_index, words, keys)
+        elapsed_ms = (time.monotonic() - begun_s) * 1000
+        document = {
+            "replies": [
+                {"node": str(address) if router.is_cluster() else "", **reply_document(words, reply)}
+                for address, reply in replies.items()
+            ],
+            "elapsed_ms": elapsed_ms,
+        }
+    command = words[0].lower()
+    if command in DESTRUCTIVE or command in (b"move", b"copy") or len(keys) > KEYS_CHECKED:
+        return document, [] if is_read(words) else None
+    return document, [] if is_read(words) else keys
+
+
+def send(router: SourceRouter, db_index: int, words: list[bytes], keys: list[bytes]) -> dict[Address, Reply]:
+    command = words[0].lower()
+    if router.is_cluster() and not keys and command in (b"scan", b"randomkey"):
+        raise BrowseError(f"{command_name(words)} would see only one shard; the Keys view scans all.")
+    if router.is_cluster() and not keys and command in ON_ALL_PRIMARIES:
+        router.refresh()
+        replies: dict[Address, Reply] = {}
+        for address in router.addresses:
+            try:
+                router.link(address).call("PING")  # replaces a connection that the server has closed
+                replies[address] = router.link(address).select(db_index).call_each([words])[0]
+            except (Unreachable, Refused) as error:
+                router.link(address).close()
+                replies[address] = ErrorReply(str(error).encode("utf-8", "replace"))
+        return replies
+    request = Request(db_index, keys[0] if keys else b"", [words])
+    router.run([request], is_repeatable=is_read(words))
+    return {router.owner_of(request.key): request.replies[0]}
+
+
+def reply_document(words: Sequence[bytes], reply: Any) -> Document:
+    command = words[0].lower()
+    if command == b"config" and isinstance(reply, list) and words[1].lower() == b"get":
+        for at in range(1, len(reply), 2):
+            if reply[at] and reply[at - 1].endswith(SECRETS):
+                reply[at] = b"(hidden)"
+    if command in (b"ft.search", b"ft.aggregate") and isinstance(reply, list) and reply:
+        if isinstance(reply[0], int):
+            return {"table": search_table(words, reply), "reply": ReplyFormatter().node(reply)}
+    return {"reply": ReplyFormatter().node(reply)}
+
+
+class ReplyFormatter:
+    """Makes nodes as in `decoding.py`, up to a total size."""
+
+    def __init__(self) -> None:
+        self.nodes_left, self.bytes_left = SHOWN_NODES, SHOWN_BYTES
+
+    def node(self, reply: Reply) -> list[Any]:
+        self.nodes_left -= 1
+        if isinstance(reply, list):
+            items = []
+            for each in reply:
+                if min(self.nodes_left, self.bytes_left) <= 0:
+                    break
+                items.append(self.node(each))
+            omitted = (reply.size if isinstance(reply, ClippedList) else len(reply)) - len(items)
+            return ["array", items + [["symbol", f"… {omitted:,} more are not shown"]] * bool(omitted)]
+        if isinstance(reply, ErrorReply):
+            return ["error", escape(reply.message)]
+        if isinstance(reply, bytes):
+            return ["status" if isinstance(reply, Status) else "string", self.text(reply)]
+        return ["literal", "(nil)"] if reply is None else ["number", str(reply)]
+
+    def text(self, reply: Reply) -> str:
+        if isinstance(reply, list):
+            return ", ".join(map(self.text, reply[:ELEMENTS_MAX]))
+        if not isinstance(reply, bytes):
+            return "" if reply is None else str(reply)
+        head = reply[: max(min(SHOWN_STRING_BYTES, self.bytes_left), 100)]
+        self.bytes_left -= len(head)
+        is_report = head.startswith(b"# ")  # INFO
+        text = escape(head.replace(b"\r\n", b"\n") if is_report else head, "\n")
+        return text if len(head) == size_of(reply) else f"{text}… ({size_of(reply):,} bytes in all)"
+
+
+def search_table(words: Sequence[bytes], reply: list[Any]) -> Document:
+    """The rows of FT.SEARCH or FT.AGGREGATE."""
+    options = {word.lower() for word in words[3:]}
+    is_search = words[0].lower() == b"ft.search"
+    extras = {"score": b"withscores", "payload": b"withpayloads", "sort key": b"withsortkeys"}
+    leading = ["key", *(name for name, option in extras.items() if option in options)] if is_search else []
+    formatter = ReplyFormatter()
+    columns: dict[str, int] = {}
+    rows: list[list[str]] = []
+    at = 1
+    while at < len(reply) and len(rows) < ELEMENTS_MAX:
+        row = [formatter.text(each) for each in reply[at : at + len(leading)]]
+        if is_search and isinstance(reply[at], bytes):
+            row[0] = escape(reply[at][:SHOWN_STRING_BYTES])
+        at += len(leading)
+        if not is_search or (at < len(reply) and not isinstance(reply[at], bytes)):
+            fields = reply[at] if isinstance(reply[at], list) else []
+            at += 1
+            for name, value in zip(fields[::2], fields[1::2], strict=False):
+                index = len(leading) + columns.setdefault(formatter.text(name), len(columns))
+                row += [""] * (index + 1 - len(row))
+                row[index] = formatter.text(value)
+        rows.append(row)
+    return {"total": str(reply[0]), "columns": [*leading, *columns], "rows": rows, "has_keys": is_search}
+
+
+@cache
+def command_help() -> list[Document]:
+    """The syntax, summary and options of every command, for completion."""
+    return [
+        {
+            "name": name.upper(),
+            "syntax": syntax(name),
+            "options": list(tokens(name)),
+            **{field: record.get(field, "") for field in ("summary", "complexity", "group")},
+        }
+        for name, record in sorted(records().items())
+        if record
+    ]

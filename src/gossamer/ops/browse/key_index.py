@@ -1,0 +1,165 @@
+"""The keys that a scan has found, in a temporary file, so that memory does not grow with their number.
+
+SQLite removes repeats and keeps the keys in order. The primary key starts with the depth (the number of separators
+in the key), so the keys directly in a folder are one range, and its subfolders are found by one seek each. The totals
+of large folders are kept up to date in memory; those of small ones are summed when they are shown.
+"""
+
+from __future__ import annotations
+
+import heapq
+import sqlite3
+import threading
+import weakref
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+CACHE_KIB: Final = 24 << 10
+DEPTH_MAX: Final = 16  # deeper keys are listed in their folder at this depth
+LARGE_FOLDER_KEYS: Final = 500
+LARGE_FOLDERS_MAX: Final = 20_000
+QUERY_KEYS: Final = 500
+COLUMNS: Final = "key, db, type, expire_at_ms, memory_bytes"
+
+
+class KeyRow(NamedTuple):
+    key: bytes
+    db: int
+    type: str
+    expire_at_ms: int  # -1: never
+    memory_bytes: int  # 0: not measured
+
+
+class Folder(NamedTuple):
+    prefix: bytes
+    keys: int
+    memory_bytes: int
+
+
+def temporary_database(owner: object, schema: str) -> sqlite3.Connection:
+    """A database in a file without a name, which lasts as long as `owner`."""
+    database = sqlite3.connect("", check_same_thread=False)
+    database.executescript(f"PRAGMA journal_mode=OFF; PRAGMA cache_size=-{CACHE_KIB}; {schema}")
+    weakref.finalize(owner, database.close).atexit = False
+    return database
+
+
+def end_of(prefix: bytes) -> bytes | None:
+    """The least key after all that start with a prefix; None if there is none."""
+    head = prefix.rstrip(b"\xff")
+    return head[:-1] + bytes([head[-1] + 1]) if head else None
+
+
+class KeyIndex:
+    """Any number of threads may use it. `separator` is one byte."""
+
+    def __init__(self, separator: bytes) -> None:
+        self.separator = separator
+        self.lock = threading.RLock()
+        self.database = temporary_database(
+            self, f"CREATE TABLE keys (depth, {COLUMNS}, PRIMARY KEY (depth, key, db)) WITHOUT ROWID"
+        )
+        self.depths: set[int] = set()
+        self.totals: dict[bytes, list[int]] = {b"": [0, 0]}  # keys and bytes; includes every entry's parent
+
+    def depth_of(self, key: bytes) -> int:
+        return min(key.count(self.separator), DEPTH_MAX)
+
+    def unseen(self, db_index: int, keys: Sequence[bytes]) -> list[bytes]:
+        by_depth: dict[int, list[bytes]] = {}
+        for key in sorted(set(keys)):
+            by_depth.setdefault(self.depth_of(key), []).append(key)
+        found = []
+        for depth, group in by_depth.items():
+            for start in range(0, len(group), QUERY_KEYS):
+                part = group[start : start + QUERY_KEYS]
+                query = (
+                    f"SELECT key FROM keys WHERE depth = ? AND db = ? AND key IN (?{',?' * (len(part) - 1)})"
+                )
+                with self.lock:
+                    seen = {key for (key,) in self.database.execute(query, (depth, db_index, *part))}
+                found += [key for key in part if key not in seen] if seen else part
+        return found
+
+    def add(self, rows: Sequence[KeyRow]) -> None:
+        """Add keys that are not in the index. The caller holds `lock` since it checked that."""
+        records = [(self.depth_of(row.key), *row) for row in rows]
+        self.database.executemany("INSERT INTO keys VALUES (?, ?, ?, ?, ?, ?)", records)
+        self.depths.update(record[0] for record in records)
+        for row in rows:
+            self.count(row.key, 1, row.memory_bytes)
+
+    def remove(self, db_index: int, key: bytes) -> None:
+        where, values = "WHERE depth = ? AND key = ? AND db = ?", (self.depth_of(key), key, db_index)
+        with self.lock:
+            for (size,) in self.database.execute(f"SELECT memory_bytes FROM keys {where}", values).fetchall():
+                self.database.execute(f"DELETE FROM keys {where}", values)
+                self.count(key, -1, -size)
+
+    def count(self, key: bytes, keys: int, memory_bytes: int) -> None:
+        end = 0
+        while (total := self.totals.get(key[:end])) is not None:
+            total[0] += keys
+            total[1] += memory_bytes
+            if not (end := key.find(self.separator, end) + 1):
+                return
+
+    def select(self, columns: str, depth: int, prefix: bytes, start: bytes, rest: str = "") -> list[Any]:
+        """Query the keys of one depth that have a prefix, from `start` on."""
+        end = end_of(prefix)
+        query = (
+            f"SELECT {columns} FROM keys WHERE depth = ? AND key >= ? {'AND key < ?' if end else ''} {rest}"
+        )
+        with self.lock:
+            return self.database.execute(
+                query, (depth, max(prefix, start), *([end] if end else []))
+            ).fetchall()
+
+    def depths_from(self, least: int) -> list[int]:
+        with self.lock:
+            return sorted(depth for depth in self.depths if depth >= least)
+
+    def folder(self, prefix: bytes) -> Folder:
+        with self.lock:
+            total = self.totals.get(prefix)
+            if total is None:
+                sums = [
+                    self.select("count(*), total(memory_bytes)", depth, prefix, b"")[0]
+                    for depth in self.depths_from(self.depth_of(prefix))
+                ]
+                total = [sum(each[0] for each in sums), int(sum(each[1] for each in sums))]
+                parent = prefix[: prefix.rfind(self.separator, 0, len(prefix) - 1) + 1]
+                is_large = total[0] >= LARGE_FOLDER_KEYS and prefix.endswith(self.separator)
+                if is_large and parent in self.totals and len(self.totals) < LARGE_FOLDERS_MAX:
+                    self.totals[prefix] = total
+            return Folder(prefix, *total)
+
+    def subfolders(self, prefix: bytes, start: bytes, limit: int) -> list[Folder]:
+        """The first folders directly in `prefix`, from `start` on."""
+        found: list[Folder] = []
+        depths = self.depths_from(self.depth_of(prefix) + 1)
+        position: bytes | None = start
+        while position is not None and len(found) < limit:
+            firsts = [self.select("key", each, prefix, position, "ORDER BY key LIMIT 1") for each in depths]
+            if (key := min((rows[0][0] for rows in firsts if rows), default=None)) is None:
+                break
+            found.append(self.folder(key[: key.index(self.separator, len(prefix)) + 1]))
+            position = end_of(found[-1].prefix)
+        return found
+
+    def rows(self, prefix: bytes, start: tuple[bytes, int], limit: int, recursive: bool) -> list[KeyRow]:
+        """The first keys of a folder, from a key and database on."""
+        depth = self.depth_of(prefix)
+        rest = (
+            f"ORDER BY key, db LIMIT {limit + start[1] + 1}"  # the first key may occur in earlier databases
+        )
+        depths = self.depths_from(depth) if recursive else [depth]
+        merged = heapq.merge(*(self.select(COLUMNS, each, prefix, start[0], rest) for each in depths))
+        return list(islice((KeyRow(*row) for row in merged if row[:2] >= start), limit))
+
+    def batches(self, size: int) -> Iterator[list[KeyRow]]:
+        start = (b"", 0)
+        while rows := self.rows(b"", start, size, True):
+            yield rows
+            start = (rows[-1].key, rows[-1].db + 1)

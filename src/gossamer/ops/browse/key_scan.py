@@ -1,0 +1,201 @@
+"""A scan: finds the keys that pass a filter, measures them, and keeps them for the key tree and the memory report."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gossamer.base.glob import match
+from gossamer.ops.browse.jobs import Job
+from gossamer.ops.browse.key_index import KeyIndex, KeyRow
+from gossamer.ops.browse.memory import MemoryReport, ttl_group
+from gossamer.ops.browse.source import DataSource, SourceRouter
+from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
+from gossamer.ops.browse.walk import KeyWalk
+from gossamer.ops.common.client import Refused, Word
+from gossamer.ops.common.targets import Address
+from gossamer.ops.data.dataset import now_ms
+from gossamer.ops.data.router import Request
+from gossamer.resp.reply_reader import ErrorReply
+
+PAGE_ROWS: Final = 100
+NAME_MAX_BYTES: Final = 16 << 10  # a longer key does not fit into a URL
+FIRST_ROWS_WAIT_S: Final = 0.25
+# For these types, Redis and Valkey answer MEMORY USAGE without visiting the whole value.
+SAMPLED_TYPES: Final = frozenset(
+    "string list set zset hash stream array vectorset "
+    "TSDB-TYPE MBbloom-- MBbloomCF CMSk-TYPE TopK-TYPE TDIS-TYPE".split()
+)
+TTL_FILTERS: Final = {
+    "": range(8),
+    "expiring": range(1, 8),
+    **{name: [group] for group, name in enumerate("never expired hour day week month year later".split())},
+}
+TYPE: Final = (b"TYPE",)
+PTTL: Final = (b"PTTL",)
+MEMORY_USAGE: Final = (b"MEMORY", b"USAGE")
+
+
+@dataclass(frozen=True)
+class ScanFilter:
+    pattern: bytes = b"*"
+    db: int = -1  # -1: all
+    type: str = ""
+    ttl: str = ""  # a key of TTL_FILTERS
+    measures_all: bool = False  # also the types that are not in SAMPLED_TYPES
+
+    def __post_init__(self) -> None:
+        if self.ttl not in TTL_FILTERS:
+            raise BrowseError(f"The TTL filter must be one of {', '.join(filter(None, TTL_FILTERS))}.")
+
+
+class KeyScan(Job):
+    def __init__(self, source: DataSource, wanted: ScanFilter, separator: bytes) -> None:
+        super().__init__()
+        self.source = source
+        self.filter = wanted
+        self.index = KeyIndex(separator)
+        self.report = MemoryReport(source.now_ms(), separator)
+        self.router = SourceRouter(source, trusted=True)
+        self.walk = KeyWalk(self.router, self, wanted.pattern, wanted.db)
+        self.begun_ms = now_ms()
+        self.denied = self.unmeasured = 0
+        self.may_measure = True
+        self.updated: set[tuple[int, bytes]] = set()
+
+    def work(self) -> None:
+        with self.router:
+            # Whoever pastes the name of a key should not have to wait until the scan reaches it.
+            if name := literal_of(self.filter.pattern.removeprefix(b"*").removesuffix(b"*")):
+                self.add(self.measure(self.router, None, max(self.filter.db, 0), [name]))
+                self.denied = 0
+            for address, db_index, keys in self.walk.batches():
+                if unseen := self.index.unseen(db_index, keys):
+                    self.add(self.measure(self.router, address, db_index, unseen))
+
+    def add(self, rows: list[KeyRow]) -> None:
+        with self.index.lock:
+            if self.updated:  # the scan may have read these before they were changed
+                rows = [row for row in rows if (row.db, row.key) not in self.updated]
+            self.index.add(rows)
+            self.report.add(rows)
+            self.unmeasured += sum(not row.memory_bytes for row in rows)
+
+    def update(self, db_index: int, key: bytes) -> None:
+        """Read a key again after the page has changed it."""
+        if self.filter.db in (-1, db_index) and match(self.filter.pattern, key, False):
+            with self.source.router() as router:
+                rows = self.measure(router, None, db_index, [key])
+            with self.index.lock:
+                self.updated.add((db_index, key))
+                self.index.remove(db_index, key)
+                self.index.add(rows)
+
+    def measure(
+        self, router: SourceRouter, address: Address | None, db_index: int, keys: list[bytes]
+    ) -> list[KeyRow]:
+        """The rows of the keys that exist, may be read and pass the filter."""
+        replies = self.query(router, address, db_index, [TYPE, PTTL], keys)
+        at_ms, groups = self.source.now_ms(), TTL_FILTERS[self.filter.ttl]
+        found = []
+        for key, kind, ttl_ms in zip(keys, replies[::2], replies[1::2], strict=True):
+            if isinstance(kind, ErrorReply) or isinstance(ttl_ms, ErrorReply):
+                error = kind if isinstance(kind, ErrorReply) else ttl_ms
+                if error.code() != b"NOPERM" or b"to run the" in error.message:
+                    raise Refused(router.owner_of(key), error)
+                self.denied += 1
+            elif (
+                kind != b"none" and ttl_ms != -2 and self.filter.type in ("", name := kind.decode("latin-1"))
+            ):
+                if not self.filter.ttl or ttl_group(ttl_ms) in groups:
+                    found.append((key, name, -1 if ttl_ms < 0 else min(at_ms + ttl_ms, (1 << 63) - 1)))
+        measures_all = self.filter.measures_all or self.source.is_gossamer()
+        measured = [
+            key for key, name, _ in found if self.may_measure and (measures_all or name in SAMPLED_TYPES)
+        ]
+        answers = self.query(router, address, db_index, [MEMORY_USAGE], measured)
+        sizes = {key: size for key, size in zip(measured, answers, strict=True) if isinstance(size, int)}
+        if answers and all(isinstance(answer, ErrorReply) for answer in answers):
+            self.may_measure = False
+            self.walk.note(f"Memory is not shown: {escape(answers[0].message)}")
+        return [KeyRow(key, db_index, name, expiry, sizes.get(key, 0)) for key, name, expiry in found]
+
+    def query(
+        self,
+        router: SourceRouter,
+        address: Address | None,
+        db_index: int,
+        commands: Sequence[Sequence[bytes]],
+        keys: list[bytes],
+    ) -> list[Any]:
+        """The replies to each command for each key: from `address` in one pipeline, or else with redirections."""
+        if address is not None and keys:
+            heads = [
+                b"*%d\r\n%b" % (len(words) + 1, b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words))
+                for words in commands
+            ]
+            data = b"".join([b"%b$%d\r\n%b\r\n" % (head, len(key), key) for key in keys for head in heads])
+            begun_s = time.monotonic()
+            replies: list[Any] | None = router.send(address, db_index, data, len(keys) * len(heads)).wait()
+            self.walk.busy_s += time.monotonic() - begun_s
+            if replies and all(each.code() == b"NOPERM" for each in replies if isinstance(each, ErrorReply)):
+                return replies
+        lines: list[list[list[Word]]] = [[[*words, key] for words in commands] for key in keys]
+        requests = [Request(db_index, key, each) for key, each in zip(keys, lines, strict=True)]
+        if requests:
+            router.run(requests)
+        return [reply for request in requests for reply in request.replies]
+
+    def wait_for_rows(self) -> None:
+        deadline_s = time.monotonic() + FIRST_ROWS_WAIT_S
+        while not self.index.depths and time.monotonic() < deadline_s and not self.ended.wait(0.005):
+            pass
+        self.ended.wait(0.02)  # a small data set is then complete in the first answer
+
+    def status(self) -> Document:
+        status = super().status()  # first, so that a complete scan has its final counts
+        _, keys, memory_bytes = self.index.folder(b"")
+        return {
+            **status,
+            **self.walk.status(),
+            "keys": keys,
+            "memory_bytes": memory_bytes,
+            "denied": self.denied,
+            "unmeasured": self.unmeasured if self.may_measure else 0,
+            "begun_ms": self.begun_ms,
+        }
+
+    def listing(self, prefix: bytes, start: Sequence[Any], limit: int, is_flat: bool) -> Document:
+        """A page of a folder: its subfolders, then its keys. A position is (is a key, name, database)."""
+        in_keys, name, db_index = start
+        entries: list[tuple[list[Any], Document]] = []
+        if not (in_keys or is_flat):
+            for folder in self.index.subfolders(prefix, name, limit + 1):
+                only = self.index.rows(folder.prefix, (b"", 0), 1, True) if folder.keys == 1 else []
+                document = {**folder._asdict(), "prefix": escape(folder.prefix[:NAME_MAX_BYTES])}
+                entries.append(([False, folder.prefix, 0], self.row_document(only[0]) if only else document))
+        first = (name, db_index) if in_keys else (b"", 0)
+        for row in self.index.rows(prefix, first, limit + 1 - len(entries), is_flat):
+            entries.append(([True, row.key, row.db], self.row_document(row)))
+        following = entries[limit][0] if len(entries) > limit else None
+        return {
+            "rows": [document for _, document in entries[:limit]],
+            "next": following and [following[0], escape(following[1]), following[2]],
+        }
+
+    def row_document(self, row: KeyRow) -> Document:
+        return {
+            "key": escape(row.key[:NAME_MAX_BYTES]),
+            "too_long": len(row.key) > NAME_MAX_BYTES,
+            "db": row.db,
+            "type": row.type,
+            "ttl_ms": None if row.expire_at_ms < 0 else max(row.expire_at_ms - self.source.now_ms(), 0),
+            "memory_bytes": row.memory_bytes or None,
+        }
+
+    def memory(self) -> Document:
+        with self.index.lock:
+            export = self.report.export()
+        return {**self.report.document(export), "largest": list(map(self.row_document, export.largest))}

@@ -1,0 +1,94 @@
+"""The memory report of a scan, from the sums and the prefix tree of `gossamer rdb`."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from gossamer.ops.browse.key_index import KeyRow
+from gossamer.ops.browse.text import Document, escape
+from gossamer.ops.files.rdb_report import KEYS, MEMORY, PrefixNode, Report
+from gossamer.rdb.measure import KeyStats
+from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.summary import DAY_MS, HOUR_MS, MONTH_MS, WEEK_MS, YEAR_MS, Summary
+
+LARGEST: Final = 50
+TILES_MAX: Final = 60
+NODES_MAX: Final = 3000
+DEEPEST: Final = 12
+
+
+def ttl_group(ttl_ms: int) -> int:
+    """The index in the report's TTL_GROUPS, for a reply to PTTL."""
+    if ttl_ms < 0:
+        return 0
+    return 1 + sum(ttl_ms > limit for limit in (0, HOUR_MS, DAY_MS, WEEK_MS, MONTH_MS, YEAR_MS))
+
+
+class Export(NamedTuple):
+    sums: dict[str, object]
+    types: dict[str, list[int]]
+    largest: list[KeyRow]
+
+
+class MemoryReport:
+    """Types and the largest keys are counted here, because the sums know module types only as one."""
+
+    def __init__(self, now_ms: int, separator: bytes) -> None:
+        self.separator = separator
+        self.summary = Summary(now_ms, separator, 0)
+        self.types: dict[str, list[int]] = {}
+        self.largest: list[tuple[int, KeyRow]] = []
+
+    def add(self, rows: Sequence[KeyRow]) -> None:
+        stats, attributes = KeyStats(), KeyAttributes()
+        for row in rows:
+            key, attributes.db_index, kind, attributes.expire_at_ms, size = row
+            stats.memory_bytes = size
+            self.summary.on_key_stats(key, stats, attributes)
+            total = self.types.get(kind) or self.types.setdefault(kind, [0, 0])
+            total[KEYS] += 1
+            total[MEMORY] += size
+            if len(self.largest) < LARGEST:
+                heapq.heappush(self.largest, (size, row))
+            elif size > self.largest[0][0]:
+                heapq.heapreplace(self.largest, (size, row))
+
+    def export(self) -> Export:
+        """A copy of the state, which further keys do not change."""
+        largest = [row for size, row in sorted(self.largest, reverse=True) if size]
+        return Export(self.summary.export(), {name: list(row) for name, row in self.types.items()}, largest)
+
+    def document(self, export: Export) -> Document:
+        report = Report(0, self.separator)
+        report.add("", export.sums)
+        # The report's own names do not distinguish a byte from the text of its escape.
+        report.rows["prefixes"] = {
+            escape(name).encode(): row for name, row in report.rows["prefixes"].items()
+        }
+        return {
+            "tree": tree_document(report.tree(), iter(range(NODES_MAX))),
+            "expiry": [
+                {"group": group, **amounts(row)} for group, row in sorted(report.rows["expiry"].items())
+            ],
+            "types": [
+                {"type": name, **amounts(row)}
+                for name, row in sorted(export.types.items(), key=lambda item: -item[1][MEMORY])
+            ],
+        }
+
+
+def amounts(row: Sequence[int]) -> dict[str, Any]:
+    return {"keys": row[KEYS], "memory_bytes": row[MEMORY]}
+
+
+def tree_document(node: PrefixNode, budget: Iterator[int], depth: int = 0) -> Document:
+    """A prefix with the largest prefixes below it. The page shows the remainder as one tile."""
+    below = node.sorted()[:TILES_MAX] if depth < DEEPEST else []
+    below = [each for each, _ in zip(below, budget, strict=False)]
+    return {
+        "prefix": node.name,
+        **amounts(node.row),
+        "below": [tree_document(each, budget, depth + 1) for each in below],
+    }

@@ -1,0 +1,285 @@
+"""Compares the keys of a pattern between a backup and a live system, and restores chosen ones.
+
+Small values are compared by content, as `gossamer compare` does; large ones piece by piece. A restore never deletes
+a key, and replaces one only if that was asked for.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from gossamer.ops.browse.connections import STRING_MAX_BYTES
+from gossamer.ops.browse.differences import NotComparable, differences
+from gossamer.ops.browse.elements import EXACT_MAX_ELEMENTS, LENGTH_COMMANDS
+from gossamer.ops.browse.jobs import Job
+from gossamer.ops.browse.key_index import temporary_database
+from gossamer.ops.browse.key_scan import NAME_MAX_BYTES, PAGE_ROWS
+from gossamer.ops.browse.source import DataSource, Key, SourceRouter
+from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
+from gossamer.ops.browse.walk import KeyWalk
+from gossamer.ops.common.client import Refused, Word
+from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, loss_lines, now_ms
+from gossamer.ops.data.digest import digest_of
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.router import Request
+from gossamer.ops.data.writer import KeyWriter
+from gossamer.rdb.entries import Entry
+from gossamer.resp.reply_reader import ErrorReply
+
+# The verdicts. EXPIRED: missing, but its TTL has run out since the backup. TTL: only one side expires.
+SAME, MISSING, EXPIRED, CHANGED, TTL, ADDED, UNKNOWN = (
+    "same missing expired changed ttl added unknown".split()
+)
+DENIED: Final = "denied"
+RESTORABLE: Final = (MISSING, EXPIRED, CHANGED, TTL, UNKNOWN)
+BATCH_KEYS: Final = 200
+STEP_KEYS: Final = 100  # what one step through a large value counts against the scan rate
+
+
+def query(router: SourceRouter, db_index: int, commands: Iterable[tuple[bytes, Sequence[Word]]]) -> list[Any]:
+    """The reply to one command for each key."""
+    requests = [Request(db_index, key, [words]) for key, words in commands]
+    if requests:
+        router.run(requests)
+    return [request.replies[0] for request in requests]
+
+
+def small_keys(router: SourceRouter, db_index: int, kinds: dict[bytes, str]) -> list[bytes]:
+    """The keys that DUMP serializes quickly. Their memory is measured only once they are known to be short."""
+    counted = [key for key, kind in kinds.items() if kind in LENGTH_COMMANDS and kind != "string"]
+    lengths = query(router, db_index, ((key, (LENGTH_COMMANDS[kinds[key]], key)) for key in counted))
+    long = {
+        k for k, n in zip(counted, lengths, strict=True) if not isinstance(n, int) or n > EXACT_MAX_ELEMENTS
+    }
+    short = [key for key in kinds if key not in long]
+    sizes = query(router, db_index, ((key, ("MEMORY", "USAGE", key, "SAMPLES", 0)) for key in short))
+    return [
+        key
+        for key, size in zip(short, sizes, strict=True)
+        if isinstance(size, int) and size <= STRING_MAX_BYTES
+    ]
+
+
+class Comparison(Job):
+    def __init__(self, backup: DataSource, live: DataSource, pattern: bytes, db_index: int) -> None:
+        super().__init__()
+        self.backup, self.live = SourceRouter(backup), SourceRouter(live)
+        self.pattern, self.db_index = pattern, db_index
+        self.walks = [KeyWalk(router, self, pattern, db_index) for router in (self.backup, self.live)]
+        self.lock = threading.Lock()
+        self.database = temporary_database(
+            self,
+            "CREATE TABLE keys (key, db, verdict, type, PRIMARY KEY (key, db)) WITHOUT ROWID;"
+            f"CREATE INDEX differing ON keys (verdict, key, db) WHERE verdict != '{SAME}'",
+        )
+        self.counts: Counter[str] = Counter()
+
+    def work(self) -> None:
+        with self.backup, self.live:
+            name = literal_of(self.pattern)
+            if name is not None and self.db_index >= 0:
+                self.compare(self.db_index, [name])
+                return
+            for walk in self.walks:
+                for _, db_index, keys in walk.batches():
+                    self.compare(db_index, keys)
+
+    def compare(self, db_index: int, keys: list[bytes]) -> None:
+        seen = "SELECT 1 FROM keys WHERE key = ? AND db = ?"
+        with self.lock:
+            keys = [
+                k for k in dict.fromkeys(keys) if not self.database.execute(seen, (k, db_index)).fetchone()
+            ]
+        rows = [(key, db_index, verdict, kind) for key, verdict, kind in self.verdicts(db_index, keys)]
+        with self.lock:
+            self.database.executemany("INSERT INTO keys VALUES (?, ?, ?, ?)", rows)
+            self.counts.update(row[2] for row in rows)
+
+    def verdicts(self, db_index: int, keys: list[bytes]) -> Iterator[tuple[bytes, str, str]]:
+        ours = query(self.backup, db_index, ((key, ("TYPE", key)) for key in keys))
+        if self.live.is_cluster() and db_index and db_index not in self.walks[1].databases:
+            theirs = [b"none"] * len(keys)  # most clusters have only database 0
+        else:
+            theirs = query(self.live, db_index, ((key, ("TYPE", key)) for key in keys))
+        on_both: dict[bytes, str] = {}
+        missing: dict[bytes, str] = {}
+        for key, backup_kind, live_kind in zip(keys, ours, theirs, strict=True):
+            if isinstance(live_kind, ErrorReply):
+                if live_kind.code() != b"NOPERM":
+                    raise Refused(self.live.owner_of(key), live_kind)
+                yield key, DENIED, ""
+            elif backup_kind == b"none":
+                yield from [(key, ADDED, live_kind.decode("latin-1"))] * (live_kind != b"none")
+            elif live_kind in (b"none", backup_kind):
+                (missing if live_kind == b"none" else on_both)[key] = backup_kind.decode("latin-1")
+            else:
+                yield key, CHANGED, backup_kind.decode("latin-1")
+        age_ms = now_ms() - self.backup.source.now_ms()
+        for key, ttl_ms in zip(missing, self.ttls(self.backup, db_index, missing), strict=True):
+            yield key, EXPIRED if 0 <= ttl_ms <= age_ms else MISSING, missing[key]
+        small = small_keys(self.live, db_index, on_both)
+        small = small_keys(self.backup, db_index, {key: on_both[key] for key in small})
+        names = [(db_index, key) for key in small]
+        for (name, saved), (_, present) in zip(
+            KeyReader(self.backup).read(names), KeyReader(self.live).read(names), strict=True
+        ):
+            if saved is not None:
+                yield name[1], verdict_of(saved, present), on_both.pop(name[1])
+        for key, kind in on_both.items():
+            yield key, self.large_verdict(db_index, key, kind), kind
+
+    def ttls(self, router: SourceRouter, db_index: int, keys: Iterable[bytes]) -> list[int]:
+        return query(router, db_index, ((key, ("PTTL", key)) for key in keys))
+
+    def large_verdict(self, db_index: int, name: bytes, kind: str) -> str:
+        with self.backup.source.key(db_index, name) as backup, self.live.source.key(db_index, name) as live:
+            if kind in LENGTH_COMMANDS and backup.call(LENGTH_COMMANDS[kind]) != live.call(
+                LENGTH_COMMANDS[kind]
+            ):
+                return CHANGED
+            try:
+                for difference in differences(backup, live, kind):
+                    if difference is not None:
+                        return CHANGED
+                    self.pause(self.live.source.scan_delay_s(STEP_KEYS))
+            except NotComparable:
+                return UNKNOWN
+            if kind == "stream" and group_positions(backup) != group_positions(live):
+                return CHANGED
+            return SAME if (backup.call("PTTL") < 0) == (live.call("PTTL") < 0) else TTL
+
+    def rows(self, verdict: str, start: tuple[bytes, int], limit: int) -> list[Any]:
+        select = (
+            f"SELECT key, db, type FROM keys WHERE verdict != '{SAME}' AND verdict = ? AND (key, db) >= (?, ?) "
+            "ORDER BY key, db LIMIT ?"
+        )
+        with self.lock:
+            return self.database.execute(select, (verdict, *start, limit)).fetchall()
+
+    def listing(self, verdicts: Sequence[str], start: tuple[bytes, int]) -> Document:
+        shown = [verdict for verdict in verdicts if verdict != DENIED]
+        rows = sorted(
+            (*row, verdict) for verdict in shown for row in self.rows(verdict, start, PAGE_ROWS + 1)
+        )
+        return {
+            "rows": [
+                {"key": escape(key[:NAME_MAX_BYTES]), "db": db, "type": kind, "verdict": verdict}
+                for key, db, kind, verdict in rows[:PAGE_ROWS]
+            ],
+            "next": [escape(rows[PAGE_ROWS][0]), rows[PAGE_ROWS][1]] if len(rows) > PAGE_ROWS else None,
+        }
+
+    def names(self, verdict: str) -> Iterator[list[Name]]:
+        start = (b"", 0)
+        while rows := self.rows(verdict, start, BATCH_KEYS):
+            yield sorted((db, key) for key, db, _ in rows)
+            start = (rows[-1][0], rows[-1][1] + 1)
+
+    def status(self) -> Document:
+        status = super().status()
+        backup, live = (walk.status() for walk in self.walks)
+        with self.lock:
+            counts = dict(self.counts)
+        return {
+            **status,
+            **live,
+            "total": backup["total"] + (live["total"] or backup["total"]),
+            "examined": backup["examined"] + live["examined"],
+            "counts": counts,
+        }
+
+
+def group_positions(key: Key) -> list[Any]:
+    """The name, consumer count, pending count and last id of each group of a stream."""
+    return sorted(group[1:8:2] for group in key.call("XINFO GROUPS"))
+
+
+def verdict_of(saved: Entry, present: Entry | None) -> str:
+    if present is None:
+        return MISSING
+    is_identical = (saved.value_type, saved.value) == (present.value_type, present.value)
+    if not is_identical and not digest_of(saved).has_value_of(digest_of(present), now_ms()):
+        return CHANGED
+    return SAME if (saved.expire_at_ms < 0) == (present.expire_at_ms < 0) else TTL
+
+
+class Restore(Job):
+    """Copies keys from the backup, with the TTL that they had left in it, and checks that they arrived.
+
+    Each batch says whether it may replace keys. A key that was missing and has been created since is kept.
+    """
+
+    pauses_unwatched = False
+
+    def __init__(
+        self,
+        backup: DataSource,
+        live: DataSource,
+        batches: Iterable[tuple[list[Name], bool]],
+        total: int,
+        on_end: Callable[[], None],
+    ) -> None:
+        super().__init__()
+        live.check_writable()
+        self.backup, self.live = backup, live
+        self.batches = batches
+        self.total = total
+        self.on_end = on_end
+        self.done = 0
+        self.tally = KeyTally()
+        self.problems: list[str] = []
+
+    def work(self) -> None:
+        try:
+            with SourceRouter(self.backup) as backup, SourceRouter(self.live) as live:
+                for names, replaces in self.batches:
+                    self.copy(backup, live, names, replaces)
+                    self.done += len(names)
+                    self.pause(self.live.scan_delay_s(4 * len(names)))
+        finally:
+            self.problems = [
+                line.replace(" (--replace overwrites it)", "")
+                for line in (*loss_lines(self.tally.losses), *loss_lines(self.tally.notes))
+            ]
+            self.on_end()
+
+    def copy(self, backup: SourceRouter, live: SourceRouter, names: list[Name], replaces: bool) -> None:
+        stored: dict[Name, int] = {}
+
+        def record(entries: list[Entry]) -> None:
+            stored.update({(entry.db_index, entry.key): entry.expire_at_ms for entry in entries})
+
+        writer = KeyWriter(live, self.tally, replaces, record)
+        for name, entry in KeyReader(backup).read(names):
+            if entry is None:
+                raise BrowseError(f"The backup has no key {escape(name[1])}.")
+            if any(at_ms <= now_ms() for at_ms in digest_of(entry).fields.values()):
+                self.tally.notes.add(
+                    "hashes without the fields that have expired since the backup", entry.key
+                )
+            if entry.expire_at_ms >= 0:
+                entry.expire_at_ms = min(
+                    int(entry.expire_at_ms) + now_ms() - self.backup.now_ms(), TIME_MAX_MS
+                )
+            writer.add(entry)
+        writer.flush()
+        for name in KeyReader(live).absent(list(stored)) if stored else ():
+            if not 0 <= stored[name] <= now_ms():
+                self.tally.losses.add("keys that were gone right after they were written", name[1])
+
+    def status(self) -> Document:
+        return {
+            **super().status(),
+            "total": self.total,
+            "examined": self.done,
+            "restored": self.tally.written + self.tally.identical,
+            "problems": self.problems,
+        }
+
+
+def chosen_batches(comparison: Comparison, verdicts: Sequence[str]) -> Iterator[tuple[list[Name], bool]]:
+    for verdict in verdicts:
+        yield from ((names, verdict not in (MISSING, EXPIRED)) for names in comparison.names(verdict))

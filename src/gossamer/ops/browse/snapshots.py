@@ -1,0 +1,160 @@
+"""Loads a file, a backup or a closed data directory into a temporary server, so that all views work on it.
+
+The original is only read. The server's clock stands at the time of the snapshot (`cli/frozen_server.py`), and its
+memory is limited to a share of what the machine has available.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import shlex
+import shutil
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from itertools import chain, islice
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+from gossamer.ops.backup.jobs import FAILURES
+from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
+from gossamer.ops.browse.source import DataSource
+from gossamer.ops.common.client import Connection, Refused, Unreachable, key_count
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.data.dataset import DataError, KeyTally, Part, Scope, loss_lines, now_ms
+from gossamer.ops.data.destination import load_libraries
+from gossamer.ops.data.indexes import carry_indexes
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.router import Router
+from gossamer.ops.data.writer import KeyWriter, payload_of
+from gossamer.rdb.entries import Entry
+from gossamer.resp.reply_reader import ErrorReply
+
+AOF_DIRECTORY: Final = "appendonlydir"
+LARGE_BYTES: Final = 1 << 16  # such a value is sent alone, and perhaps in pieces
+MEMORY_SHARE: Final = 0.75
+POLL_S: Final = 0.05
+
+
+def write_entries(writer: KeyWriter, entries: list[Entry]) -> None:
+    """Write keys even if they have expired since the snapshot. `writer` gets those that need a conversion."""
+    small = [entry for entry in entries if len(entry.value) < LARGE_BYTES]
+    for group in filter(None, [small, *([entry] for entry in entries if len(entry.value) >= LARGE_BYTES)]):
+        connection = writer.router.link(writer.router.addresses[0]).select(group[0].db_index)
+        commands = [(b"RESTORE", e.key, max(e.expire_at_ms, 0), payload_of(e), b"ABSTTL") for e in group]
+        for entry, reply in zip(group, connection.call_each(commands), strict=True):
+            if isinstance(reply, ErrorReply):
+                writer.add(entry)
+
+
+def memory_limit_bytes() -> int:
+    """The memory that a temporary server may use; 0 (no limit) if the system does not report what is available."""
+    with suppress(OSError):
+        if found := re.search(r"MemAvailable:\s*(\d+) kB", Path("/proc/meminfo").read_text()):
+            return int(int(found[1]) * 1024 * MEMORY_SHARE)
+    return 0
+
+
+def has_aof(path: str) -> bool:
+    return os.path.isdir(os.path.join(path, AOF_DIRECTORY))
+
+
+class SnapshotSource(DataSource):
+    """A source that is loaded in the background. Until then it reports its progress, or why it failed."""
+
+    def __init__(self, name: str, kind: str, scan_rate: int) -> None:
+        super().__init__(name, kind, scan_rate)
+        self.scratch: ScratchServer | None = None
+        self.is_closed = False
+        self.loaded = threading.Event()  # also set after a failure
+
+    def start(self, load: Callable[[], ScratchServer]) -> None:
+        def run() -> None:
+            try:
+                self.attach(Target((load().address,), Access(read_only=True)))
+            except (*FAILURES, OSError) as error:
+                self.error = f"{self.name} cannot be opened: {error}"
+                if "OOM " in self.error:
+                    self.error = (
+                        f"{self.name} does not fit into memory; open a part of it with --keys or --db"
+                    )
+            finally:
+                if not self.is_ready:
+                    self.error = self.error or f"{self.name} cannot be opened"
+                    self.close()
+                self.loaded.set()
+
+        threading.Thread(target=run, name="load", daemon=True).start()
+
+    def start_server(self, at_ms: int, *directives: str) -> ScratchServer:
+        self.frozen_ms = at_ms
+        program = shlex.join([sys.executable, "-m", "gossamer.cli.frozen_server", str(at_ms)])
+        common = [
+            "--compat",
+            "redis:8.8",
+            "--allow-newer-data",
+            "yes",
+            "--maxmemory",
+            str(memory_limit_bytes()),
+        ]
+        with self.lock:
+            if self.is_closed:
+                raise DataError("it was closed")
+            self.scratch = ScratchServer("", [*common, *directives], program)
+            return self.scratch
+
+    def load_parts(self, parts: Sequence[Part], scope: Scope) -> ScratchServer:
+        tally = KeyTally()
+        progress = Progress(io.StringIO(), False)
+        reader = DataReader(parts, scope, tally, progress)
+        with closing(reader.batches()) as batches:
+            first = list(islice(batches, 1))  # a file's time is known once its header is read
+            server = self.start_server(min(filter(None, reader.taken_ms), default=now_ms()))
+            with Router(server.address, SCRATCH, Connection) as router:
+                writer = KeyWriter(router, tally, False)
+                for entries in chain(first, batches):
+                    write_entries(writer, entries)
+                    self.loaded_keys += len(entries)
+                    if progress.total_bytes > 0:
+                        self.loaded_share = min(progress.done_bytes / progress.total_bytes, 0.99)
+                writer.flush()
+                load_libraries(router, reader.extras.libraries, False, tally.losses)
+                carry_indexes(router, reader.extras, Scope(), False, tally.losses)
+        self.notes += [f"Not shown: {line}" for line in loss_lines(tally.losses)]
+        if tally.expired:
+            self.notes.append(f"Not shown: {tally.expired:,} keys of foreign types that have expired since.")
+        if not scope.is_whole():
+            self.notes.append(f"Only a part was opened: --keys and --db left out {tally.filtered:,} keys.")
+        return server
+
+    def load_directory(self, path: str) -> ScratchServer:
+        """Load a copy of an AOF, because a server may truncate the one that it loads."""
+        with TemporaryDirectory(prefix="gossamer-") as copy:
+            shutil.copytree(os.path.join(path, AOF_DIRECTORY), os.path.join(copy, AOF_DIRECTORY))
+            manifests = sorted(Path(copy, AOF_DIRECTORY).glob("*.manifest"))
+            if len(manifests) != 1:
+                raise DataError(f"{AOF_DIRECTORY} must have exactly one manifest")
+            directives = ["--dir", copy, "--appendonly", "yes", "--appendfilename", manifests[0].stem]
+            server = self.start_server(now_ms(), *directives, "--auto-aof-rewrite-percentage", "0")
+            try:
+                while server.info("persistence").get("loading") != "0":
+                    time.sleep(POLL_S)
+                self.loaded_keys = key_count(server.info("keyspace"))
+            except (Unreachable, Refused):
+                server.process.wait()
+                raise server.failure("cannot load it") from None
+        return server
+
+    def close(self) -> None:
+        super().close()
+        with self.lock:
+            self.is_closed = True
+            if self.scratch is not None:
+                self.scratch.connection.close()
+                self.scratch.close()

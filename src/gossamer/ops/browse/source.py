@@ -1,0 +1,237 @@
+"""The data set that is browsed: its servers, the connections to them, and the limit on the scan rate.
+
+Every view reads a server. A file or a backup becomes one in `snapshots.py`.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import Any, Final
+
+from gossamer.ops.browse.connections import ClippingConnection
+from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
+from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.data.dataset import DataError, now_ms
+from gossamer.ops.data.router import Request, Router, SystemRouter
+from gossamer.ops.data.server_info import info_of
+from gossamer.ops.data.shards import with_nodes
+from gossamer.resp.reply_reader import ErrorReply
+
+ROUTERS_MAX: Final = 6
+WAIT_LIMIT_S: Final = 15.0
+FAILURES: Final = (BrowseError, DataError, Refused, Unreachable)
+
+
+def system_of(target: Target) -> System:
+    """The system of a target, also for a user who may not run INFO."""
+    try:
+        return discover(target)
+    except Refused as error:
+        if not error.is_denial() or target.sentinel_name:
+            raise
+        address = error.address
+    with Connection(address, target.access) as connection:
+        try:
+            return read_cluster(connection)
+        except Refused as error:
+            if not error.is_denial():
+                raise
+    return System("single", [Shard(DiscoveredNode(address))])
+
+
+def info_if_allowed(connection: Connection, section: str) -> dict[str, str]:
+    try:
+        return info_of(connection, section)
+    except Refused as error:
+        if not error.is_denial():
+            raise
+        return {}
+
+
+class DataSource:
+    """A live system, or the temporary server of a snapshot. Any number of threads may use it."""
+
+    target: Target
+    system: System
+
+    def __init__(self, name: str, kind: str, scan_rate: int) -> None:
+        self.name = name
+        self.kind = kind  # "live", "file", "backup" or "directory"
+        self.scan_rate = scan_rate
+        self.frozen_ms = 0  # the time of a snapshot
+        self.loaded_keys = 0
+        self.loaded_share: float | None = None
+        self.is_ready = False
+        self.error = ""  # why a snapshot could not be loaded
+        self.notes: list[str] = []
+        self.server = ""  # product and version
+        self.lock = threading.Lock()
+        self.next_scan_s = 0.0
+        self.idle: list[SourceRouter] = []
+        self.free = threading.BoundedSemaphore(ROUTERS_MAX)
+
+    def attach(self, target: Target) -> None:
+        """Find the servers. Raises Unreachable and Refused."""
+        self.target, self.system = target, system_of(target)
+        with suppress(Unreachable), Connection(self.system.shards[0].primary.address, target.access) as first:
+            fields = info_if_allowed(first, "server")
+            for product in ("gossamer", "valkey", "redis"):
+                if not self.server and (version := fields.get(f"{product}_version")):
+                    self.server = f"{product.title()} {version}"
+        self.is_ready = True
+
+    def rediscover(self) -> System:
+        self.system = system_of(with_nodes(self.target, self.system))
+        return self.system
+
+    def check_ready(self) -> None:
+        if not self.is_ready:
+            raise BrowseError(self.error or f"{self.name} is still being loaded.")
+
+    def is_writable(self) -> bool:
+        return self.is_ready and not self.target.read_only
+
+    def check_writable(self) -> None:
+        if self.kind != "live":
+            raise BrowseError("Files and backups are never changed.")
+        if not self.is_writable():
+            raise BrowseError("This page is read-only: it was started without --allow-actions.")
+
+    def is_gossamer(self) -> bool:
+        return self.server.startswith("Gossamer")
+
+    def now_ms(self) -> int:
+        return self.frozen_ms or now_ms()
+
+    def scan_delay_s(self, keys: int) -> float:
+        """Count examined keys against the rate that all scans share. Returns how long to pause."""
+        with self.lock:
+            now_s = time.monotonic()
+            self.next_scan_s = max(self.next_scan_s, now_s - 0.1) + keys / self.scan_rate
+            return max(self.next_scan_s - now_s, 0)
+
+    @contextmanager
+    def router(self) -> Iterator[SourceRouter]:
+        """Borrow one of a few routers, whose replies are clipped."""
+        self.check_ready()
+        if not self.free.acquire(timeout=WAIT_LIMIT_S):
+            raise BrowseError("Too many requests are waiting for the server.")
+        try:
+            with self.lock:
+                router = self.idle.pop() if self.idle else None
+            router = router or SourceRouter(self, ClippingConnection)
+            try:
+                if router.system is not self.system:
+                    router.adopt_latest()
+                yield router
+            except BaseException as error:
+                if not isinstance(error, BrowseError | Refused):
+                    router.close()  # a reply may be pending
+                raise
+            finally:
+                with self.lock:
+                    self.idle.append(router)
+        finally:
+            self.free.release()
+
+    @contextmanager
+    def key(self, db_index: int, name: bytes) -> Iterator[Key]:
+        with self.router() as router:
+            yield Key(router, db_index, name)
+
+    def description(self) -> Document:
+        found: Document = {
+            "name": self.name,
+            "kind": self.kind,
+            "ready": self.is_ready,
+            "error": self.error,
+            "notes": self.notes,
+            "frozen_ms": self.frozen_ms,
+            "loaded_keys": self.loaded_keys,
+            "loaded_share": self.loaded_share,
+            "writable": self.is_writable(),
+        }
+        if self.is_ready:
+            database = self.target.database if self.target.names_database else None
+            shards = sum(bool(shard.primary.slots) for shard in self.system.shards)
+            found.update(topology=self.system.kind, shards=shards, server=self.server, database=database)
+        return found
+
+    def close(self) -> None:
+        for router in self.idle:
+            router.close()
+
+
+class SourceRouter(SystemRouter):
+    """A router that shares the topology of its source, and whose reads do not count as uses of a key."""
+
+    wait_limit_s = WAIT_LIMIT_S
+
+    def __init__(self, source: DataSource, connect: Connect = Connection, trusted: bool = False) -> None:
+        """`trusted` skips the read-only guard's parsing of each request, for a caller that sends only fixed reads."""
+
+        def connect_without_touch(address: Address, access: Access) -> Connection:
+            connection = connect(address, access)
+            with suppress(Refused):  # before Redis 7.2, or denied
+                connection.call("CLIENT", "NO-TOUCH", "ON")
+            return connection
+
+        access = replace(source.target.access, read_only=False) if trusted else source.target.access
+        Router.__init__(self, source.target.seeds[0], access, connect_without_touch)
+        self.source, self.target = source, source.target
+        self.adopt(source.system)
+
+    def adopt_latest(self) -> None:
+        with suppress(DataError):  # in the middle of a failover the old map stays
+            self.adopt(self.source.system)
+
+    def refresh(self) -> None:
+        with suppress(Unreachable, Refused):
+            self.source.rediscover()
+        self.adopt_latest()
+
+
+class Key:
+    """One key, and repeatable commands about it."""
+
+    def __init__(self, router: SourceRouter, db_index: int, name: bytes) -> None:
+        self.router = router
+        self.db_index = db_index
+        self.name = name
+
+    def call(self, command: str, *arguments: Word) -> Any:
+        """The reply to `command key arguments`; the command may have two words. Raises Refused."""
+        return self.router.call(self.db_index, self.name, *command.split(), self.name, *arguments)
+
+    def call_if_available(self, command: str, *arguments: Word) -> Any:
+        """The same, but None if the server lacks the command or denies it."""
+        try:
+            return self.call(command, *arguments)
+        except Refused as error:
+            if not error.is_denial():
+                raise
+            return None
+
+    def call_each(self, commands: Sequence[Sequence[Word]]) -> list[Any]:
+        """The replies to whole commands. Raises Refused for the first error."""
+        if not commands:
+            return []
+        request = Request(self.db_index, self.name, commands)
+        self.router.run([request])
+        return checked(self.router.owner_of(self.name), request.replies)
+
+    def type(self) -> str:
+        return str(self.call("TYPE").decode("latin-1"))
+
+
+def checked(address: Address, replies: Sequence[Reply]) -> list[Any]:
+    for reply in replies:
+        if isinstance(reply, ErrorReply):
+            raise Refused(address, reply)
+    return list(replies)

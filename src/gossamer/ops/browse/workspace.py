@@ -1,0 +1,60 @@
+"""What one `gossamer browse` has open: its sources and the jobs on them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.ops.browse.jobs import Job, Jobs
+from gossamer.ops.browse.key_scan import KeyScan, ScanFilter
+from gossamer.ops.browse.recovery import Comparison
+from gossamer.ops.browse.source import DataSource
+from gossamer.ops.browse.text import BrowseError
+
+SCANS_MAX: Final = 4
+
+
+class Workspace:
+    def __init__(self, main: DataSource, backup: DataSource | None = None, separator: bytes = b":") -> None:
+        self.main = main
+        self.backup = backup
+        self.separator = separator
+        self.scans = Jobs[KeyScan](SCANS_MAX)
+        self.previews = Jobs[KeyScan](2)  # of deletions; later changes must not add keys to them
+        self.comparisons = Jobs[Comparison](2)
+        self.changes = Jobs[Job](4)
+
+    def source(self, name: str) -> DataSource:
+        """The source that the page calls `backup`, or else the main one."""
+        source = self.backup if name == "backup" else self.main
+        if source is None:
+            raise BrowseError("No backup is open: start `gossamer browse` with --backup.")
+        source.check_ready()
+        return source
+
+    def scan(self, source: DataSource, wanted: ScanFilter, is_fresh: bool = False) -> KeyScan:
+        """The scan for a filter. One that exists is shared, unless a fresh one is wanted."""
+        with self.scans.lock:
+            scan = self.scans.find(lambda each: each.source is source and each.filter == wanted)
+            if scan is not None and not is_fresh:
+                return scan
+            if scan is not None:
+                self.scans.drop(scan)
+            scan = self.scans.start(KeyScan(source, wanted, self.separator))
+        scan.wait_for_rows()
+        return scan
+
+    def key_changed(self, db_index: int, key: bytes) -> None:
+        for scan in self.scans.all():
+            if scan.source is self.main:
+                scan.update(db_index, key)
+
+    def keys_changed(self) -> None:
+        for scan in self.scans.all():
+            if scan.source is self.main:
+                self.scans.drop(scan)
+
+    def close(self) -> None:
+        for jobs in (self.scans, self.previews, self.comparisons, self.changes):
+            jobs.close()
+        for source in filter(None, (self.main, self.backup)):
+            source.close()

@@ -1,0 +1,82 @@
+"""The routes that change data. Each is refused unless its source is writable."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from gossamer.ops.browse import changes
+from gossamer.ops.browse.key_scan import KeyScan
+from gossamer.ops.browse.source import Key
+from gossamer.ops.browse.text import Document
+from gossamer.web.browse.keys import filter_of
+from gossamer.web.browse.parameters import Parameters, Route
+
+PREVIEW_ROWS: Final = 100
+
+
+def of_key(change: Callable[[Key, Parameters], None]) -> Route:
+    def route(given: Parameters) -> Document:
+        given.source().check_writable()
+        with given.key() as key:
+            change(key, given)
+        given.workspace.key_changed(key.db_index, key.name)
+        if given.values.get("to") is not None:
+            given.workspace.key_changed(key.db_index, given.name("to"))
+        return {}
+
+    return route
+
+
+def edit(key: Key, given: Parameters) -> None:
+    changes.edit(key, given.text("type"), given.cell("name"), given.text("version"), given.cell("value"))
+
+
+def add(key: Key, given: Parameters) -> None:
+    name, value = given.cell("name"), given.cell("value")
+    changes.add(key, given.text("type"), name, value, given.flag("creates"), given.integer("ttl_ms"))
+
+
+def remove(key: Key, given: Parameters) -> None:
+    changes.remove(key, given.text("type"), given.cell("name"), given.text("version"))
+
+
+def preview(given: Parameters) -> Document:
+    """Start a scan for a deletion, or with `id` report on it."""
+    workspace = given.workspace
+    given.source().check_writable()
+    if given.text("id"):
+        scan = workspace.previews.get(given.text("id"))
+    else:
+        scan = workspace.previews.start(KeyScan(given.source(), filter_of(given), workspace.separator))
+        scan.wait_for_rows()
+    return {"scan": scan.status(), **scan.listing(b"", (True, b"", 0), PREVIEW_ROWS, True)}
+
+
+def delete_previewed(given: Parameters) -> Document:
+    workspace = given.workspace
+    scan = workspace.previews.get(given.text("id"))
+    job = workspace.changes.start(changes.Deletion(scan, given.integer("keys"), workspace.keys_changed))
+    workspace.previews.drop(scan)
+    return job.status()
+
+
+def job_status(given: Parameters) -> Document:
+    job = given.workspace.changes.get(given.text("id"))
+    if given.flag("stop"):
+        job.stopped.set()
+    job.ended.wait(0.2)
+    return job.status()
+
+
+ROUTES: Final[dict[str, Route]] = {
+    "change/edit": of_key(edit),
+    "change/add": of_key(add),
+    "change/remove": of_key(remove),
+    "change/rename": of_key(lambda key, given: changes.rename(key, given.name("to"))),
+    "change/ttl": of_key(lambda key, given: changes.set_ttl(key, given.integer("ttl_ms"))),
+    "change/delete": of_key(lambda key, _: changes.delete(key)),
+    "change/preview": preview,
+    "change/delete-previewed": delete_previewed,
+    "change/status": job_status,
+}

@@ -1,0 +1,56 @@
+"""The routes of the Keys and Memory views, which share their scans."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.ops.browse.key_scan import PAGE_ROWS, KeyScan, ScanFilter
+from gossamer.ops.browse.text import Document
+from gossamer.web.browse.parameters import Parameters, Route
+
+FOLDERS_MAX: Final = 64
+ROWS_MAX: Final = 1000
+
+
+def filter_of(given: Parameters) -> ScanFilter:
+    return ScanFilter(
+        given.pattern(), given.database(-1), given.text("type"), given.text("ttl"), given.flag("measure_all")
+    )
+
+
+def scan_of(given: Parameters) -> KeyScan:
+    return given.workspace.scan(given.source(), filter_of(given), given.flag("fresh"))
+
+
+def list_keys(given: Parameters) -> Document:
+    """The state of the scan, and a page of each open folder."""
+    scan = scan_of(given)
+    status = scan.status()
+    folders = [
+        Parameters(given.workspace, each) for each in given.typed("folders", [{"prefix": ""}])[:FOLDERS_MAX]
+    ]
+    listings = [
+        scan.listing(
+            each.name("prefix"),
+            each.position(False, "", 0),
+            each.integer("limit", PAGE_ROWS, ROWS_MAX),
+            given.flag("flat"),
+        )
+        for each in folders
+    ]
+    return {"scan": status, "folders": listings}
+
+
+def stop_scan(given: Parameters) -> Document:
+    scan = given.workspace.scans.get(given.text("id"))
+    scan.stopped.set()
+    scan.ended.wait(1)
+    return {}
+
+
+def memory(given: Parameters) -> Document:
+    scan = scan_of(given)
+    return {"scan": scan.status(), **scan.memory()}
+
+
+ROUTES: Final[dict[str, Route]] = {"keys": list_keys, "keys/stop": stop_scan, "memory": memory}

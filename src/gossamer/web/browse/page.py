@@ -1,0 +1,225 @@
+"""`gossamer browse`: the HTTP server of the data browser, which extends the monitor's.
+
+    GET /keys /memory /console /channels /recovery    the same document; its script shows the view of the URL
+    GET /servers, and the monitor's routes            only for a live system
+    GET /static/NAME                                  scripts and styles
+    GET /download?db=...&key=...                      the bytes of a string
+    POST /api/ROUTE                                   JSON in and out; the modules beside this one list the routes
+    POST /api/channels                                a stream of JSON lines
+
+Every API request, even one that only reads, must come from our own page. An error is `{"error": text}` with status
+409, or 428 if the request may be repeated with `confirmed`. The security policy allows only our own files, and no
+assignment of markup from a script.
+"""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final
+from urllib.parse import parse_qsl, urlsplit
+
+from gossamer.ops.browse.channels import watch
+from gossamer.ops.browse.source import FAILURES
+from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation
+from gossamer.ops.browse.values import string_chunks
+from gossamer.ops.browse.workspace import Workspace
+from gossamer.ops.common.guard import Blocked
+from gossamer.ops.monitor.feed import Feed
+from gossamer.ops.monitor.stat import StatOptions, open_feed
+from gossamer.web.browse import changes, console, keys, recovery, values
+from gossamer.web.browse.parameters import Parameters, Route
+from gossamer.web.monitor import MonitorRequest, Page, page_document
+from gossamer.web.serving import PageOptions, PageServer
+
+STATIC: Final = Path(__file__).parent / "static"
+CONTENT_TYPES: Final = {".js": "text/javascript", ".css": "text/css"}
+VIEWS: Final = ("keys", "memory", "console", "channels", "recovery", "servers")
+MONITOR_PATHS: Final = ("/events", "/metrics", "/slowlog", "/clients", "/doctor", "/failover")
+BODY_MAX_BYTES: Final = 6 << 20  # the largest editable value, escaped
+SUBSCRIBERS_MAX: Final = 8
+POLICY: Final = (
+    "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+)
+
+
+def overview(given: Parameters) -> Document:
+    workspace = given.workspace
+    return {
+        "main": workspace.main.description(),
+        "backup": workspace.backup and workspace.backup.description(),
+        "separator": workspace.separator.decode(),
+    }
+
+
+ROUTES: Final[dict[str, Route]] = {
+    "overview": overview,
+    **keys.ROUTES,
+    **values.ROUTES,
+    **changes.ROUTES,
+    **console.ROUTES,
+    **recovery.ROUTES,
+}
+
+
+class BrowsePage(Page):
+    def __init__(self, options: PageOptions, workspace: Workspace) -> None:
+        super().__init__(options, BrowseRequest)
+        self.workspace = workspace
+        self.is_live = workspace.main.kind == "live"
+        self.files = {
+            f"/static/{path.name}": path for path in STATIC.iterdir() if path.suffix in CONTENT_TYPES
+        }
+        self.shell = (
+            (STATIC / "page.html").read_text("utf-8").replace("<!--NAVIGATION-->", self.navigation(""))
+        )
+        style = (STATIC / "navigation.css").read_text("utf-8")
+        self.document, self.policy = page_document(self.navigation("servers"), style)
+        self.subscribers = threading.BoundedSemaphore(SUBSCRIBERS_MAX)
+        self.resources = ExitStack()
+        self.feed_lock = threading.Lock()
+
+    def navigation(self, current: str) -> str:
+        links = "".join(
+            f'<a href="/{view}"{" aria-current=page" * (view == current)}>{view.title()}</a>'
+            for view in (VIEWS if self.is_live else VIEWS[:3])
+        )
+        return f'<nav id="views" aria-label="Views"><b>gossamer</b>{links}</nav>'
+
+    def start_monitor(self) -> None:
+        """Begin to sample the servers, when the monitor is first used."""
+
+        def sample(feed: Feed) -> None:
+            for _ in feed.readings():
+                pass
+
+        with self.feed_lock:
+            if self.feed is None:
+                feed, monitor = open_feed(StatOptions([self.workspace.main.target]), self.resources)
+                self.attach(feed, monitor)
+                thread = threading.Thread(target=sample, args=(feed,), name="monitor", daemon=True)
+                thread.start()
+                self.resources.callback(thread.join, 5)
+                self.resources.callback(feed.stop)
+
+    @contextmanager
+    def serving(self) -> Iterator[PageServer]:
+        """Serve requests in other threads, until the end of the block."""
+        with closing(self.workspace), self.resources, self.open() as server:
+            threading.Thread(target=server.serve_forever, args=(0.05,), name="page", daemon=True).start()
+            try:
+                yield server
+            finally:
+                server.shutdown()
+
+
+class BrowseRequest(MonitorRequest):
+    @property
+    def page(self) -> BrowsePage:
+        assert isinstance(self.server.page, BrowsePage)
+        return self.server.page
+
+    def get(self) -> None:
+        page, path = self.page, urlsplit(self.path).path
+        if path in page.files:
+            self.answer(
+                HTTPStatus.OK, page.files[path].read_bytes(), kind=CONTENT_TYPES[page.files[path].suffix]
+            )
+        elif path == "/servers" and page.is_live:
+            self.answer(HTTPStatus.OK, page.document, {"Content-Security-Policy": page.policy}, "text/html")
+        elif path == "/" or path[1:] in VIEWS:
+            self.answer(HTTPStatus.OK, page.shell.encode(), {"Content-Security-Policy": POLICY}, "text/html")
+        elif path == "/download":
+            with self.reporting_errors():
+                self.download()
+        elif path in MONITOR_PATHS and page.is_live:
+            with self.reporting_errors():
+                page.start_monitor()
+                super().get()
+        else:
+            self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")
+
+    def do_POST(self) -> None:
+        if self.path == "/failover" and self.page.feed is not None:
+            super().do_POST()
+            return
+        was_closing, self.close_connection = self.close_connection, True  # a refused body stays unread
+        if not self.has_body_within(BODY_MAX_BYTES) or not self.is_authorized():
+            return
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.close_connection = was_closing
+        name = self.path.removeprefix("/api/")
+        if not self.is_own_page():
+            self.answer(HTTPStatus.FORBIDDEN, b"Cross-origin requests are refused.\n")
+        elif name not in ROUTES and name != "channels":
+            self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")
+        else:
+            with self.reporting_errors():
+                try:
+                    given = Parameters(self.page.workspace, json.loads(body))
+                except (ValueError, RecursionError):
+                    raise BrowseError("The request is not valid JSON.") from None
+                if name == "channels":
+                    self.stream_channels(given)
+                else:
+                    self.answer_json(ROUTES[name](given))
+
+    @contextmanager
+    def reporting_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (*FAILURES, Blocked) as error:
+            is_question = isinstance(error, NeedsConfirmation)
+            self.answer_error(
+                HTTPStatus.PRECONDITION_REQUIRED if is_question else HTTPStatus.CONFLICT, str(error)
+            )
+        except OSError:
+            raise
+        except Exception as error:
+            self.answer_error(HTTPStatus.INTERNAL_SERVER_ERROR, f"Internal error: {error!r}")
+            raise
+
+    def answer_error(self, status: HTTPStatus, text: str) -> None:
+        self.answer(status, json.dumps({"error": text}).encode(), kind="application/json")
+
+    def download(self) -> None:
+        if self.headers.get("Sec-Fetch-Site", "none") not in ("same-origin", "none"):
+            raise BrowseError("Cross-origin requests are refused.")
+        query = dict(parse_qsl(urlsplit(self.path).query, keep_blank_values=True))
+        db_text = query.get("db", "0")
+        is_number = db_text.isascii() and db_text.isdigit() and len(db_text) < 10
+        with Parameters(
+            self.page.workspace, {**query, "db": int(db_text) if is_number else db_text}
+        ).key() as key:
+            if key.type() != "string":
+                raise BrowseError("Only a string can be downloaded.")
+            length = key.call("STRLEN")
+            headers = {"Content-Disposition": "attachment", "Content-Length": str(length)}
+            self.begin_stream("application/octet-stream", headers)
+            try:
+                for chunk in string_chunks(key, length if self.command == "GET" else 0):
+                    self.wfile.write(chunk)
+            except FAILURES:
+                key.router.close()  # the browser reports the short response as a failed download
+
+    def stream_channels(self, given: Parameters) -> None:
+        if not self.page.subscribers.acquire(blocking=False):
+            raise BrowseError(f"{SUBSCRIBERS_MAX} pages are subscribed already; close one of them.")
+        try:
+            with closing(watch(given.source(), given.pattern())) as updates:
+                update = next(updates)
+                self.begin_stream("application/x-ndjson")
+                while "error" not in update:
+                    self.wfile.write(json.dumps(update).encode() + b"\n")
+                    try:
+                        update = next(updates)
+                    except FAILURES as error:
+                        update = {"error": str(error)}
+                self.wfile.write(json.dumps(update).encode() + b"\n")
+        finally:
+            self.page.subscribers.release()

@@ -1,0 +1,60 @@
+"""The routes of the Recovery view."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.ops.browse.differences import key_differences
+from gossamer.ops.browse.recovery import ADDED, RESTORABLE, Comparison, Restore, chosen_batches
+from gossamer.ops.browse.text import BrowseError, Document
+from gossamer.web.browse.parameters import Parameters, Route
+
+
+def verdicts_of(given: Parameters, allowed: tuple[str, ...]) -> list[str]:
+    chosen = given.typed("verdicts", [])
+    if not all(each in allowed for each in chosen):
+        raise BrowseError(f"The verdicts must be among {', '.join(allowed)}.")
+    return [each for each in allowed if each in chosen]
+
+
+def compare(given: Parameters) -> Document:
+    """Start a comparison, or with `id` report on it."""
+    workspace = given.workspace
+    if given.text("id"):
+        job = workspace.comparisons.get(given.text("id"))
+    else:
+        job = Comparison(workspace.source("backup"), workspace.main, given.pattern(), given.database(-1))
+        workspace.comparisons.start(job).ended.wait(0.2)
+    name, db_index = given.position("", 0)
+    verdicts = verdicts_of(given, (*RESTORABLE, ADDED)) or [*RESTORABLE, ADDED]
+    return {"scan": job.status(), **job.listing(verdicts, (name, db_index))}
+
+
+def compare_key(given: Parameters) -> Document:
+    name = given.database(), given.name("key")
+    with given.workspace.source("backup").key(*name) as backup, given.workspace.main.key(*name) as live:
+        return key_differences(backup, live)
+
+
+def restore(given: Parameters) -> Document:
+    """Restore one key, or the keys with some verdicts in the comparison `id`."""
+    workspace = given.workspace
+    backup, live = workspace.source("backup"), workspace.main
+    if given.text("id"):
+        comparison = workspace.comparisons.get(given.text("id"))
+        if comparison.state != "complete":
+            raise BrowseError("The comparison is not complete.")
+        verdicts = verdicts_of(given, RESTORABLE)
+        total = sum(comparison.counts[each] for each in verdicts)
+        job = Restore(backup, live, chosen_batches(comparison, verdicts), total, workspace.keys_changed)
+    else:
+        batch = [(given.database(), given.name("key"))], given.flag("replaces")
+        job = Restore(backup, live, [batch], 1, workspace.keys_changed)
+    return workspace.changes.start(job).status()
+
+
+ROUTES: Final[dict[str, Route]] = {
+    "recovery": compare,
+    "recovery/key": compare_key,
+    "change/restore": restore,
+}

@@ -1,0 +1,61 @@
+// Requests to the server, and the URL, which holds the state of each view.
+
+export const state = { overview: null, navigate: null };
+
+export const parameter = (name) => new URLSearchParams(location.search).get(name);
+export const source = () => (parameter("source") === "backup" && state.overview.backup) || state.overview.main;
+
+// The database in the URL, or else that of the target; null for all.
+export function database() {
+  const given = parameter("db") ?? source().database;
+  return /^\d+$/.test(given) ? Number(given) : null;
+}
+
+// The address of a view, in the same source.
+export function link(view, values = {}) {
+  const entries = Object.entries({ source: view === "recovery" ? null : parameter("source"), ...values });
+  const query = new URLSearchParams(entries.filter(([name, value]) => (value ?? null) !== null && (value !== "" || name === "key")));
+  return `/${view}${query.size ? "?" : ""}${query}`;
+}
+
+// The current address with some parameters changed.
+export const amended = (values) =>
+  link(location.pathname.slice(1) || "keys", { ...Object.fromEntries(new URLSearchParams(location.search)), ...values });
+
+export const go = (address) => state.navigate(address);
+
+export async function post(route, values, signal) {
+  let response;
+  try {
+    response = await fetch(new URL(`/api/${route}`, location.origin), {
+      method: "POST", signal, body: JSON.stringify({ source: parameter("source"), ...values }),
+      headers: { "X-Gossamer-Action": "yes", "Content-Type": "application/json" },
+    });
+  } catch (error) {
+    throw signal?.aborted ? error : new Error("gossamer browse does not answer. Is it still running?");
+  }
+  if (response.ok) return response;
+  const isJson = response.headers.get("Content-Type").includes("json");
+  const error = new Error(isJson ? (await response.json()).error : await response.text());
+  throw Object.assign(error, { needsConfirmation: response.status === 428 });
+}
+
+export const api = async (route, values = {}, signal = undefined) => (await post(route, values, signal)).json();
+
+export const sleep = (ms) => new Promise((resolve) => { setTimeout(resolve, ms); });
+
+// Returns a function that runs `step`, and repeats it while it returns true. A new run cancels the previous one.
+export function poller(signal, step, onError, intervalMs = 600) {
+  let current;
+  signal.addEventListener("abort", () => current?.abort());
+  return async (...firstArguments) => {
+    current?.abort();
+    if (signal.aborted) return;
+    const own = (current = new AbortController()).signal;
+    try {
+      for (let again = await step(own, ...firstArguments); again; again = await step(own)) await sleep(intervalMs);
+    } catch (error) {
+      if (!own.aborted) onError(error);
+    }
+  };
+}

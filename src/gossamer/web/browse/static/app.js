@@ -1,0 +1,87 @@
+// Shows the view of the URL. A view is a function of (main element, abort signal); it may return a function that
+// handles later changes of the query, and is otherwise built again.
+import { amended, api, go, link, parameter, sleep, source, state } from "./api.js";
+import { channelsView } from "./channels.js";
+import { consoleView } from "./console.js";
+import { empty, fill, h, notice, refill, segments } from "./dom.js";
+import { badge, plural, time } from "./format.js";
+import { keysView } from "./keys.js";
+import { memoryView } from "./memory.js";
+import { recoveryView } from "./recovery.js";
+
+const VIEWS = { keys: keysView, memory: memoryView, console: consoleView, channels: channelsView, recovery: recoveryView };
+const TOPOLOGIES = { cluster: "cluster", sentinel: "Sentinel group", replication: "with replicas" };
+const main = document.getElementById("view");
+let shown = {};
+
+function drawHeader(name) {
+  for (const anchor of document.querySelectorAll("#views a")) {
+    const view = anchor.pathname.slice(1);
+    anchor.href = link(view, ["keys", "memory", "console"].includes(view) ? {} : { source: null });
+    if (view === name) anchor.setAttribute("aria-current", "page");
+    else anchor.removeAttribute("aria-current");
+  }
+  const current = source();
+  const topology = current.shards ? `cluster of ${plural(current.shards, "shard")}` : TOPOLOGIES[current.topology];
+  const details = current.kind === "live" ? [current.server, topology].filter(Boolean).join(", ")
+    : current.frozen_ms > 0 && `as of ${time(current.frozen_ms)}`;
+  refill(document.getElementById("source"),
+    h("strong", { title: current.name }, current.name.replace(/^.*\/(?=[^/]+\/?$)/, "")), h("span.quiet", {}, details),
+    current.writable ? badge("Changes allowed", 35) : badge("Read-only"),
+    state.overview.backup && ["keys", "memory", "console"].includes(name)
+      && segments("Data set", [["", "Live"], ["backup", "Backup"]], parameter("source") ?? "", (each) => go(amended({ source: each }))));
+}
+
+// Waits until a file or a backup is loaded. Returns whether it is.
+async function loaded(which, signal) {
+  while (!signal.aborted && state.overview[which]?.ready === false) {
+    const { name, error, loaded_keys: keys, loaded_share: share } = state.overview[which];
+    fill(main, h("h1.visually-hidden", {}, "Loading"), error ? notice(error, "error")
+      : empty(`Loading ${name}`, h("progress", { "aria-label": "Loading", value: share }), `${plural(keys, "key")} so far`));
+    if (error) return false;
+    await sleep(200);
+    state.overview = await api("overview");
+  }
+  return !signal.aborted;
+}
+
+async function show() {
+  const name = location.pathname.slice(1) in VIEWS ? location.pathname.slice(1) : "keys";
+  const identity = `${name} ${parameter("source")}`;
+  const title = name[0].toUpperCase() + name.slice(1);
+  document.title = [parameter("key"), title, "gossamer browse"].filter(Boolean).join(" - ");
+  if (shown.identity === identity && shown.update) return shown.update();
+  shown.controller?.abort();
+  for (const open of document.querySelectorAll("dialog")) open.close();
+  const own = (shown = { identity, controller: new AbortController() });
+  main.className = "";
+  try {
+    state.overview ??= await api("overview");
+    drawHeader(name);
+    const usesBackup = name === "recovery" || source() === state.overview.backup;
+    if (!await loaded(usesBackup ? "backup" : "main", own.controller.signal)) return;
+    drawHeader(name);
+    fill(main, h("h1.visually-hidden", {}, title));
+    own.update = VIEWS[name](main, own.controller.signal);
+  } catch (error) {
+    fill(main, notice(error.message, "error"));
+  }
+}
+
+state.navigate = (address) => {
+  if (address !== location.pathname + location.search) history.pushState(null, "", address);
+  show();
+};
+addEventListener("popstate", show);
+addEventListener("click", (event) => {
+  const anchor = event.target.closest("a[href]");
+  if (!anchor || event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || !(anchor.pathname.slice(1) in VIEWS)) return;
+  event.preventDefault();
+  go(anchor.pathname + anchor.search);
+});
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog")) return;
+  event.preventDefault();
+  main.querySelector(".search")?.focus();
+});
+show();

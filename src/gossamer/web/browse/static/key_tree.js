@@ -1,0 +1,162 @@
+// The tree of folders and keys. Rows are reused between updates, so the focus stays while a scan adds keys.
+import { amended, state } from "./api.js";
+import { fill, h, toast } from "./dom.js";
+import { badge, count, duration, keyText, size, typeBadge } from "./format.js";
+
+const PAGE_ROWS = 100, ROWS_MAX = 1000, OPEN_MAX = 60;
+
+export function keyTree(refresh) {
+  const list = h("div", { role: "tree", "aria-label": "Keys", id: "keys", hidden: true, onkeydown, onfocusin });
+  const message = h("div.empty", { hidden: true });
+  const heading = h("div.row.heading", { "aria-hidden": "true" },
+    h("span.name", {}, "Name"), h("span.column", {}, "Keys / TTL"), h("span.column", {}, "Memory"));
+  const element = h("section.card", { "aria-label": "Key list" }, heading, list, message);
+  let root = "", open = new Map(), closed = new Set(), rows = new Map(), selectedId = null, revealsSelected = false;
+
+  const idOf = (row) => ("key" in row ? `key ${row.db} ${row.key}` : `folder ${row.prefix}`);
+  const firstPage = (prefix) => ({ prefix, limit: PAGE_ROWS });
+
+  function toggle(prefix) {
+    if (open.has(prefix)) {
+      for (const each of open.keys()) if (each.startsWith(prefix)) open.delete(each);
+      closed.add(prefix);
+    } else {
+      if (open.size >= OPEN_MAX) open.delete([...open.keys()].findLast((each) => !prefix.startsWith(each)));
+      open.set(prefix, firstPage(prefix));
+    }
+    refresh();
+  }
+
+  function rowElement(id, depth, isKey, activate) {
+    const row = rows.get(id) ?? h(isKey ? "a.row" : "div.row", { role: "treeitem", tabindex: -1 });
+    row.setAttribute("aria-level", depth + 1);
+    row.style.setProperty("--depth", depth);
+    return Object.assign(row, { rowId: id, onclick: activate });
+  }
+
+  function setContent(element, row, ...content) {
+    const text = JSON.stringify(row);
+    if (element.shown !== text) fill(element, content);
+    element.shown = text;
+  }
+
+  function keyRow(row, name, depth, showsDb) {
+    const tooLong = () => toast("The name of this key is too long to open it here.");
+    const element = rowElement(idOf(row), depth, true, row.too_long ? tooLong : null);
+    element.address = row.too_long ? null : { key: row.key, keydb: row.db };
+    const ttl = row.ttl_ms === null ? "" : duration(row.ttl_ms);
+    setContent(element, [name, row.type, row.memory_bytes, ttl, showsDb], typeBadge(row.type),
+      h("span.name.mono", { title: row.key.slice(0, 1000) }, name.slice(0, 300) || keyText(row.key)), showsDb && badge(`db ${row.db}`),
+      h("span.column", {}, ttl), h("span.column", {}, size(row.memory_bytes)));
+    return element;
+  }
+
+  function folderRow(row, name, depth) {
+    const element = rowElement(idOf(row), depth, false, () => toggle(row.prefix));
+    element.setAttribute("aria-expanded", open.has(row.prefix));
+    setContent(element, row, h("span.name.mono", {}, name.slice(0, 300)), h("span.column", {}, count(row.keys)),
+      h("span.column", {}, size(row.memory_bytes || null)));
+    return element;
+  }
+
+  function pageRow(text, folder, depth, page) {
+    const element = rowElement(`${text} ${folder.prefix}`, depth, false, () => { open.set(folder.prefix, page); refresh(); });
+    element.classList.add("more");
+    setContent(element, text, text);
+    return element;
+  }
+
+  function build(prefix, depth, pages, showsDb) {
+    const folder = open.get(prefix), page = pages.get(prefix);
+    if (!folder || !page) return [];
+    const built = page.rows.flatMap((row) => {
+      const full = row.key ?? row.prefix, name = prefix === root && "key" in row ? full : full.slice(prefix.length);
+      if ("key" in row) return keyRow(row, name, depth, showsDb);
+      return [folderRow(row, name, depth), ...(row.prefix === prefix ? [] : build(row.prefix, depth + 1, pages, showsDb))];
+    });
+    if (folder.start) built.unshift(pageRow("Back to the first", folder, depth, firstPage(prefix)));
+    const more = folder.limit < ROWS_MAX ? { ...folder, limit: folder.limit + 3 * PAGE_ROWS } : { ...firstPage(prefix), start: page.next };
+    return page.next ? [...built, pageRow("Show more", folder, depth, more)] : built;
+  }
+
+  function markSelected() {
+    for (const row of list.children) {
+      row.setAttribute("aria-selected", row.rowId === selectedId);
+      if (row.address) row.href = amended(row.address);
+    }
+    const selected = rows.get(selectedId);
+    if (!list.contains(document.activeElement)) makeTabStop(selected ?? list.firstChild);
+    if (selected && revealsSelected) { selected.scrollIntoView({ block: "nearest" }); revealsSelected = false; }
+  }
+
+  function makeTabStop(row) {
+    for (const other of list.querySelectorAll("[tabindex='0']")) other.tabIndex = -1;
+    if (row) row.tabIndex = 0;
+  }
+
+  function onfocusin(event) {
+    makeTabStop(event.target);
+  }
+
+  function onkeydown(event) {
+    const row = event.target, expanded = row.getAttribute("aria-expanded");
+    const all = [...list.children], index = all.indexOf(row), level = (each) => Number(each.getAttribute("aria-level"));
+    const move = (to) => () => all[Math.max(0, Math.min(to, all.length - 1))].focus();
+    const click = () => row.click();
+    const action = {
+      ArrowDown: move(index + 1), ArrowUp: move(index - 1), PageDown: move(index + 15), PageUp: move(index - 15),
+      Home: move(0), End: move(all.length), Enter: click, " ": click,
+      ArrowRight: expanded === "true" ? move(index + 1) : click,
+      ArrowLeft: expanded === "true" ? click : () => all.slice(0, index).findLast((each) => level(each) < level(row))?.focus(),
+    }[event.key];
+    if (!action || event.altKey || event.ctrlKey || event.metaKey) return;
+    event.preventDefault();
+    action();
+  }
+
+  return {
+    element,
+    openFolders: () => [...open.values()],
+    focus: () => list.querySelector("[tabindex='0']")?.focus(),
+
+    // Starts again at a prefix, with the folders of `key` open.
+    reset(prefix, key) {
+      root = prefix;
+      closed = new Set();
+      open = new Map([[root, firstPage(root)]]);
+      const parts = key?.startsWith(root) ? key.slice(root.length).split(state.overview.separator).slice(0, -1) : [];
+      for (const part of parts.slice(0, 15)) {
+        prefix += part + state.overview.separator;
+        open.set(prefix, firstPage(prefix));
+      }
+      revealsSelected = true;
+    },
+
+    select(key) {
+      selectedId = key && idOf(key);
+      markSelected();
+    },
+
+    // Shows the pages of the open folders. Returns true if it opened a folder, because that was the only entry.
+    show(folders, { scan, folders: listings }, reorders) {
+      const pages = new Map(folders.map((folder, index) => [folder.prefix, listings[index]]));
+      const built = build(root, 0, pages, scan.databases.length > 1);
+      // New keys must not move a row away from under the pointer.
+      if (!reorders && scan.state === "running" && list.matches(":hover") && list.children.length > 1) return false;
+      const focused = [...list.children].indexOf(document.activeElement), kept = new Set(built);
+      for (const row of [...list.children]) if (!kept.has(row)) row.remove();
+      built.forEach((row, index) => { if (list.children[index] !== row) list.insertBefore(row, list.children[index]); });
+      if (focused >= 0 && !list.contains(document.activeElement)) built[Math.min(focused, built.length - 1)]?.focus();
+      rows = new Map(built.map((row) => [row.rowId, row]));
+      list.hidden = !built.length;
+      message.hidden = built.length > 0;
+      fill(message, scan.state === "complete" ? "No keys found" : scan.state === "running" ? "Searching…" : "No keys so far");
+      markSelected();
+      const only = listings.map((page) => page.rows.length === 1 && page.rows[0].prefix)
+        .find((prefix) => prefix && !open.has(prefix) && !closed.has(prefix));
+      if (!only || open.size >= OPEN_MAX) return false;
+      open.set(only, firstPage(only));
+      return true;
+    },
+  };
+}
