@@ -9,8 +9,9 @@ import time
 
 import pytest
 
-from gossamer.ops.common.client import Connection, Refused
+from gossamer.ops.common.client import Connection, Refused, encode
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.data.router import Router
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings
 from support.clusters import ClusterOfProcesses
@@ -125,6 +126,24 @@ def test_a_pipeline_continues_where_the_login_expired(tokens):
         with connect(parse_target("@service")) as connection:
             tokens.rotate("second", disconnects=False)
             assert connection.call_each([["INCR", "n"]] * 5) == [1, 2, 3, 4, 5]
+
+
+def test_batches_that_are_not_repeated_get_a_new_login_after_one_has_expired(tokens):
+    state = {"is_expired": False}
+
+    def answer(words):
+        state["is_expired"] &= words[0] != b"AUTH"
+        return b"-NOAUTH Authentication required.\r\n" if state["is_expired"] else None
+
+    with ManagedServer(tokens.server.port, answer) as proxy:
+        tokens.name(proxy.port)
+        target = parse_target("@service")
+        with Router(target.seeds[0], target.access, Connection) as router:
+            replies = []
+            for number in range(3):
+                state["is_expired"] |= number == 1
+                replies += router.send(target.seeds[0], 0, encode(["INCR", "n"]), 1).wait()
+        assert replies[0] == 1 and replies[1].code() == b"NOAUTH" and replies[2] == 2
 
 
 def test_the_password_of_sentinels_is_renewed_too(tokens, tmp_path):

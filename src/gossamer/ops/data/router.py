@@ -15,7 +15,15 @@ from dataclasses import dataclass
 from typing import Final, Self, TypeVar
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
+from gossamer.ops.common.client import (
+    Connection,
+    Refused,
+    Reply,
+    Unreachable,
+    Word,
+    is_expired_login,
+    text_of,
+)
 from gossamer.ops.common.discovery import Connect, System, address_in, discover
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target
@@ -107,7 +115,8 @@ class RouterLink:
         except Unreachable:
             pass
         finally:
-            if pipeline.replies is None:  # also after an interrupt: the rest must not answer other requests
+            # After an interrupt, the remaining replies must not answer other requests. A new connection logs in again.
+            if pipeline.replies is None or any(map(is_expired_login, pipeline.replies[-1:])):
                 self.close()
 
     def open(self) -> Connection:
