@@ -6,10 +6,11 @@ a time; a stream is built whole.
 
 from typing import final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.limits import Limits
-from gossamer.base.numbers import format_double_shortest
+from gossamer.base.numbers import format_double_shortest, format_int_with
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
@@ -80,6 +81,10 @@ class ElementVisitor:
 
     def pair(self, name: bytes, value: bytes, expire_at_ms: i64) -> None:
         """A field of a hash with its value (expire_at_ms 0: never expires), or a member with its score."""
+
+    def scored(self, member: bytes, score: float) -> None:
+        """A member of a sorted set whose score is stored as a double."""
+        self.pair(member, format_double_shortest(score), 0)
 
     def stream(self, value: Stream) -> None:
         """All of a stream."""
@@ -193,8 +198,9 @@ def _set(source: Input, visitor: ElementVisitor, value_type: i64) -> None:
         offset = source.offset()
         packed = source.string()
         intset.validate(packed, offset)
+        scratch = BytesWriter()
         for number in intset.values(packed):
-            visitor.element(b"%d" % number)
+            visitor.element(format_int_with(scratch, number))
     else:
         for element in _unpacked(source, False):
             visitor.element(element)
@@ -230,7 +236,7 @@ def _zset(source: Input, visitor: ElementVisitor, value_type: i64) -> None:
     while count > 0:
         member = source.string()
         if value_type == TYPE_ZSET_2:
-            visitor.pair(member, format_double_shortest(source.double()), 0)
+            visitor.scored(member, source.double())
         else:
             size = source.byte()
             if size < SCORE_NAN:

@@ -1,5 +1,6 @@
 """Output formats match rdbtools, and key names cannot inject anything."""
 
+import base64
 import csv
 import io
 import json
@@ -11,6 +12,7 @@ import pytest
 
 from gossamer.cli.main import main
 from gossamer.ops.files.rdb_text import ESCAPES, pieces_of, spelled
+from rdb import old_files
 from rdb.content import DATA, DUMPS
 from rdb.old_files import old_file
 from rdb.test_reader import frame, text
@@ -130,3 +132,26 @@ def test_a_large_value_is_encoded_the_same_in_chunks(escape: str) -> None:
             assert b"".join(spelled(piece, escape) for piece in pieces_of(data, escape, size)) == spelled(
                 data, escape
             )
+
+
+@pytest.mark.parametrize("escape", ESCAPES)
+def test_json_strings_of_any_length_are_those_of_the_json_module(escape, capfd, tmp_path):
+    rng = random.Random(1)
+    letters = [b"a", b" ", b'"', b"\\", b"\x7f", b"\n", "ä€😀".encode(), b"\xff", b"\xed\xa0\x80"]
+    values = [
+        b"".join(rng.choices(letters[:kinds], k=size))
+        for size in (0, 1, 64, 65, 300)
+        for kinds in range(1, 10)
+    ]
+
+    def expected(value):
+        if escape == "base64":
+            return base64.b64encode(value).decode()
+        text = value.decode("utf-8", "surrogateescape") if escape == "utf8" else value.decode("latin-1")
+        pattern = {"utf8": "[\udc80-\udcff]", "print": "[^ -~]", "raw": "(?!)"}[escape]
+        return re.sub(pattern, lambda found: f"\\x{ord(found[0]) & 0xFF:02X}", text)
+
+    path = tmp_path / "strings.rdb"
+    path.write_bytes(old_files.file(9, *(old_files.key(0, b"k", old_files.text(each)) for each in values)))
+    lines = ",".join(f'\r\n"k":{json.dumps(expected(each))}' for each in values)
+    assert run(capfd, "-c", "json", "-e", escape, path) == f"[{{{lines}}}]"

@@ -29,21 +29,14 @@ from gossamer.ops.files.rdb_diff import (
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, measure_source, read_source
 from gossamer.ops.files.rdb_report import report_lines, report_object
 from gossamer.ops.files.rdb_summary import ReportRequest, summarize
-from gossamer.ops.files.rdb_text import (
-    DiffText,
-    JsonText,
-    KeysText,
-    KeyValsText,
-    ProtocolText,
-    TextVisitor,
-    spelled_cell,
-)
+from gossamer.ops.files.rdb_text import spelled_cell, text_format
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.elements import ElementReader
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
 from gossamer.rdb.memory_table import MemoryTable
 from gossamer.rdb.reader import KeyAttributes, RawValueHandler
+from gossamer.rdb.text import ProtocolText, TextVisitor
 
 COMMANDS: Final = ("json", "diff", "justkeys", "justkeyvals", "memory", "protocol")
 BUFFER_BYTES: Final = 1 << 18
@@ -129,15 +122,16 @@ def write_text(sources: Sequence[Source], request: TextRequest, output: Output, 
             measure_source(source, table, progress, request.selection.key_filter(), True, request.server)
         table.end()
         return
-    write = output.write
-    texts: dict[str, Callable[[], TextVisitor]] = {
-        "json": lambda: JsonText(write, request.escape),
-        "diff": lambda: DiffText(write, request.escape),
-        "justkeys": lambda: KeysText(write, request.escape),
-        "justkeyvals": lambda: KeyValsText(write, request.escape),
-        "protocol": lambda: ProtocolText(write, request.escape, request.expires, request.later_s),
-    }
-    text = texts[request.command]()
+    text = text_format(request.command, output.write, request.escape, request.expires, request.later_s)
+    try:
+        write_keys(sources, request, text, progress)
+    finally:
+        text.flush()
+
+
+def write_keys(
+    sources: Sequence[Source], request: TextRequest, text: TextVisitor, progress: Progress
+) -> None:
     extras = Extras()
     for source in sources:
         raw_handler: KeysOnlyHandler | ElementReader
@@ -162,10 +156,10 @@ def write_extras(text: ProtocolText, extras: Extras, request: TextRequest) -> No
     extras.report(losses, carries_modules=False, carries_definitions=is_whole)
     for commands in extras.definitions().values() if is_whole else ():
         for argv in [[b"SELECT", b"0"], *commands]:
-            text.emit(*argv)
+            text.emit(argv)
     for name, code in extras.libraries.items():
         if is_whole:
-            text.emit(b"FUNCTION", b"LOAD", b"REPLACE", code)
+            text.emit([b"FUNCTION", b"LOAD", b"REPLACE", code])
         else:
             losses.add("function libraries", name)
     for line in loss_lines(losses):
