@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Final
 
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
-from gossamer.ops.cluster.plan import journal_directory, refusal
+from gossamer.ops.cluster.plan import journal_directory, refusal, slot_groups
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
@@ -55,7 +55,7 @@ class Pace:
         if not self.is_fixed:
             if took_s > self.bound_s:
                 self.keys = max(self.least, int(keys * self.bound_s / took_s * 0.8))
-            elif keys >= self.keys and took_s < self.bound_s / 2:
+            elif 2 * keys > self.keys and took_s < self.bound_s / 2:
                 self.keys = min(self.keys * 2, BATCH_KEYS_MAX)
         if self.rests:
             time.sleep(min(took_s, REST_MAX_S))  # clients get as much time as the keys took
@@ -82,6 +82,39 @@ class KeyMover:
                 self.pace.record(len(keys), time.monotonic() - begun_s)
                 on_batch()
 
+    def move_small(self, database: int, counts: dict[int, int]) -> set[int]:
+        """Move slots that fit into one batch together, in two round trips for each batch.
+
+        Returns the slots whose counted keys have moved. All others are left to `drain`, which handles errors.
+        """
+        moved: set[int] = set()
+        small = [(slot, count) for slot, count in counts.items() if count <= self.pace.keys]
+        if len(small) < 2 or self.forms_differ:
+            return moved
+        source, options = self.source, self.session.options
+        with source.selected(database):
+            while small:
+                group = next(slot_groups(small, self.pace.keys))
+                del small[: len(group)]
+                found = zip(group, source.keys_in_slots(group), strict=True)
+                batches = {slot: keys for (slot, _), keys in found if keys}
+                words = migrate_words(self.place(), database, options.timeout_ms, options.access, False)
+                source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
+                begun_s = time.monotonic()
+                replies = source.connection.call_each([[*words, "KEYS", *keys] for keys in batches.values()])
+                self.pace.record(sum(map(len, batches.values())), time.monotonic() - begun_s)
+                for slot, reply in zip(batches, replies, strict=True):
+                    if not isinstance(reply, ErrorReply):
+                        moved.add(slot)
+                    elif reply.code() == b"IOERR":
+                        raise Refused(source.address, reply)
+        return moved
+
+    def place(self) -> Address:
+        """The target's address as the source knows it."""
+        known = self.source.known
+        return next((n.address for n in known if n.node_id == self.target.node_id), self.target.address)
+
     def move(self, slot: int, keys: Sequence[bytes]) -> None:
         if self.migrate(keys, replaces=False):
             return
@@ -93,9 +126,7 @@ class KeyMover:
     def migrate(self, keys: Sequence[bytes], replaces: bool) -> bool:
         """MIGRATE. False if some keys stay because the target has them, or cannot read their format."""
         source, options = self.source, self.session.options
-        place = next(
-            (n.address for n in source.known if n.node_id == self.target.node_id), self.target.address
-        )
+        place = self.place()
         source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
         deadline_s = time.monotonic() + min(options.timeout_ms / 1000, RETRY_FOR_S)
         may_renew = True

@@ -12,7 +12,7 @@ import hashlib
 import json
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -24,6 +24,7 @@ from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import duration_text, size_text
 
 SAMPLE_KEYS: Final = 20000  # at most this many keys of a primary are measured
+SAMPLE_AT_ONCE: Final = 500
 KEYS_PER_S: Final = 50000.0  # roughly what one primary sends, for small keys
 BYTES_PER_S: Final = 60e6
 SLOTS_PER_S: Final = 1500.0
@@ -67,10 +68,13 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
         share = SAMPLE_KEYS / total if total > SAMPLE_KEYS else 1.0
         for database, by_slot in found.items():
             with source.selected(database):
+                limits = [(slot, max(1, int(count * share))) for slot, count in by_slot.items()]
                 sizes = [
                     size
-                    for slot, count in by_slot.items()
-                    for size in key_sizes(source, slot, max(1, int(count * share)))
+                    for group in slot_groups(limits, SAMPLE_AT_ONCE)
+                    for size in sizes_of(
+                        source, [key for keys in source.keys_in_slots(group) for key in keys]
+                    )
                 ]
             looked_at += len(sizes)
             looked_bytes += sum(size for _, size in sizes)
@@ -81,9 +85,27 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
     return cost
 
 
+def slot_groups(counts: Iterable[tuple[int, int]], limit: int) -> Iterator[list[tuple[int, int]]]:
+    """Runs of (slot, number of keys) with at most `limit` keys; a larger slot is alone."""
+    group: list[tuple[int, int]] = []
+    total = 0
+    for slot, count in counts:
+        if group and total + count > limit:
+            yield group
+            group, total = [], 0
+        group.append((slot, count))
+        total += count
+    if group:
+        yield group
+
+
 def key_sizes(member: Member, slot: int, limit: int) -> list[tuple[str, int]]:
-    """Names and sizes in bytes of some keys of a slot. Omits keys whose size the user may not ask for."""
-    keys = member.keys_in_slot(slot, limit)
+    """Names and sizes in bytes of some keys of a slot."""
+    return sizes_of(member, member.keys_in_slot(slot, limit))
+
+
+def sizes_of(member: Member, keys: Sequence[bytes]) -> list[tuple[str, int]]:
+    """Omits keys whose size the user may not ask for."""
     sizes = member.connection.call_each([["MEMORY", "USAGE", key] for key in keys])
     return [(text_of(key), size) for key, size in zip(keys, sizes, strict=True) if isinstance(size, int)]
 

@@ -129,6 +129,7 @@ class Mover:
         keys.duplicates = 0
         refused: dict[int, DataError] = {}
         left = counts_by_database(source, slots)
+        done = {database: keys.move_small(database, found) for database, found in left.items()}
         for slot in slots:
             self.report(slot, source, target)
             # If both nodes had the slot open before, the target's copies come from that move.
@@ -136,7 +137,9 @@ class Mover:
             keys.source_wins = self.session.options.replace or was_open
             try:
                 for database, found in left.items():
-                    if slot in found:
+                    if slot in done[database]:
+                        self.report_batch()
+                    elif slot in found:
                         keys.drain(slot, database, self.report_batch)
             except DataError as error:
                 refused[slot] = error

@@ -133,6 +133,16 @@ class Member:
         assert isinstance(keys, list)
         return keys
 
+    def keys_in_slots(self, limits: Sequence[tuple[int, int]]) -> list[list[bytes]]:
+        """`keys_in_slot` for several slots, each with its limit, in one round trip."""
+        found = []
+        for reply in self.connection.call_each([["CLUSTER", "GETKEYSINSLOT", *each] for each in limits]):
+            if isinstance(reply, ErrorReply):
+                raise Refused(self.address, reply)
+            assert isinstance(reply, list)
+            found.append(reply)
+        return found
+
     def fenced_slots(self) -> int:
         """How many slots wait for the end of a handover."""
         return self.figure("cluster_slots_fenced")
