@@ -82,6 +82,9 @@ class KeySelection:
     def covered(self, entries: list[Entry]) -> list[Entry]:
         return [entry for entry in entries if self.covers(entry.db_index, entry.key)]
 
+    def covered_keys(self, db_index: int, keys: list[bytes]) -> list[bytes]:
+        return [key for key in keys if self.covers(db_index, key)]
+
 
 def split_by_slots(entries: list[Entry], marks: bytes) -> tuple[list[Entry], list[Entry]]:
     """The entries whose slot has a zero byte in `marks`, and the others."""

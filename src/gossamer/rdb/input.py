@@ -65,6 +65,13 @@ class Input:
         self.warnings: dict[str, int] = {}  # harmless irregularities, each with its first offset
         self.templates: dict[int, list[bytes]] = {}  # the field names of each hash template so far
 
+    def restart(self, data: bytes) -> None:
+        """Reuse an input without a stream for other bytes."""
+        self.data = data
+        self.position = 0
+        self.end = len(data)
+        self.total = self.end
+
     def offset(self) -> i64:
         """The offset of the next byte in the whole input."""
         return self.origin + self.position

@@ -232,9 +232,9 @@ def test_verification_finds_differences(
     manifest = save(filled, tmp_path)
     assert verify(store, manifest, None, quiet()).is_equal
 
-    add = KeyWriter.add
+    add_all = KeyWriter.add_all
     monkeypatch.setattr(
-        KeyWriter, "add", lambda writer, entry: entry.key != b"counter" and add(writer, entry)
+        KeyWriter, "add_all", lambda writer, batch: add_all(writer, [e for e in batch if e.key != b"counter"])
     )
     assert not verify(store, manifest, None, quiet()).is_equal
     shard = f"{manifest.name}/{manifest.shards[0].file}"

@@ -1,10 +1,13 @@
 """`gossamer compare` finds every kind of difference, and none where only encodings or timing differ."""
 
 import json
+import re
 
 import pytest
 
 from gossamer.ops.data.compare import Comparison
+from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from support.clusters import ClusterOfProcesses
 from support.data_path import AT_ONCE, do, fails, library, succeeds
 from support.servers import ServerProcess, wait_until
@@ -100,3 +103,24 @@ def test_a_server_that_is_compared_with_itself_gets_a_warning(pair):
     one, other = pair
     assert "same system" in succeeds("compare", one, f"localhost:{one.port}")
     assert "same system" not in succeeds("compare", one, other)
+
+
+def test_every_difference_among_many_keys_is_counted_and_progress_shows_the_time_left(pair):
+    for server in pair:
+        do(server, *(f"SET k{index} {index}" for index in range(3000)))
+    do(pair[1], *(f"DEL k{index}" for index in range(600)), "SET k1000 1001", "SET k3000 3000")
+    output = fails("compare", *pair, "--rechecks", 1, "--progress", status=3)
+    assert "600 keys only in the source: k0, k1, k10" in output
+    assert "1 keys with a different value: k1000" in output
+    assert "1 keys only in the target: k3000" in output
+    assert re.search(r"rechecking .* 500 of 602 keys, \d+ s left", output)
+
+
+def test_a_side_that_fails_fails_the_comparison(pair, monkeypatch, tmp_path):
+    def fail(self, entry):
+        raise DataError("no more keys")
+
+    succeeds("restore", pair[0], tmp_path / "source.rdb")
+    monkeypatch.setattr(ScanSnapshot, "write_entry", fail)
+    for sides in (pair, (tmp_path / "source.rdb", pair[1]), (pair[1], tmp_path / "source.rdb")):
+        assert "no more keys" in fails("compare", *sides)

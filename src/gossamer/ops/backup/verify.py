@@ -13,7 +13,7 @@ from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
-from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Part, Scope, key_text, loss_lines
+from gossamer.ops.data.dataset import KeyTally, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import load_libraries
 from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.indexes import carry_indexes
@@ -23,10 +23,13 @@ from gossamer.ops.data.sides import Side
 from gossamer.ops.data.writer import FOREIGN_TYPES, KeyWriter, is_long_bitmap
 from gossamer.ops.stores.stores import Store
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.entry_batches import of_types
+from gossamer.rdb.entry_times import shifted
 from gossamer.rdb.format import TYPE_BITMAP, TYPE_MODULE_2
 from gossamer.rdb.modules import decoded_module
 
 POSTPONED_MS: Final = 100 * 365 * 86_400_000  # so that no key expires before it is compared
+DOUBTFUL_TYPES: Final = [*FOREIGN_TYPES, TYPE_MODULE_2]
 
 
 @dataclass
@@ -59,36 +62,48 @@ def is_foreign(entry: Entry) -> bool:
     return is_long_bitmap(entry) if entry.value_type == TYPE_BITMAP else entry.value_type in FOREIGN_TYPES
 
 
-def prepare(entry: Entry) -> bool:
-    """Postpone the expiry of a key. Returns False for a value that Gossamer cannot load."""
-    if entry.expire_at_ms >= 0:
-        entry.expire_at_ms = min(int(entry.expire_at_ms) + POSTPONED_MS, TIME_MAX_MS)
-    if is_foreign(entry):
-        return False
-    return entry.value_type != TYPE_MODULE_2 or decoded_module(entry.value) is not None
+class Loader:
+    """Writes the entries that Gossamer can load, with their expiry postponed, and counts the others."""
+
+    def __init__(self, writer: KeyWriter) -> None:
+        self.writer = writer
+        self.opaque = 0
+        self.foreign = 0
+
+    def load(self, batch: list[Entry]) -> list[Entry]:
+        """Returns the entries that the server must have afterwards."""
+        batch = shifted(batch, POSTPONED_MS, -1)
+        if left_out := {id(each) for each in of_types(batch, DOUBTFUL_TYPES) if not self.can_load(each)}:
+            batch = [entry for entry in batch if id(entry) not in left_out]
+        self.writer.add_all(batch)
+        return batch
+
+    def can_load(self, entry: Entry) -> bool:
+        if is_foreign(entry):
+            digest_of(entry)
+            self.foreign += 1
+            return False
+        is_opaque = entry.value_type == TYPE_MODULE_2 and decoded_module(entry.value) is None
+        self.opaque += is_opaque
+        return not is_opaque
 
 
 def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progress, verdict: Verdict) -> None:
-    ledger = KeyTally()
-    reader = DataReader(parts, Scope(), ledger, progress)
-    opaque = foreign = 0
-    with Router(server.address, SCRATCH, Connection) as router:
-        writer = KeyWriter(router, ledger, False)
-        for entry in reader.entries():
-            if prepare(entry):
-                writer.add(entry)
-            elif is_foreign(entry):
-                digest_of(entry)
-                foreign += 1
-            else:
-                opaque += 1
-        writer.flush()
-        load_libraries(router, reader.extras.libraries, False, ledger.losses)
-        carry_indexes(router, reader.extras, Scope(), False, ledger.losses)
+    """The backup is read once: each batch is both written to the server and digested."""
     restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True)])
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
-        comparison.scan(prepare)
+        reader = comparison.source_reader
+        ledger = reader.ledger
+        with Router(server.address, SCRATCH, Connection) as router:
+            loader = Loader(KeyWriter(router, ledger, False))
+            comparison.source_pass.read(loader.load)
+            loader.writer.flush()
+            load_libraries(router, reader.extras.libraries, False, ledger.losses)
+            carry_indexes(router, reader.extras, Scope(), False, ledger.losses)
+        restored.parts[0].key_estimate = ledger.written
+        comparison.scan()
         differences = comparison.differences(with_opaque=False)
+    opaque, foreign = loader.opaque, loader.foreign
     verdict.lines += [f"saved    {ledger.read:,} keys", f"restored {comparison.target_keys:,} keys"]
     if ledger.expired or ledger.duplicates or ledger.filtered:
         verdict.lines.append(f"         {ledger}")
@@ -115,7 +130,7 @@ def verify_archive(
     if window.periods():
         parts = replayed_parts(store, manifest, window, choice)
         ledger = KeyTally()
-        count = sum(1 for _ in DataReader(parts, Scope(), ledger, progress).entries())
+        count = sum(map(len, DataReader(parts, Scope(), ledger, progress).batches()))
         if any(part.missing for part in parts):
             verdict.problems += loss_lines(ledger.losses)
         verdict.lines += [f"note     {line}" for line in loss_lines(ledger.notes)]

@@ -1,16 +1,18 @@
 """Compares two data sets by content.
 
-One pass over each side finds the suspects: keys that may differ. A live side keeps changing, so suspects are read
-again, on both sides within a moment, until they are equal or the rounds are used up. Nothing is held in
-memory for each key.
+One pass over each side stores a digest of every key in a temporary file, and a join of the two finds the suspects:
+keys that may differ. A live side keeps changing, so suspects are read again, on both sides within a moment, until
+they are equal or the rounds are used up.
 """
 
 from __future__ import annotations
 
+import io
 import statistics
+import threading
 import time
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -25,7 +27,8 @@ from gossamer.ops.data.dataset import (
 )
 from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.digest import Digest, digest_of
-from gossamer.ops.data.key_reader import KeyReader, make_entry
+from gossamer.ops.data.digest_table import DigestTable
+from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.series_rules import RULES
@@ -44,9 +47,10 @@ OTHER_EXPIRY: Final = "keys with a different expiry time"
 CHANGING: Final = "keys that kept changing and were never seen equal"
 OTHER_LIBRARY: Final = "function libraries that are missing or different"
 OTHER_MODULE_DATA: Final = "module data outside keys that is missing or different"
-UNDECODED_BYTES: Final = 256
 SHIFT_SAMPLES: Final = 1001
 FIRST_PAUSE_S: Final = 0.1
+POLL_S: Final = 0.1
+STOP_S: Final = 1.0  # after a failure, how long to wait for the reading of the other side to end
 
 
 @dataclass
@@ -72,19 +76,49 @@ class Suspect:
         return Suspect(source and Digest(*source), target and Digest(*target), part, is_changing)
 
 
-def summary_of(entry: Entry) -> tuple[Any, ...]:
-    """The digest of an entry.
-
-    A small value is kept as its own digest: it is decoded only if the other side differs.
-    """
-    if len(entry.value) <= UNDECODED_BYTES:
-        return (False, entry.value_type, entry.value, entry.expire_at_ms)
-    return (True, *digest_of(entry))
+Prepare = Callable[[list[Entry]], list[Entry]]
 
 
-def digest_in(name: Name, summary: tuple[Any, ...]) -> Digest:
-    is_digest, *fields = summary
-    return Digest(*fields) if is_digest else digest_of(make_entry(name, *fields))
+class SideReader(threading.Thread):
+    """Reads one side into its table of digests: by `read`, or by `start` in a thread of its own."""
+
+    def __init__(self, reader: DataReader) -> None:
+        super().__init__(daemon=True)
+        self.reader = reader
+        self.table = DigestTable()
+        self.is_read = False
+        self.is_stopped = False
+        self.error: BaseException | None = None
+
+    def read(self, prepare: Prepare | None = None, others: Sequence[SideReader] = ()) -> None:
+        """`prepare` may change the entries of a batch, and returns those to compare. Stops if one of `others` fails."""
+        with closing(self.reader.batches()) as batches:
+            for batch in batches:
+                raise_failure(others)
+                if self.is_stopped:
+                    return
+                self.table.add(prepare(batch) if prepare else batch, self.reader.index)
+                del batch  # a large value is freed before the next one is read
+        self.is_read = True
+
+    def run(self) -> None:
+        try:
+            self.reader.progress = Progress(io.StringIO(), False)
+            self.read()
+        except BaseException as error:
+            self.error = error
+
+    def close(self) -> None:
+        self.is_stopped = True
+        if self.is_alive():
+            self.join(STOP_S)
+        self.table.close()
+
+
+def raise_failure(readers: Sequence[SideReader]) -> None:
+    for each in readers:
+        if each.error is not None:
+            raise each.error
 
 
 class Comparison:
@@ -101,6 +135,9 @@ class Comparison:
         self.ttl = ttl
         self.source_reader = DataReader(source.parts, scope, KeyTally(), progress)
         self.target_reader = DataReader(target.parts, scope.in_target(), KeyTally(), progress)
+        self.progress = progress
+        self.source_pass = SideReader(self.source_reader)
+        self.target_pass = SideReader(self.target_reader)
         self.suspects = KeyTable()
         self.shifts_ms: dict[int, int] = {}
         self.source_keys = 0
@@ -114,37 +151,73 @@ class Comparison:
             return now_ms() + CLOCK_TOLERANCE_MS
         return max(*self.source_reader.taken_ms, *self.target_reader.taken_ms) + CLOCK_TOLERANCE_MS
 
-    def scan(self, prepare: Callable[[Entry], bool] | None = None) -> None:
-        """Read both sides once. `prepare` may change an entry of the source, or leave it out."""
-        samples: defaultdict[int, list[int]] = defaultdict(list)
-        with KeyTable() as unmatched:
-            for entry in filter(prepare, self.source_reader.entries()):
-                self.source_keys += 1
-                record = (self.source_reader.index, entry.expire_at_ms, summary_of(entry))
-                unmatched.add((entry.db_index, entry.key), record)
-            for entry in self.target_reader.entries():
-                self.target_keys += 1
-                name = (int(entry.db_index), entry.key)
-                part, expire_at_ms, ours = unmatched.pop(name) or (0, -1, None)
-                if min(expire_at_ms, entry.expire_at_ms) >= 0 and len(samples[part]) < SHIFT_SAMPLES:
-                    samples[part].append(entry.expire_at_ms - expire_at_ms)
-                if ours != (theirs := summary_of(entry)):
-                    suspect = Suspect(digest_in(name, ours) if ours else None, digest_in(name, theirs), part)
-                    if suspect.source != suspect.target:
-                        self.suspects.add(name, suspect.record())
-            for batch in unmatched.batches():
-                for name, (part, _, ours) in batch.items():
-                    self.suspects.add(name, Suspect(digest_in(name, ours), None, part).record())
-        for part, deltas in (
-            samples.items() if self.ttl == "shift" and not self.source.parts[0].is_live else ()
-        ):
-            shift_ms = statistics.median_low(deltas)
+    def scan(self) -> None:
+        """Read the sides that are not read yet, and find the suspects.
+
+        Live sides are read in threads, so that their servers work at the same time. A stored side is read here: it
+        needs only this process's CPU, and a replay must handle signals.
+        """
+        passes = [(self.source, self.source_pass), (self.target, self.target_pass)]
+        live = [each for side, each in passes if side.is_live()]
+        for each in live:
+            each.start()
+        for each in (self.source_pass, self.target_pass):
+            if each not in live and not each.is_read:
+                each.read(others=live)
+        self.wait_for(live)
+        self.match()
+
+    def wait_for(self, live: list[SideReader]) -> None:
+        estimates = [part.key_estimate for each in live for part in each.reader.parts]
+        done = sum(each.reader.ledger.read for each in live)
+        is_known = self.scope.is_whole() and -1 not in estimates
+        self.progress.begin("comparing", max(sum(estimates) - done, 0) if is_known else -1, "keys")
+        try:
+            while running := [each for each in live if each.is_alive()]:
+                running[0].join(POLL_S)
+                raise_failure(live)
+                before, done = done, sum(each.reader.ledger.read for each in live)
+                self.progress.advance(done - before)
+            raise_failure(live)
+        finally:
+            self.progress.end()
+
+    def match(self) -> None:
+        """Find the suspects, after both sides were read."""
+        ours, theirs = self.source_pass.table, self.target_pass.table
+        self.source_keys, self.target_keys = ours.count, theirs.count
+        if self.ttl == "shift" and not self.source.parts[0].is_live:
+            self.estimate_shifts()
+        shifts_ms = [self.shifts_ms.get(part, 0) for part in range(len(self.source.parts))]
+        self.progress.begin("matching", ours.count + theirs.count, "keys")
+        try:
+            for join in ours.joins(theirs):
+                found = join.mismatches(shifts_ms, -1 if self.ttl == "ignore" else CLOCK_TOLERANCE_MS)
+                self.suspects.add_all(
+                    ((db_index, key), (source, target, part, False))
+                    for db_index, key, source, target, part in found
+                )
+                self.progress.advance(join.count)
+        finally:
+            self.progress.end()
+        ours.close()
+        theirs.close()
+
+    def estimate_shifts(self) -> None:
+        samples: list[list[int]] = [[] for _ in self.source.parts]
+        with closing(self.source_pass.table.joins(self.target_pass.table)) as joins:
+            for join in joins:
+                join.sample_shifts(samples, SHIFT_SAMPLES)
+                if min(map(len, samples)) >= SHIFT_SAMPLES:
+                    break
+        for part, deltas in enumerate(samples):
+            shift_ms = statistics.median_low(deltas or [0])
             if 0 < shift_ms <= self.moment_ms() - self.source_reader.taken_ms[part]:
                 self.shifts_ms[part] = shift_ms
 
-    def verdict(self, suspect: Suspect) -> str:
-        """How a key differs; empty if it does not."""
-        source, target, at_ms = suspect.source, suspect.target, self.moment_ms()
+    def verdict(self, suspect: Suspect, at_ms: int) -> str:
+        """How a key differs at a time; empty if it does not."""
+        source, target = suspect.source, suspect.target
         shift_ms = self.shifts_ms.get(suspect.part, 0)
         if source is None:
             return "" if target is None or 0 <= target.ends_ms() <= at_ms else EXTRA
@@ -174,46 +247,55 @@ class Comparison:
 
     def suspect(self, names: Iterable[Name]) -> None:
         """Add these keys to the suspects, so that they are read again."""
-        for name in names:
-            self.suspects.add(name, Suspect(None, None).record())
+        self.suspects.add_all((name, Suspect(None, None).record()) for name in names)
 
     def sift(self, reads_again: bool) -> int:
         """Drop the suspects that are equal. Returns how many are left."""
         left = 0
         old, self.suspects = self.suspects, KeyTable()
+        readers = [KeyReader(side.router) if side.router else None for side in (self.source, self.target)]
         with old:
-            for records in old.batches():
-                batch = {name: Suspect.of_record(record) for name, record in records.items()}
-                if reads_again:
-                    self.read_again(batch)
-                for name, suspect in batch.items():
-                    if self.verdict(suspect):
-                        left += self.suspects.add(name, suspect.record())
-                    elif reads_again:
-                        self.settled += 1
-                    else:
-                        self.expired += suspect.source is None or suspect.target is None
+            self.progress.begin("rechecking" if reads_again else "checking differences", old.count(), "keys")
+            try:
+                for records in old.batches():
+                    batch = {name: Suspect.of_record(record) for name, record in records.items()}
+                    if reads_again:
+                        self.read_again(batch, *readers)
+                    at_ms, differing = self.moment_ms(), []
+                    for name, suspect in batch.items():
+                        if self.verdict(suspect, at_ms):
+                            differing.append((name, suspect.record()))
+                        elif reads_again:
+                            self.settled += 1
+                        else:
+                            self.expired += suspect.source is None or suspect.target is None
+                    self.suspects.add_all(differing)
+                    left += len(differing)
+                    self.progress.advance(len(batch))
+            finally:
+                self.progress.end()
         return left
 
-    def read_again(self, batch: dict[Name, Suspect]) -> None:
-        if self.source.router:
+    def read_again(
+        self, batch: dict[Name, Suspect], source: KeyReader | None, target: KeyReader | None
+    ) -> None:
+        if source:
             names = [(self.scope.source_db(db_index), key) for db_index, key in batch]
-            for suspect, (_, entry) in zip(
-                batch.values(), KeyReader(self.source.router).read(names), strict=True
-            ):
+            for suspect, (_, entry) in zip(batch.values(), source.read(names), strict=True):
                 before, suspect.source = suspect.source, digest_of(entry) if entry else None
                 suspect.is_changing = (before and before.content) != (
                     suspect.source and suspect.source.content
                 )
-        if self.target.router:
-            for name, entry in KeyReader(self.target.router).read(list(batch)):
+        if target:
+            for name, entry in target.read(list(batch)):
                 batch[name].target = digest_of(entry) if entry else None
 
     def differing_keys(self) -> Iterator[tuple[Name, str]]:
         for batch in self.suspects.batches():
+            at_ms = self.moment_ms()
             for name, record in batch.items():
                 suspect = Suspect.of_record(record)
-                if what := self.verdict(suspect):
+                if what := self.verdict(suspect, at_ms):
                     yield name, CHANGING if suspect.is_changing else what
 
     def key_differences(self) -> Losses:
@@ -254,4 +336,6 @@ class Comparison:
         return sorted({library_name(code) for codes in nodes for code in wanted ^ set(codes)})
 
     def close(self) -> None:
+        self.source_pass.close()
+        self.target_pass.close()
         self.suspects.close()

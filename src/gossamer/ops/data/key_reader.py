@@ -16,7 +16,7 @@ from gossamer.rdb.reader import KeyAttributes
 from gossamer.rdb.templates import as_plain_hash, is_templated
 from gossamer.resp.reply_reader import ErrorReply
 
-BATCH_KEYS: Final = 256
+BATCH_KEYS: Final = 1000
 BATCH_BYTES: Final = 4 << 20
 NO_KEY: Final = -2
 
@@ -68,9 +68,24 @@ class KeyReader:
             batch = names[start : start + self.batch_keys]
             start += len(batch)
             entries = self.read_batch(batch)
-            size = sum(len(entry.value) for entry in entries if entry) + 1
-            self.batch_keys = max(1, min(BATCH_KEYS, 4 * self.batch_keys, BATCH_BYTES * len(batch) // size))
+            self.adapt(len(batch), sum(len(entry.value) for entry in entries if entry))
             yield from zip(batch, entries, strict=True)
+
+    def adapt(self, keys: int, size_bytes: int) -> None:
+        """Choose the size of the next batch from that of the last."""
+        self.batch_keys = max(1, min(BATCH_KEYS, 4 * self.batch_keys, BATCH_BYTES * keys // (size_bytes + 1)))
+
+    def is_exact(self) -> bool:
+        return self.expiry_command == "PEXPIRETIME"
+
+    def entry_of(self, name: Name, payload: object, expiry: object, base_ms: int) -> Entry | None:
+        """The entry for the replies to DUMP and the expiry command; None if they are not those of an existing key."""
+        if not (isinstance(payload, bytes) and isinstance(expiry, int)):
+            return None
+        if len(payload) <= PAYLOAD_FOOTER_BYTES or expiry == NO_KEY:
+            return None
+        self.version = int.from_bytes(payload[-10:-8], "little")
+        return entry_of_payload(name, payload, base_ms + expiry if expiry >= 0 else -1)
 
     def read_batch(self, names: Sequence[Name]) -> list[Entry | None]:
         requests = [Request(db, key, (("DUMP", key), (self.expiry_command, key))) for db, key in names]
@@ -80,7 +95,7 @@ class KeyReader:
             raise Interrupted(
                 f"{dropped} (a DUMP may exceed its timeout or client-output-buffer-limit)"
             ) from None
-        is_exact = self.expiry_command == "PEXPIRETIME"
+        is_exact = self.is_exact()
         base_ms = 0 if is_exact else now_ms()
         entries: list[Entry | None] = []
         for name, request in zip(names, requests, strict=True):
@@ -89,11 +104,8 @@ class KeyReader:
             # ASK is how a node says that it does not have a key of a slot which it is migrating.
             if payload is None or expiry == NO_KEY or (error and error.code() == b"ASK"):
                 entries.append(None)
-            elif (
-                isinstance(payload, bytes) and len(payload) > PAYLOAD_FOOTER_BYTES and isinstance(expiry, int)
-            ):
-                self.version = int.from_bytes(payload[-10:-8], "little")
-                entries.append(entry_of_payload(name, payload, base_ms + expiry if expiry >= 0 else -1))
+            elif (entry := self.entry_of(name, payload, expiry, base_ms)) is not None:
+                entries.append(entry)
             elif is_exact and not isinstance(payload, ErrorReply):
                 self.expiry_command = "PTTL"
                 return self.read_batch(names)

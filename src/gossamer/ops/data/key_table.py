@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import marshal
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from gossamer.ops.data.dataset import DataError, Name
@@ -32,6 +32,17 @@ class KeyTable:
         """Add a key. Returns False, and keeps the earlier record, if the key is present."""
         statement = "INSERT OR IGNORE INTO keys VALUES (?, ?, ?)"
         return self.execute(statement, *name, marshal.dumps(record)).rowcount == 1
+
+    def add_all(self, records: Iterable[tuple[Name, Any]]) -> None:
+        """`add` for many keys."""
+        rows = [(*name, marshal.dumps(record)) for name, record in records]
+        try:
+            self.database.executemany("INSERT OR IGNORE INTO keys VALUES (?, ?, ?)", rows)
+        except sqlite3.Error as error:
+            raise DataError(f"cannot write a temporary file (TMPDIR sets the directory): {error}") from None
+
+    def count(self) -> int:
+        return int(self.execute("SELECT count(*) FROM keys").fetchone()[0])
 
     def pop(self, name: Name) -> Any:
         """Remove a key. Returns its record, or None."""

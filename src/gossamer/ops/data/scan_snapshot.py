@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Word
+from gossamer.ops.common.client import Connection, Refused, Reply, Word
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Name, Scope, key_text, now_ms
+from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Scope, key_text, now_ms
 from gossamer.ops.data.key_reader import KeyReader
-from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_info import (
@@ -27,30 +27,36 @@ from gossamer.ops.data.server_info import (
     search_data_of,
 )
 from gossamer.ops.data.writer import encoded_for
+from gossamer.rdb.conversion import can_hold
+from gossamer.rdb.dumped_keys import copy_dumps, payload_bytes
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import (
+    TYPE_HASH_2,
+    TYPE_HASH_LISTPACK_EX_PRE_GA,
+    TYPE_MODULE_2,
     VERSION_DEFAULT,
     VERSION_LAST,
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
     VERSION_WITH_FIELD_EXPIRY,
 )
+from gossamer.rdb.templates import is_templated
 from gossamer.rdb.writer import Writer
+from gossamer.resp.pipelines import key_requests
+from gossamer.resp.requests import request_bytes
 
-SCAN_KEYS: Final = 500
+SCAN_KEYS: Final = 1000
 
 
-def scan_names(node: Router, db_index: int) -> Iterator[list[Name]]:
-    """The keys of one database of one node. A key may come more than once."""
-    cursor = b"0"
-    while True:
-        match node.call(db_index, b"", "SCAN", cursor, "COUNT", SCAN_KEYS):
-            case [bytes(cursor), list(keys)]:
-                yield [(db_index, key) for key in keys]
-            case _:
-                raise DataError(f"{node.owners[0]}: unexpected reply to SCAN")
-        if cursor == b"0":
-            return
+def copied_types(version: int, is_gossamer: bool) -> bytes:
+    """A mark for each type byte whose DUMP payload goes into a file of that version as it is."""
+
+    def is_copied(byte: int) -> bool:
+        if is_templated(byte) or byte == TYPE_HASH_LISTPACK_EX_PRE_GA:
+            return False
+        return can_hold(byte, version, byte == TYPE_HASH_2) if is_gossamer else byte != TYPE_MODULE_2
+
+    return bytes(map(is_copied, range(256)))
 
 
 class ScanSnapshot:
@@ -69,6 +75,11 @@ class ScanSnapshot:
         self.may_have_dictionaries = False  # no command of Redis lists them
         self.version = 0  # RDB version of the file; 0 until its header is written
         self.writer = Writer(self.written.extend, VERSION_DEFAULT, False)
+        self.reader = KeyReader(self.router)
+        self.before: dict[str, str] = {}  # INFO
+        self.copied_types = bytes(256)  # none until the version is known
+        self.selected = -1
+        self.count = 0  # keys that were written, or are outside the scope
         self.steps = self.run()
 
     def open(self, address: Address, access: Access) -> Connection:
@@ -87,37 +98,101 @@ class ScanSnapshot:
         return data
 
     def run(self) -> Generator[bool]:
-        before = info_of(self.link)
-        reader = KeyReader(self.router)
-        count, selected = 0, -1
-        for names in self.names():
-            wanted = [name for name in names if self.scope is None or self.scope.covers(*name)]
-            count += len(names) - len(wanted)
-            for (db_index, key), entry in reader.read(wanted):
-                if entry is None:
-                    continue
-                self.begin(reader.version, before)
-                held = self.in_file_version(entry) if "gossamer_version" in before else entry
-                if (
-                    "gossamer_version" not in before
-                    and not recover_rules(self.router, entry)
-                    and RULES not in self.omitted
-                ):
-                    self.omitted.append(RULES)
-                    self.writer.aux(AUX_OMITTED, RULES)
-                if db_index != selected:
-                    self.writer.select(db_index)
-                    selected = db_index
-                self.writer.raw_key(key, held.value_type, held.value, entry.expire_at_ms, -1, -1)
-                count += 1
-                yield True
+        """Database 0 is always scanned: some services list no databases in INFO."""
+        before = self.before = info_of(self.link)
+        with KeySet() as seen:
+            for db_index in sorted({0, *databases_of(self.link)}):
+                if self.scope is None or self.scope.covers_db(db_index):
+                    yield from self.read_database(db_index, seen)
         after = info_of(self.link)
         if after.get("run_id") != before.get("run_id"):
             raise DataError(f"{self.node.address} restarted while it was read")
         if self.scope is None or self.scope.db < 0:
-            check_count(str(self.node.address), count, before, after)
+            check_count(str(self.node.address), self.count, before, after)
         self.begin(VERSION_DEFAULT, before)
         self.writer.end()
+
+    def read_database(self, db_index: int, seen: KeySet) -> Iterator[bool]:
+        """One round trip has the next step of SCAN and the DUMPs of keys from earlier steps.
+
+        Whatever gets no regular reply is requested again through the router, which retries and reports errors.
+        """
+        reader = self.reader
+        cursor: bytes | None = b"0"
+        waiting: list[bytes] = []
+        while cursor is not None or waiting:
+            keys, waiting = waiting[: reader.batch_keys], waiting[reader.batch_keys :]
+            scan = (
+                [b"SCAN", cursor, b"COUNT", b"%d" % SCAN_KEYS] if cursor and len(waiting) < SCAN_KEYS else []
+            )
+            requests = key_requests([b"DUMP", reader.expiry_command.encode()], keys)
+            replies = None
+            if not self.router.asks:
+                requests += request_bytes(scan) if scan else b""
+                pipeline = self.router.send(self.node.address, db_index, requests, 2 * len(keys) + bool(scan))
+                if reader.is_exact():  # a relative time must be received at once
+                    yield True  # the server works while the caller consumes the previous keys
+                replies = pipeline.wait()
+                del pipeline
+            page = replies.pop() if replies and scan else None
+            unread = self.write_replies(db_index, keys, replies) if replies else keys
+            del replies
+            for _, entry in reader.read([(db_index, key) for key in unread]):
+                if entry is not None:
+                    self.write_entry(entry)
+                    yield True
+            if scan:
+                match page if isinstance(page, list) else self.router.call(db_index, b"", *scan):
+                    case [bytes(following), list(found)]:
+                        cursor = None if following == b"0" else following
+                        waiting += self.in_scope(db_index, seen.unseen(db_index, found))
+                    case _:
+                        raise DataError(f"{self.node.address}: unexpected reply to SCAN")
+            if not reader.is_exact():
+                yield True
+
+    def in_scope(self, db_index: int, keys: list[bytes]) -> list[bytes]:
+        if self.scope is None:
+            return keys
+        wanted = self.scope.selection.covered_keys(db_index, keys)
+        self.count += len(keys) - len(wanted)
+        return wanted
+
+    def write_replies(self, db_index: int, keys: list[bytes], replies: list[Reply]) -> list[bytes]:
+        """Write the keys that were dumped. Returns those that must be requested again."""
+        reader = self.reader
+        base_ms = 0 if reader.is_exact() else now_ms()
+        reader.adapt(len(keys), payload_bytes(replies))
+        if self.version:
+            self.select(db_index)
+        others = copy_dumps(self.writer.output, keys, replies, self.copied_types, base_ms)
+        self.count += len(keys) - len(others)
+        unread = []
+        for index in others:
+            payload, expiry = replies[2 * index : 2 * index + 2]
+            if (entry := reader.entry_of((db_index, keys[index]), payload, expiry, base_ms)) is not None:
+                self.write_entry(entry)
+            elif payload is not None:
+                unread.append(keys[index])
+        return unread
+
+    def write_entry(self, entry: Entry) -> None:
+        self.begin(self.reader.version, self.before)
+        if "gossamer_version" in self.before:
+            held = self.in_file_version(entry)
+        else:
+            held = entry
+            if not recover_rules(self.router, entry) and RULES not in self.omitted:
+                self.omitted.append(RULES)
+                self.writer.aux(AUX_OMITTED, RULES)
+        self.select(entry.db_index)
+        self.writer.raw_key(entry.key, held.value_type, held.value, entry.expire_at_ms, -1, -1)
+        self.count += 1
+
+    def select(self, db_index: int) -> None:
+        if db_index != self.selected:
+            self.writer.select(db_index)
+            self.selected = db_index
 
     def in_file_version(self, entry: Entry) -> Entry:
         """Re-encode an entry in the file's RDB version. Gossamer dumps each value in the oldest version possible."""
@@ -125,14 +200,6 @@ class ScanSnapshot:
         if encoded.entry is None or encoded.lost:
             raise DataError(f"{self.node.address}: key {key_text(entry.key)} needs a newer RDB version")
         return encoded.entry
-
-    def names(self) -> Iterator[list[Name]]:
-        """Each key once. Database 0 is always scanned: some services list no databases in INFO."""
-        with KeyTable() as seen:
-            for db_index in sorted({0, *databases_of(self.link)}):
-                if self.scope is None or self.scope.covers_db(db_index):
-                    for names in scan_names(self.router, db_index):
-                        yield [name for name in names if seen.add(name)]
 
     def begin(self, version: int, info: dict[str, str]) -> None:
         """Write what precedes the keys, once. The version is the server's, even if it is unknown to us."""
@@ -143,6 +210,7 @@ class ScanSnapshot:
         elif expiring_hashes(info):
             version = max(version, VERSION_VALKEY if "valkey_version" in info else VERSION_WITH_FIELD_EXPIRY)
         self.version = max(version, VERSION_OLDEST_WRITTEN)
+        self.copied_types = copied_types(self.version, "gossamer_version" in info)
         writer = self.writer
         writer.raw((b"VALKEY%03d" if version >= VERSION_VALKEY else b"REDIS%04d") % self.version)
         for product in ("redis", "valkey"):

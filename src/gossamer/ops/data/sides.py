@@ -29,6 +29,9 @@ class Side:
     parts: Sequence[Part]
     router: Router | None = None  # for reading single keys again, if the side is live
 
+    def is_live(self) -> bool:
+        return all(part.is_live for part in self.parts)
+
 
 def common_shard(one: Target, other: Target, connect: Connect) -> Shard | None:
     """The shard of two targets that are different nodes of one cluster, at least one a replica; otherwise None.

@@ -1,0 +1,68 @@
+"""Reading by SCAN gives each key once, as replication does, however its pipelined requests fare."""
+
+import itertools
+
+import pytest
+
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.data import scan_snapshot
+from gossamer.ops.data.router import Pipeline
+from gossamer.ops.data.scan_snapshot import ScanSnapshot
+from rdb.content import collect
+from support.data_path import AT_ONCE, do, succeeds
+from support.servers import ServerProcess
+
+TYPES = ("SET @s a", "RPUSH @l a b", "SADD @e 1", "ZADD @z 0.1 a", "HSET @h a 1", "XADD @x 1 a b")
+PEERS = ("redis-server-6.2", "redis-server-8.8", "valkey-server-9")
+
+
+@pytest.fixture(
+    scope="module", params=["gossamer", *(pytest.param(p, marks=pytest.mark.peers) for p in PEERS)]
+)
+def filled(request, tmp_path_factory):
+    with ServerProcess(request.param, AT_ONCE) as server:
+        commands = [each.replace("@", str(index)) for index in range(60) for each in TYPES]
+        commands += [f"PEXPIREAT {index}h 4102444800000" for index in range(30)]
+        if request.param != PEERS[0]:
+            commands += [f"HPEXPIREAT {index}h 4102444700000 FIELDS 1 a" for index in range(20, 40)]
+        do(server, *commands, "SELECT 3", *commands[:40])
+        path = tmp_path_factory.mktemp("scan") / "replicated.rdb"
+        succeeds("restore", server, path)
+        yield server, rounded(path.read_bytes())
+
+
+def rounded(snapshot):
+    found = collect(snapshot)  # refuses a key that occurs twice
+    found.expires = {name: round(time, -5) for name, time in found.expires.items()}  # PTTL is not exact
+    return found.content()
+
+
+def scanned(server):
+    snapshot = ScanSnapshot(DiscoveredNode(Address("127.0.0.1", server.port)), Access(), Connection)
+    try:
+        return rounded(b"".join(iter(lambda: snapshot.read(1000), b"")))
+    finally:
+        snapshot.close()
+
+
+@pytest.mark.parametrize("fault", ["none", "lost", "repeated"])
+def test_a_scan_has_the_content_of_a_snapshot(filled, fault, monkeypatch):
+    wait, calls, earlier = Pipeline.wait, itertools.count(), []
+
+    def faulty_wait(pipeline):
+        is_hit = next(calls) % 3 == 2
+        if fault == "lost" and is_hit:
+            pipeline.link.connection.socket.close()
+        replies = wait(pipeline)
+        if fault == "repeated" and replies and isinstance(replies[-1], list):
+            page = replies[-1][1]
+            page += [*page[:2], *earlier]
+            earlier[:] = page[:3] if replies[-1][0] != b"0" else []
+        return replies
+
+    monkeypatch.setattr(scan_snapshot, "SCAN_KEYS", 25)
+    monkeypatch.setattr(Pipeline, "wait", faulty_wait)
+    assert scanned(filled[0]) == filled[1]
+    assert next(calls) > 6
