@@ -141,7 +141,7 @@ crash: setup $(STAMPS)/test-tools ## load every state that a power failure can l
 
 replication: setup $(STAMPS)/test-tools ## simulate replication under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
 	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m sim.replication.campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --broken)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --mutants)
 
 quorum-simulator: setup $(STAMPS)/test-tools ## simulate durability quorum under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
 	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.quorum.campaign --seeds $(if $(filter file,$(origin SEEDS)),20000,$(SEEDS)) $(ARGS)
@@ -151,7 +151,7 @@ sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels under faults, and ca
 
 clusters: setup $(STAMPS)/test-tools ## simulate clusters under faults, and catch their mutants; SEEDS=... ARGS="--seed 17"
 	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.campaign --seeds $(if $(filter file,$(origin SEEDS)),10000,$(SEEDS)) $(ARGS)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.broken)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.mutants)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.cluster.migrations)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.migrations --atomic)
 

@@ -32,7 +32,7 @@ from gossamer.cluster import gossip
 from gossamer.cluster.nodes import Link
 from gossamer.cluster.wire import PING, PONG, decode, encode
 from gossamer.server.assembly import assemble_engine
-from sim.cluster.scale import ScaleWorld, join
+from sim.cluster.scale import ScaleSimulator, join
 from support.clusters import ClusterOfProcesses
 from support.servers import program_of, wait_until
 
@@ -287,13 +287,13 @@ def idle(seconds: int = 10) -> Iterator[Line]:
         packets = sent_by(cluster) - packets
     share = spent_ns / seconds / 1e9 / len(pids) * 100
     yield Line("an idle node of 20", "1 % of a core", f"{share:.2f} %", share <= 1)
-    world = ScaleWorld(50, 1, 2000)
-    world.know_one_another()
-    world.start()
-    world.run_until(world.now + 3000)
-    before = world.sent
-    world.run_until(world.now + 5000)
-    pings = (world.sent - before) / 2 / 5 / 100
+    simulator = ScaleSimulator(50, 1, 2000)
+    simulator.connect_all()
+    simulator.start()
+    simulator.run_until(simulator.now + 3000)
+    before = simulator.sent
+    simulator.run_until(simulator.now + 5000)
+    pings = (simulator.sent - before) / 2 / 5 / 100
     estimate = share * pings / (packets / seconds / len(pids))
     yield Line(
         "an idle node of 100, by its packets",
@@ -329,13 +329,13 @@ def ping_rates(seconds: int = 20) -> Iterator[Line]:
 
 def packet(rounds: int = 3000) -> Iterator[Line]:
     """A heartbeat among a thousand nodes, from its bytes to what the machine knows afterwards."""
-    world = ScaleWorld(500, 1, 15_000)
-    receiver, sender = world.members[:2]
+    simulator = ScaleSimulator(500, 1, 15_000)
+    receiver, sender = simulator.members[:2]
     for member in (receiver, sender):
-        world.know_everybody(member, world.bitmaps())
+        simulator.all_know_each_other(member, simulator.bitmaps())
         for node in member.state.order:
-            node.link = Link(node, False, world.now)
-    link = join(Link(None, False, world.now), sender, receiver, world.now)
+            node.link = Link(node, False, simulator.now)
+    link = join(Link(None, False, simulator.now), sender, receiver, simulator.now)
     link.node = receiver.state.nodes[sender.node_id]
     for kind, what in ((PONG, "read"), (PING, "read and answered")):
         message = sender.machine.core.new_message(kind)
@@ -345,7 +345,7 @@ def packet(rounds: int = 3000) -> Iterator[Line]:
             data.append(encode(message))
         begun_ns = time.process_time_ns()
         for one in data:
-            receiver.machine.on_message(link, decode(one), world.now)
+            receiver.machine.on_message(link, decode(one), simulator.now)
         us = (time.process_time_ns() - begun_ns) / 1000 / rounds
         yield Line(
             f"a packet with {len(message.gossip) // 104} entries is {what}",

@@ -4,8 +4,8 @@ import pytest
 
 from gossamer.base.compat import REDIS_70
 from gossamer.cluster.nodes_file import file_text
-from sim.cluster.scenes import Stage
-from sim.cluster.succession_scenes import replace_partitioned
+from sim.cluster.scenarios import ScenarioRun
+from sim.cluster.succession_scenarios import replace_partitioned
 from support.cluster_load import tag_of
 from support.clusters import ClusterOfProcesses
 from support.servers import CURRENT_PEERS, ServerProcess, free_port, wait_until
@@ -196,8 +196,8 @@ def test_a_torn_nodes_file_is_not_blamed_on_tls(tmp_path):
 @pytest.mark.peers
 @pytest.mark.parametrize("peer", ["redis-server", *CURRENT_PEERS.values()])
 def test_a_peer_starts_from_the_nodes_file_of_a_successor(peer, tmp_path):
-    stage = Stage(Stage.begin, 0)
-    successor = replace_partitioned(stage)
+    run = ScenarioRun(ScenarioRun.begin, 0)
+    successor = replace_partitioned(run)
     if peer == "redis-server":
         successor.state.settings.compat = REDIS_70
     for node in successor.state.order:

@@ -6,41 +6,41 @@ from functools import partial
 
 import pytest
 
-from fuzz.bus_fuzz import settled_world
+from fuzz.bus_fuzz import settled_simulator
 from gossamer.base.compat import REDIS_70
 from gossamer.cluster import membership, roles
-from sim.cluster.world import Process, World
+from sim.cluster.simulator import Process, Simulator
 from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
 
 LONG_S = 60.0
 
 
-def after_crash(world: World, timeouts: int = 8) -> Process:
+def after_crash(simulator: Simulator, timeouts: int = 8) -> Process:
     """The replica of the first shard, long after its primary ended."""
-    world.processes[0].crash()
-    world.run_until(world.now + timeouts * world.node_timeout_ms)
-    return world.processes[3]
+    simulator.processes[0].crash()
+    simulator.run_until(simulator.now + timeouts * simulator.node_timeout_ms)
+    return simulator.processes[3]
 
 
 @pytest.mark.parametrize("forbidden", [False, True])
 def test_replica_no_failover(forbidden: bool) -> None:
-    world = settled_world()
-    world.processes[3].state.settings.replica_no_failover = forbidden
-    assert after_crash(world).state.myself.votes() is not forbidden
+    simulator = settled_simulator()
+    simulator.processes[3].state.settings.replica_no_failover = forbidden
+    assert after_crash(simulator).state.myself.votes() is not forbidden
 
 
 @pytest.mark.parametrize(("factor", "stands"), [(1, False), (0, True), (1000, True)])
 def test_replica_validity_factor(factor: int, stands: bool) -> None:
     """A replica that has been cut off from its primary for long takes its place only where that is allowed."""
-    world = settled_world()
-    replica = world.processes[3]
+    simulator = settled_simulator()
+    replica = simulator.processes[3]
     replica.state.settings.replica_validity_factor = factor
     replica.state.settings.repl_ping_period_ms = 0
-    replica.first_sync_ms = world.now + 1_000_000  # it receives nothing new from its primary
-    world.run_until(world.now + 500)
-    replica.last_received_ms = world.now - 30 * world.node_timeout_ms
-    assert after_crash(world).state.myself.votes() is stands
+    replica.first_sync_ms = simulator.now + 1_000_000  # it receives nothing new from its primary
+    simulator.run_until(simulator.now + 500)
+    replica.last_received_ms = simulator.now - 30 * simulator.node_timeout_ms
+    assert after_crash(simulator).state.myself.votes() is stands
 
 
 @pytest.mark.parametrize(
@@ -48,33 +48,33 @@ def test_replica_validity_factor(factor: int, stands: bool) -> None:
 )
 def test_replica_migration_and_its_barrier(allowed: bool, barrier: int, moves: bool) -> None:
     """The first shard has two replicas, the second loses its only one."""
-    world = settled_world()
-    spare = world.processes[5]
-    for process in world.processes:
+    simulator = settled_simulator()
+    spare = simulator.processes[5]
+    for process in simulator.processes:
         process.state.settings.allow_replica_migration = allowed
         process.state.settings.migration_barrier = barrier
-    first = world.node_of(world.processes[0], spare)
+    first = simulator.node_of(simulator.processes[0], spare)
     assert first is not None
-    spare.machine.core.now_ms = world.now
+    spare.machine.core.now_ms = simulator.now
     roles.follow(spare.machine.core, first)
-    world.run_until(world.now + 2000)
-    world.processes[4].crash()
-    world.run_until(world.now + 5 * world.node_timeout_ms + 10_000)
-    second = world.processes[1].state.myself
+    simulator.run_until(simulator.now + 2000)
+    simulator.processes[4].crash()
+    simulator.run_until(simulator.now + 5 * simulator.node_timeout_ms + 10_000)
+    second = simulator.processes[1].state.myself
     assert bool([replica for replica in second.replicas if not replica.is_failed()]) is moves
 
 
 def test_blacklist_ttl() -> None:
     """For that long gossip does not re-add a forgotten node; nor does it return by itself."""
-    world = settled_world()
-    node, gone = world.processes[0], world.processes[5]
+    simulator = settled_simulator()
+    node, gone = simulator.processes[0], simulator.processes[5]
     node.state.settings.compat = REDIS_70  # later versions make the others forget as well
     gone_id = gone.state.myself.node_id
-    node.machine.core.now_ms = world.now
+    node.machine.core.now_ms = simulator.now
     membership.forget(node.machine.core, node.state.nodes[gone_id], 20_000)
-    world.run_until(world.now + 19_000)
+    simulator.run_until(simulator.now + 19_000)
     assert gone_id not in node.state.nodes
-    world.run_until(world.now + 5000)
+    simulator.run_until(simulator.now + 5000)
     assert gone_id in node.state.nodes
 
 
@@ -92,25 +92,25 @@ def test_cluster_forget_propagates_to_valkey() -> None:
 
 
 def test_a_forgotten_node_does_not_rejoin() -> None:
-    world = settled_world()
-    *others, gone = world.processes
+    simulator = settled_simulator()
+    *others, gone = simulator.processes
     for node in others:
-        node.machine.core.now_ms = world.now
+        node.machine.core.now_ms = simulator.now
         membership.forget(node.machine.core, node.state.nodes[gone.state.myself.node_id], 10_000)
-    world.run_until(world.now + 40_000)
+    simulator.run_until(simulator.now + 40_000)
     assert [gone.state.myself.node_id in node.state.nodes for node in others] == [False] * 5
 
 
 def test_link_sendbuf_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = settled_world()
-    node, other = world.processes[:2]
+    simulator = settled_simulator()
+    node, other = simulator.processes[:2]
     link = node.state.nodes[other.state.myself.node_id].link
     monkeypatch.setattr(
         type(node.machine.core.backend), "unsent_bytes", lambda self, asked: 5000 if asked is link else 0
     )
     for limit, closed in ((0, 0), (5000, 0), (4999, 1)):
         node.state.settings.link_limit_bytes = limit
-        world.run_until(world.now + 200)
+        simulator.run_until(simulator.now + 200)
         assert node.machine.core.links_over_limit == closed
 
 

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from sim.cluster.scale import ScaleWorld
+from sim.cluster.scale import ScaleSimulator
 from sim.cluster.scale_runs import Recovery
 
 
 def test_gossip_reduces_pings() -> None:
     """Without it each of 60 nodes would PING the 59 others every half node timeout: eight a second."""
-    world = ScaleWorld(60, 0, 15_000)
-    world.know_one_another()
-    world.start()
-    world.run_until(world.now + 4000)
-    before = world.sent
-    world.run_until(world.now + 4000)
-    assert (world.sent - before) / 2 / 4 / 60 < 6
+    simulator = ScaleSimulator(60, 0, 15_000)
+    simulator.connect_all()
+    simulator.start()
+    simulator.run_until(simulator.now + 4000)
+    before = simulator.sent
+    simulator.run_until(simulator.now + 4000)
+    assert (simulator.sent - before) / 2 / 4 / 60 < 6
 
 
 def test_every_shard_recovers_quickly_when_a_quarter_of_the_primaries_dies() -> None:
@@ -26,8 +26,8 @@ def test_every_shard_recovers_quickly_when_a_quarter_of_the_primaries_dies() -> 
 
 
 def test_a_chain_of_meets_makes_one_cluster() -> None:
-    world = ScaleWorld(30, 0, 3000)
-    world.start()
-    world.meet_in_a_chain()
-    world.run_until(world.now + 15_000)
-    assert world.is_joined()
+    simulator = ScaleSimulator(30, 0, 3000)
+    simulator.start()
+    simulator.meet_in_a_chain()
+    simulator.run_until(simulator.now + 15_000)
+    assert simulator.is_joined()

@@ -7,7 +7,7 @@ import pytest
 from gossamer.base import build
 from gossamer.cluster import epochs, gossip, left_keys, manual_failover
 from sim.cluster.moves import Moves, holds
-from sim.cluster.world import Observer, World
+from sim.cluster.simulator import Observer, Simulator
 
 pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
 SLOT = 7
@@ -15,29 +15,29 @@ SLOT = 7
 
 @pytest.mark.parametrize("comes_back", [False, True])
 def test_keys_of_a_lost_slot_are_deleted_unless_they_were_imported_again(comes_back: bool) -> None:
-    world = World(1, Observer(), shards=3, replicas=1)
-    world.start_whole()
-    source, target, _, replica = world.processes[:4]
+    simulator = Simulator(1, Observer(), shards=3, replicas=1)
+    simulator.start_converged()
+    source, target, _, replica = simulator.processes[:4]
     source.write(SLOT, 1)
-    world.run_until(world.now + 5000)
+    simulator.run_until(simulator.now + 5000)
     assert holds(replica, SLOT)
-    moves = Moves(world)
+    moves = Moves(simulator)
     assert moves.order(target, SLOT, b"importing", source) and moves.order(target, SLOT, b"node", target)
     if comes_back:
-        world.run_until(world.now + world.node_timeout_ms)
+        simulator.run_until(simulator.now + simulator.node_timeout_ms)
         assert moves.order(source, SLOT, b"importing", target)  # not replicated
         source.write(SLOT, 2)
-        world.run_until(world.now + 200)
+        simulator.run_until(simulator.now + 200)
     source.crash()
-    world.run_until(world.now + 200)
+    simulator.run_until(simulator.now + 200)
     manual_failover.take_over(replica.machine.core)
     assert holds(replica, SLOT) == comes_back
 
 
 def test_a_tick_checks_few_slots_and_eventually_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(1, Observer(), shards=3, replicas=1)
-    world.start_whole()
-    core = world.processes[3].machine.core
+    simulator = Simulator(1, Observer(), shards=3, replicas=1)
+    simulator.start_converged()
+    core = simulator.processes[3].machine.core
     monkeypatch.setattr(core.backend, "holds_keys", lambda slot: slot % 2 == 0)
     core.left_slots = set(range(200))
     left_keys.forget_emptied(core, 0)
@@ -51,38 +51,38 @@ def test_a_tick_checks_few_slots_and_eventually_all(monkeypatch: pytest.MonkeyPa
 def test_keys_are_kept_if_their_source_wins_the_slot_back_without_knowing_of_the_move(
     source_knew: bool,
 ) -> None:
-    world = World(1, Observer(), shards=3, replicas=1)
-    world.start_whole()
-    source, target = world.processes[:2]
-    world.run_until(world.now + 5000)
-    moves = Moves(world)
+    simulator = Simulator(1, Observer(), shards=3, replicas=1)
+    simulator.start_converged()
+    source, target = simulator.processes[:2]
+    simulator.run_until(simulator.now + 5000)
+    moves = Moves(simulator)
     assert moves.order(target, SLOT, b"importing", source)
     target.write(SLOT, 1)
     assert moves.order(target, SLOT, b"node", target)
     if source_knew:
-        world.run_until(world.now + 2 * world.node_timeout_ms)
+        simulator.run_until(simulator.now + 2 * simulator.node_timeout_ms)
         assert moves.order(source, SLOT, b"importing", target) and moves.order(source, SLOT, b"node", source)
     else:
         source.state.current_epoch = target.state.current_epoch
         epochs.bump_without_consensus(source.machine.core)  # as for a slot that it imports itself
         gossip.announce(source.machine.core)
-    world.run_until(world.now + 2 * world.node_timeout_ms)
+    simulator.run_until(simulator.now + 2 * simulator.node_timeout_ms)
     assert source.serves(SLOT)
     assert holds(target, SLOT) == (SLOT in target.state.importing) == (not source_knew)
 
 
 @pytest.mark.parametrize("fails_over", [False, True])
 def test_the_only_copy_stays_after_a_restart_or_a_failover(fails_over: bool) -> None:
-    world = World(1, Observer(), shards=3, replicas=1)
-    world.node_timeout_ms = 5000
-    world.start_whole()
-    source, target, _, _, replica = world.processes[:5]
-    world.run_until(world.now + 5000)
-    source.filters_until_ms = world.now + 3000
-    moves = Moves(world)
+    simulator = Simulator(1, Observer(), shards=3, replicas=1)
+    simulator.node_timeout_ms = 5000
+    simulator.start_converged()
+    source, target, _, _, replica = simulator.processes[:5]
+    simulator.run_until(simulator.now + 5000)
+    source.filters_until_ms = simulator.now + 3000
+    moves = Moves(simulator)
     target.write(SLOT, 1)
     assert moves.order(target, SLOT, b"importing", source) and moves.order(target, SLOT, b"node", target)
-    world.run_until(world.now + 300)
+    simulator.run_until(simulator.now + 300)
     target.crash()
     keeper = replica if fails_over else target
     if fails_over:
@@ -91,21 +91,21 @@ def test_the_only_copy_stays_after_a_restart_or_a_failover(fails_over: bool) -> 
         target.start()
     source.state.current_epoch = keeper.state.current_epoch
     epochs.bump_without_consensus(source.machine.core)
-    world.run_until(world.now + 8000)
+    simulator.run_until(simulator.now + 8000)
     assert source.state.myself.owns(SLOT) and holds(keeper, SLOT) and SLOT in keeper.state.importing
 
 
 @pytest.mark.parametrize("seed", range(6))
 def test_a_setslot_in_a_partition_does_not_undo_a_failover(seed: int) -> None:
-    world = World(seed, Observer(), shards=3, replicas=1)
-    world.start_whole()
-    source, target, _, _, replica = world.processes[:5]
-    world.run_until(world.now + 4000)
-    target.bus_stalled_until_ms = world.now + 4 * world.node_timeout_ms
-    moves = Moves(world)
+    simulator = Simulator(seed, Observer(), shards=3, replicas=1)
+    simulator.start_converged()
+    source, target, _, _, replica = simulator.processes[:5]
+    simulator.run_until(simulator.now + 4000)
+    target.bus_stalled_until_ms = simulator.now + 4 * simulator.node_timeout_ms
+    moves = Moves(simulator)
     assert moves.order(target, SLOT, b"importing", source) and moves.order(target, SLOT, b"node", target)
-    world.run_until(target.bus_stalled_until_ms)
+    simulator.run_until(target.bus_stalled_until_ms)
     assert replica.serves(8000)
     replica.write(8000, 1)
-    world.run_until(world.now + 4 * world.node_timeout_ms)
+    simulator.run_until(simulator.now + 4 * simulator.node_timeout_ms)
     assert replica.serves(8000) and holds(replica, 8000)

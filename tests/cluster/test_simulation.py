@@ -1,4 +1,4 @@
-"""A small campaign: the state machine in simulated worlds with faults, and a few mutants that must be detected.
+"""A small campaign: the state machine in simulations with faults, and a few mutants that must be detected.
 
 The full size is `make clusters`.
 """
@@ -8,31 +8,31 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base import build
-from sim.cluster.broken import STAGED, VARIANTS, detect
 from sim.cluster.campaign import REPLAY
 from sim.cluster.exports import STATES
 from sim.cluster.migrations import AtomicRun, MigrationRun
 from sim.cluster.moves import Moves
+from sim.cluster.mutants import MUTANTS, SCENARIO_OF, detect
 from sim.cluster.rules import Rules
 from sim.cluster.run import Run
-from sim.cluster.scenes import SCENES, Scene, Stage
-from sim.cluster.world import Observer, World, WorldBackend
+from sim.cluster.scenarios import SCENARIOS, Scenario, ScenarioRun
+from sim.cluster.simulator import Observer, SimulatedBackend, Simulator
 
 SEEDS = 25
 QUICKLY_DETECTED = ("needs one vote", "does not save", "does not learn addresses")
 
 
-def test_no_world_breaks_a_rule() -> None:
+def test_no_simulator_breaks_a_rule() -> None:
     elections = 0
     for seed in range(SEEDS):
         run = Run(seed)
         elections += run.rules.elections
         assert run.violations == [], f"{REPLAY} {seed}"
-    assert elections > SEEDS // 3  # worlds in which nothing is decided would prove nothing
+    assert elections > SEEDS // 3  # simulations in which nothing is decided would prove nothing
 
 
 @pytest.mark.parametrize("seed", [3158, 4572, 6083, 7080, 9387])
-def test_a_world_that_once_broke_a_rule(seed: int) -> None:
+def test_a_simulator_that_once_broke_a_rule(seed: int) -> None:
     assert Run(seed).violations == []
 
 
@@ -57,37 +57,37 @@ def test_interrupted_atomic_migrations_need_no_repair() -> None:
 
 
 @pytest.mark.skipif(build.compiled(), reason="functions of compiled modules cannot be broken from outside")
-@pytest.mark.parametrize("name", [*QUICKLY_DETECTED, *STAGED])
+@pytest.mark.parametrize("name", [*QUICKLY_DETECTED, *SCENARIO_OF])
 def test_a_broken_node_is_detected(name: str) -> None:
     assert detect(name, range(40)).seed >= 0
 
 
-@pytest.mark.parametrize("scene", SCENES)
-def test_the_correct_node_passes_a_scene(scene: Scene) -> None:
-    stage = Stage(scene, 0)
-    assert stage.violations == [], "\n".join(stage.story())
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_the_correct_node_passes_a_scenario(scenario: Scenario) -> None:
+    run = ScenarioRun(scenario, 0)
+    assert run.violations == [], "\n".join(run.story())
 
 
 def test_an_exception_does_not_count_as_a_detection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(VARIANTS, "falls over", [(WorldBackend, "connect", lambda original: None)])
+    monkeypatch.setitem(MUTANTS, "falls over", [(SimulatedBackend, "connect", lambda original: None)])
     assert detect("falls over", range(1)).seed < 0
 
 
 def test_there_are_enough_mutants() -> None:
-    assert len(VARIANTS) >= 25
+    assert len(MUTANTS) >= 25
 
 
 def test_others_know_the_epoch_that_a_crashed_importer_has_saved() -> None:
     for steps in range(1, 13):
-        world = World(1, Observer(), shards=3, replicas=1)
-        world.start_whole()
-        world.run_until(world.now + 1000)
-        source, target = world.processes[:2]
-        moves = Moves(world)
+        simulator = Simulator(1, Observer(), shards=3, replicas=1)
+        simulator.start_converged()
+        simulator.run_until(simulator.now + 1000)
+        source, target = simulator.processes[:2]
+        moves = Moves(simulator)
         assert moves.order(target, 7, b"importing", source)
         target.crash_after_steps = steps
         assert not moves.order(target, 7, b"node", target)
-        world.run_until(world.now + 200)
+        simulator.run_until(simulator.now + 200)
         target.start()
         assert target.state.myself.config_epoch <= source.state.current_epoch, steps
 
@@ -95,12 +95,12 @@ def test_others_know_the_epoch_that_a_crashed_importer_has_saved() -> None:
 @pytest.mark.parametrize("seed", range(3))
 def test_nodes_recover_soon_after_a_packet_filter_is_lifted(seed: int) -> None:
     rules = Rules()
-    world = World(seed, rules, shards=3, replicas=1)
-    world.start_whole()
-    world.run_until(world.now + 4000)
-    for process in world.processes:
-        process.filters_until_ms = world.now + 6 * world.node_timeout_ms + 100 * process.index
-    world.run_until(world.now + 6 * world.node_timeout_ms)
-    assert not any(process.state.is_ok for process in world.processes)
-    world.run_until(world.now + 5 * world.node_timeout_ms)
-    assert rules.unsettled(world) == ""
+    simulator = Simulator(seed, rules, shards=3, replicas=1)
+    simulator.start_converged()
+    simulator.run_until(simulator.now + 4000)
+    for process in simulator.processes:
+        process.filters_until_ms = simulator.now + 6 * simulator.node_timeout_ms + 100 * process.index
+    simulator.run_until(simulator.now + 6 * simulator.node_timeout_ms)
+    assert not any(process.state.is_ok for process in simulator.processes)
+    simulator.run_until(simulator.now + 5 * simulator.node_timeout_ms)
+    assert rules.unsettled(simulator) == ""

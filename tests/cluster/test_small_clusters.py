@@ -6,75 +6,75 @@ import pytest
 
 from gossamer.cluster import manual_failover, quorum, roles
 from gossamer.cluster.wire import slots_of
-from sim.cluster.world import Observer, World
+from sim.cluster.simulator import Observer, Simulator
 from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
 
 LONG_S = 60.0
 
 
-def founded(shards: int, replicated: int) -> World:
-    """A world whose first `replicated` primaries have a replica each, and most of the slots."""
-    world = World(1, Observer(), shards=shards, replicas=1)
-    world.processes = world.processes[: shards + replicated]
-    world.found()
-    for small in world.processes[replicated:shards]:
-        first = world.processes[0].state
+def founded(shards: int, replicated: int) -> Simulator:
+    """A simulation whose first `replicated` primaries have a replica each, and most of the slots."""
+    simulator = Simulator(1, Observer(), shards=shards, replicas=1)
+    simulator.processes = simulator.processes[: shards + replicated]
+    simulator.found()
+    for small in simulator.processes[replicated:shards]:
+        first = simulator.processes[0].state
         slots = slots_of(small.state.myself.slots)[1:]  # it keeps one
         for slot in slots:
             small.state.set_owner(slot, None)
         first.assign_slots(first.myself, slots, b"")
-    world.run_until(world.now + 6000)
+    simulator.run_until(simulator.now + 6000)
     for index in range(replicated):
-        process = world.processes[shards + index]
-        primary = world.node_of(world.processes[index], process)
+        process = simulator.processes[shards + index]
+        primary = simulator.node_of(simulator.processes[index], process)
         assert primary is not None
-        process.machine.core.now_ms = world.now
+        process.machine.core.now_ms = simulator.now
         roles.follow(process.machine.core, primary)
-    world.run_until(world.now + 3000)
-    assert all(process.state.is_ok for process in world.processes)
-    return world
+    simulator.run_until(simulator.now + 3000)
+    assert all(process.state.is_ok for process in simulator.processes)
+    return simulator
 
 
 def test_two_shards_only_fail_over_manually() -> None:
-    world = founded(2, 2)
-    replica = world.processes[2]
-    world.processes[0].crash()
-    world.run_until(world.now + 6 * world.node_timeout_ms)
+    simulator = founded(2, 2)
+    replica = simulator.processes[2]
+    simulator.processes[0].crash()
+    simulator.run_until(simulator.now + 6 * simulator.node_timeout_ms)
     assert not replica.state.myself.votes(), "one of two is no majority"
-    replica.machine.core.now_ms = world.now
+    replica.machine.core.now_ms = simulator.now
     manual_failover.take_over(replica.machine.core)
-    world.run_until(world.now + 2 * world.node_timeout_ms + 5000)
-    assert all(process.state.is_ok for process in world.processes[1:])
+    simulator.run_until(simulator.now + 2 * simulator.node_timeout_ms + 5000)
+    assert all(process.state.is_ok for process in simulator.processes[1:])
 
 
 def test_a_third_primary_with_one_slot_gives_two_shards_a_majority() -> None:
-    world = founded(3, 2)
-    assert world.processes[2].state.myself.slot_count == 1
-    world.processes[0].crash()
-    world.run_until(world.now + 3 * world.node_timeout_ms + 3000)
-    assert world.processes[3].state.myself.votes()
-    assert all(process.state.is_ok for process in world.processes[1:])
+    simulator = founded(3, 2)
+    assert simulator.processes[2].state.myself.slot_count == 1
+    simulator.processes[0].crash()
+    simulator.run_until(simulator.now + 3 * simulator.node_timeout_ms + 3000)
+    assert simulator.processes[3].state.myself.votes()
+    assert all(process.state.is_ok for process in simulator.processes[1:])
 
 
 # -- cluster-voters -----------------------------------------------------------------------------------------
 
 
 def test_the_previous_voter_list_still_applies_for_a_while() -> None:
-    world = World(1, Observer(), shards=1, replicas=2)
-    world.start_whole()
-    world.run_until(world.now + 4000)
-    primary, *others = world.processes
-    names = [process.state.myself.node_id for process in world.processes]
-    quorum.name_voters(primary.state, names, world.now)
+    simulator = Simulator(1, Observer(), shards=1, replicas=2)
+    simulator.start_converged()
+    simulator.run_until(simulator.now + 4000)
+    primary, *others = simulator.processes
+    names = [process.state.myself.node_id for process in simulator.processes]
+    quorum.name_voters(primary.state, names, simulator.now)
     assert primary.state.settings.former_voters == {}
-    world.run_until(world.now + 3 * world.node_timeout_ms)
+    simulator.run_until(simulator.now + 3 * simulator.node_timeout_ms)
     assert primary.state.settings.former_voters is None
     for process in others:
-        quorum.name_voters(process.state, names, world.now)
-    world.run_until(world.now + 3 * world.node_timeout_ms)
+        quorum.name_voters(process.state, names, simulator.now)
+    simulator.run_until(simulator.now + 3 * simulator.node_timeout_ms)
     primary.crash()
-    world.run_until(world.now + 3 * world.node_timeout_ms)
+    simulator.run_until(simulator.now + 3 * simulator.node_timeout_ms)
     assert sum(process.state.myself.votes() for process in others) == 1
 
 

@@ -15,7 +15,7 @@ from gossamer.cluster.nodes_file import file_text, read_file
 from sim.cluster.exports import Exports
 from sim.cluster.moves import holds
 from sim.cluster.rules import Rules
-from sim.cluster.world import Process, World
+from sim.cluster.simulator import Process, Simulator
 
 pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
 SOURCE, TARGET, THIRD, SOURCES_REPLICA, TARGETS_REPLICA = range(5)
@@ -24,23 +24,23 @@ LONG_MS = slot_jobs.PAUSE_MS + 1000
 
 
 class Move:
-    """A world just after the target has taken a slot. Its last packets have reached only `hearers`."""
+    """A simulation just after the target has taken a slot. Its last packets have reached only `hearers`."""
 
     def __init__(
         self, hearers: tuple[int, ...], has_replica: bool = True, ends: bool = True, seed: int = 1
     ) -> None:
         self.rules = Rules()
-        world = self.world = World(seed, self.rules, shards=3, replicas=1)
-        world.node_timeout_ms = 1000
+        simulator = self.simulator = Simulator(seed, self.rules, shards=3, replicas=1)
+        simulator.node_timeout_ms = 1000
         if not has_replica:
-            del world.processes[TARGETS_REPLICA:]
-        world.start_whole()
-        for process in world.processes:
+            del simulator.processes[TARGETS_REPLICA:]
+        simulator.start_converged()
+        for process in simulator.processes:
             process.state.settings.require_full_coverage = False
-        self.source, self.target = world.processes[:2]
+        self.source, self.target = simulator.processes[:2]
         self.wait(3000)
         self.write()
-        exports = Exports(world, b"never", False, 0)
+        exports = Exports(simulator, b"never", False, 0)
         exports.as_valkey = True
         jobs = exports.jobs[self.target]
         exports.jobs[self.source].export(
@@ -48,39 +48,39 @@ class Move:
         )
         while not jobs.is_claiming():
             self.wait(1)
-        cuts = [(TARGET, process.index) for process in world.processes if process.index not in hearers]
-        world.change_cut(cuts, 1)
+        cuts = [(TARGET, process.index) for process in simulator.processes if process.index not in hearers]
+        simulator.change_cut(cuts, 1)
         while jobs.is_claiming():
             self.wait(1)
         assert self.target.state.myself.owns(MOVED)
         if ends:
-            world.change_cut([(process.index, TARGET) for process in world.processes], 1)
+            simulator.change_cut([(process.index, TARGET) for process in simulator.processes], 1)
             self.wait(25)
             self.target.crash()
-            world.cuts.clear()
+            simulator.cuts.clear()
 
     def wait(self, span_ms: int) -> None:
-        self.world.run_until(self.world.now + span_ms)
+        self.simulator.run_until(self.simulator.now + span_ms)
 
     def write(self) -> None:
         """Write wherever it is taken, and give the replicas time."""
-        for process in self.world.processes:
+        for process in self.simulator.processes:
             for slot in (MOVED, TARGETS_OWN):
                 if process.serves(slot):
-                    process.write(slot, self.world.now)
-                    self.rules.confirmed.append((slot, self.world.now))
+                    process.write(slot, self.simulator.now)
+                    self.rules.confirmed.append((slot, self.simulator.now))
         self.wait(200)
 
     def owner_in_the_end(self) -> Process:
         """Clients continue writing. Nothing may be lost, and one primary has the keys."""
         for _ in range(LONG_MS // 200):
             self.write()
-        self.rules.check_writes(self.world)
+        self.rules.check_writes(self.simulator)
         assert self.rules.violations == []
-        assert self.rules.unsettled(self.world) == ""
-        assert not any(process.state.not_claimed for process in self.world.processes)
+        assert self.rules.unsettled(self.simulator) == ""
+        assert not any(process.state.not_claimed for process in self.simulator.processes)
         assert b"unheardClaim" not in self.target.disk
-        (owner,) = [each for each in self.world.processes if not each.upstream and holds(each, MOVED)]
+        (owner,) = [each for each in self.simulator.processes if not each.upstream and holds(each, MOVED)]
         assert owner.serves(MOVED)
         return owner
 
@@ -98,7 +98,7 @@ def test_a_claim_that_no_node_received_is_withdrawn(has_replica: bool, first_sta
         move.target.crash()
     move.target.start()
     assert move.owner_in_the_end() is move.source
-    assert move.target.upstream == (move.world.processes[TARGETS_REPLICA].ip if has_replica else b"")
+    assert move.target.upstream == (move.simulator.processes[TARGETS_REPLICA].ip if has_replica else b"")
 
 
 @pytest.mark.parametrize("down_ms", [0, 1000, LONG_MS])
@@ -114,7 +114,7 @@ def test_a_claim_that_one_node_received_loses_nothing(hearer: int, has_replica: 
 
 def test_a_late_update_does_not_restore_a_withdrawn_claim() -> None:
     move = Move((SOURCES_REPLICA,), has_replica=False)
-    witness = move.world.processes[SOURCES_REPLICA]
+    witness = move.simulator.processes[SOURCES_REPLICA]
     witness.crash()
     move.wait(LONG_MS)
     move.write()
@@ -163,10 +163,10 @@ def test_the_emptied_replica_of_a_dead_source_does_not_win_the_slot(seed: int) -
     move.wait(6000)
     move.source.start()
     move.wait(LONG_MS)
-    move.rules.check_writes(move.world)
+    move.rules.check_writes(move.simulator)
     assert move.rules.violations == []
     # A replica that did not get the deletions may keep its copy of the keys.
-    assert [each for each in move.world.processes if each.serves(MOVED)] == [move.target]
+    assert [each for each in move.simulator.processes if each.serves(MOVED)] == [move.target]
 
 
 @pytest.mark.parametrize("server", [SOURCE, SOURCES_REPLICA])
@@ -174,18 +174,18 @@ def test_verification_waits_for_a_source_without_address_and_for_its_successor(s
     move = Move((), has_replica=False)
     move.wait(LONG_MS)
     if server == SOURCES_REPLICA:
-        move.world.processes[server].take_over(forced=False)
+        move.simulator.processes[server].take_over(forced=False)
         move.rules.claimers.clear()  # it is elected in the epoch of the claim, whose PING was sent and lost
         move.wait(2000)
     move.write()
-    move.world.change_cut([(TARGET, server), (server, TARGET)], 1)
+    move.simulator.change_cut([(TARGET, server), (server, TARGET)], 1)
     move.target.start()
     if server == SOURCE:
         source = move.target.state.nodes[move.source.state.myself.node_id]
         membership.lose_address(move.target.machine.core, source)
     move.wait(6000)
     assert move.target.state.is_verifying_claim()
-    move.world.cuts.clear()
+    move.simulator.cuts.clear()
     assert move.owner_in_the_end().index == server
 
 

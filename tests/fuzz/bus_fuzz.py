@@ -37,27 +37,27 @@ from gossamer.cluster.wire import (
     encode,
 )
 from gossamer.server.cluster.bus import PacketReader
-from sim.cluster.world import Observer, Process, World
+from sim.cluster.simulator import Observer, Process, Simulator
 
 IN_ONE_WORLD = 2000  # members' packets change it
 LOOK_EVERY = 100
 SENDER_AT = 40
 
 
-def settled_world(seed: int = 1) -> World:
+def settled_simulator(seed: int = 1) -> Simulator:
     """Three shards with a replica each, which know one another."""
-    world = World(seed, Observer(), shards=3, replicas=1)
-    world.found()
-    world.run_until(world.now + 6000)
+    simulator = Simulator(seed, Observer(), shards=3, replicas=1)
+    simulator.found()
+    simulator.run_until(simulator.now + 6000)
     for index in range(3, 6):
-        process = world.processes[index]
-        process.machine.core.now_ms = world.now
-        primary = world.node_of(world.processes[index - 3], process)
+        process = simulator.processes[index]
+        process.machine.core.now_ms = simulator.now
+        primary = simulator.node_of(simulator.processes[index - 3], process)
         assert primary is not None
         roles.follow(process.machine.core, primary)
-    world.run_until(world.now + 4000)
-    assert all(process.state.is_ok for process in world.processes)
-    return world
+    simulator.run_until(simulator.now + 4000)
+    assert all(process.state.is_ok for process in simulator.processes)
+    return simulator
 
 
 def packet(rng: random.Random, sender: Process, is_member: bool) -> bytes:
@@ -89,7 +89,7 @@ def packet(rng: random.Random, sender: Process, is_member: bool) -> bytes:
     return bytes(data)
 
 
-def send(world: World, target: Process, link: Link, data: bytes, cut: int) -> int:
+def send(simulator: Simulator, target: Process, link: Link, data: bytes, cut: int) -> int:
     """Let the bytes arrive in two pieces; how many packets were understood."""
     reader = PacketReader()
     taken = 0
@@ -107,8 +107,8 @@ def send(world: World, target: Process, link: Link, data: bytes, cut: int) -> in
             except BadPacket:
                 continue
             taken += 1
-            target.machine.on_message(link, message, world.now)
-            target.machine.settle(world.now)
+            target.machine.on_message(link, message, simulator.now)
+            target.machine.settle(simulator.now)
     return taken
 
 
@@ -117,18 +117,18 @@ def fuzz(inputs: int, seed: int) -> int:
     rng = random.Random(seed)
     taken = 0
     for begun in range(0, inputs, IN_ONE_WORLD):
-        world = settled_world(rng.randrange(1 << 30))
-        target, sender = world.processes[:2]
+        simulator = settled_simulator(rng.randrange(1 << 30))
+        target, sender = simulator.processes[:2]
         of_members = begun // IN_ONE_WORLD % 2 == 1
         known = target.state.nodes[sender.state.myself.node_id]
         before = told(target)
         for number in range(min(IN_ONE_WORLD, inputs - begun)):
-            link = Link(None, True, world.now)
+            link = Link(None, True, simulator.now)
             link.peer_ip = b"10.9.9.9"
             if of_members and known.link is not None and rng.random() < 0.5:
                 link = known.link
             data = packet(rng, sender, of_members)
-            taken += send(world, target, link, data, rng.randrange(len(data) + 1))
+            taken += send(simulator, target, link, data, rng.randrange(len(data) + 1))
             if number % LOOK_EVERY == 0:
                 assert of_members or told(target) == before, f"seed {seed}: a stranger was believed"
                 assert read_file(file_text(target.state), 1) is not None

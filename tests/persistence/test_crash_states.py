@@ -2,9 +2,9 @@
 
 import pytest
 
-from sim.disk.broken_servers import VARIANTS, detect
 from sim.disk.crash_histories import SCENARIOS, campaign
 from sim.disk.crash_machine import MachineDisk
+from sim.disk.mutants import MUTANTS, detect
 
 STATES = 300
 
@@ -16,6 +16,6 @@ def test_every_crash_keeps_the_durability_guarantee(name: str) -> None:
     assert len(tally.states) >= STATES
 
 
-@pytest.mark.parametrize("name, scenario, disk_type", VARIANTS, ids=[variant[0] for variant in VARIANTS])
+@pytest.mark.parametrize("name, scenario, disk_type", MUTANTS, ids=[mutant[0] for mutant in MUTANTS])
 def test_a_broken_server_is_detected(name: str, scenario: str, disk_type: type[MachineDisk]) -> None:
     assert detect(name, scenario, disk_type, 1, 6).violations

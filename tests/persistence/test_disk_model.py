@@ -153,7 +153,7 @@ def test_a_fault_hits_the_operation_that_it_names(part: float) -> None:
         file.write(b"efgh")
     file.write(b"!")
     assert disk.volatile().files["f"] == b"abcd" + b"efgh"[: int(4 * part)] + b"!"
-    assert disk.fault.struck == ["write f"]
+    assert disk.fault.failed_operations == ["write f"]
 
 
 def test_every_state_of_a_random_history_holds_what_was_synced() -> None:

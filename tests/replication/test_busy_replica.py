@@ -24,7 +24,7 @@ from gossamer.engine.server_flags import (
 )
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.stream import ReplicationStream
-from sim.replication.world import Node, World
+from sim.replication.simulator import Node, Simulator
 from support.engines import EngineClient, new_engine
 from support.scripted_primary import ScriptedPrimary, full_answer, stream_of
 from support.servers import ServerProcess, wait_until
@@ -188,14 +188,14 @@ def test_commands_received_before_the_link_broke_apply_once_the_script_ends() ->
 
 
 def test_clients_do_not_notice_a_replica_loading_a_small_snapshot() -> None:
-    world = World(1)
-    primary, replica = (Node(world, number, 10_000) for number in range(2))
-    world.nodes += [primary, replica]
-    for node in world.nodes:
+    simulator = Simulator(1)
+    primary, replica = (Node(simulator, number, 10_000) for number in range(2))
+    simulator.nodes += [primary, replica]
+    for node in simulator.nodes:
         node.start()
     primary.call("SET", "k", "v")
     heard = set()
-    world.after_step = lambda: heard.add(replica.call("GET", "k"))
+    simulator.after_step = lambda: heard.add(replica.call("GET", "k"))
     replica.follow(primary)
-    world.run_until(world.now + 3000)
+    simulator.run_until(simulator.now + 3000)
     assert heard == {b"$-1\r\n", b"$1\r\nv\r\n"}

@@ -7,9 +7,9 @@ import sys
 import pytest
 
 from gossamer.base import build
-from sim.replication.broken import VARIANTS
+from sim.replication.mutants import MUTANTS
 
-WORLDS = 60
+SIMULATIONS = 60
 QUICK_TO_DETECT = (
     "keeps its primary's id when promoted",
     "no SELECT at all",
@@ -25,10 +25,10 @@ def run_campaign(*options: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
 
 
-def test_no_world_breaks_a_rule() -> None:
-    run = run_campaign("--seeds", str(WORLDS), "--sound-only")
+def test_no_simulator_breaks_a_rule() -> None:
+    run = run_campaign("--seeds", str(SIMULATIONS), "--sound-only")
     assert run.returncode == 0, run.stdout + run.stderr
-    assert f"0 of {WORLDS} worlds broke a rule" in run.stdout
+    assert f"0 of {SIMULATIONS} simulations broke a rule" in run.stdout
 
 
 def test_a_seed_is_deterministic() -> None:
@@ -40,12 +40,12 @@ def test_a_seed_is_deterministic() -> None:
 @pytest.mark.skipif(build.compiled(), reason="a compiled class takes no patch")
 def test_broken_replication_is_detected() -> None:
     names = [word for name in QUICK_TO_DETECT for word in ("--only", name)]
-    run = run_campaign("--broken", *names)
+    run = run_campaign("--mutants", *names)
     assert run.returncode == 0, run.stdout + run.stderr
-    assert f"{len(QUICK_TO_DETECT)} of {len(QUICK_TO_DETECT)} found out" in run.stdout
+    assert f"{len(QUICK_TO_DETECT)} of {len(QUICK_TO_DETECT)} detected" in run.stdout
 
 
 def test_every_mutant_names_an_existing_method() -> None:
     assert [
-        name for patches in VARIANTS.values() for owner, name, _ in patches if not hasattr(owner, name)
+        name for patches in MUTANTS.values() for owner, name, _ in patches if not hasattr(owner, name)
     ] == []

@@ -1,4 +1,4 @@
-"""A small campaign: the state machine in simulated worlds with faults, and a few mutants that must be detected.
+"""A small campaign: the state machine in simulations with faults, and a few mutants that must be detected.
 
 The full size is `make sentinels`.
 """
@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from sim.sentinel.broken import VARIANTS, detect
 from sim.sentinel.campaign import REPLAY
+from sim.sentinel.mutants import MUTANTS, detect
 from sim.sentinel.run import Run
 
 SEEDS = 150
@@ -22,13 +22,13 @@ QUICKLY_DETECTED = (
 )
 
 
-def test_no_world_breaks_a_rule() -> None:
+def test_no_simulator_breaks_a_rule() -> None:
     elections = 0
     for seed in range(SEEDS):
         run = Run(seed)
         elections += run.rules.elections
         assert run.violations == [], f"{REPLAY} {seed}"
-    assert elections > SEEDS  # worlds in which nothing is decided would prove nothing
+    assert elections > SEEDS  # simulations in which nothing is decided would prove nothing
 
 
 def test_a_leader_that_votes_for_a_later_one_leaves_that_ones_primary_alone() -> None:
@@ -45,4 +45,4 @@ def test_a_broken_sentinel_is_detected(name: str) -> None:
 
 
 def test_there_are_enough_mutants() -> None:
-    assert len(VARIANTS) >= 15
+    assert len(MUTANTS) >= 15

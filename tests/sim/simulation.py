@@ -1,7 +1,6 @@
-"""What all simulated worlds have in common: time, one-way partitions, and running mutants.
+"""What all simulations have in common: time, one-way partitions, and running mutants.
 
-A world (`sentinel/world.py`, `cluster/world.py`, `replication/world.py`) adds the machines, whose code is the
-real one.
+Each package's `simulator.py` adds the machines, whose code is the real one.
 
 Invariant: what happens at the same moment happens in the order in which it was scheduled, so that a seed
 determines the history.
@@ -78,7 +77,7 @@ def patched(patches: list[Patch]) -> Iterator[None]:
 
 
 class Detection:
-    """What the search for a seed that finds a broken variant out has found."""
+    """What the search for a seed that detects a mutant has found."""
 
     def __init__(self, name: str, seed: int, violation: str) -> None:
         self.name = name
@@ -86,11 +85,11 @@ class Detection:
         self.violation = violation
 
     def line(self) -> str:
-        return f"{self.name:<52}{self.seed if self.seed >= 0 else 'NOT FOUND OUT':>6}  {self.violation[:90]}"
+        return f"{self.name:<52}{self.seed if self.seed >= 0 else 'NOT DETECTED':>6}  {self.violation[:90]}"
 
 
 def detect(name: str, seeds: range, violations_of: Callable[[int], list[str]]) -> Detection:
-    """The first of the seeds with which the variant, which is in place, breaks a rule."""
+    """The first of the seeds with which the mutant, which is in place, breaks a rule."""
     for seed in seeds:
         violations = violations_of(seed)
         if violations:
@@ -99,10 +98,10 @@ def detect(name: str, seeds: range, violations_of: Callable[[int], list[str]]) -
 
 
 def print_detections(detections: list[Detection], seeds: int) -> list[str]:
-    """The table; a line for each variant that was not found out."""
-    print(f"\n{'broken variant':<52}{'seed':>6}  rule that convicts it")
+    """The table; a line for each mutant that was not detected."""
+    print(f"\n{'mutant':<52}{'seed':>6}  rule that detects it")
     for detection in detections:
         print(detection.line(), flush=True)
-    missed = [f"not found out: {detection.name}" for detection in detections if detection.seed < 0]
-    print(f"{len(detections) - len(missed)} of {len(detections)} found out within {seeds} seeds")
+    missed = [f"not detected: {detection.name}" for detection in detections if detection.seed < 0]
+    print(f"{len(detections) - len(missed)} of {len(detections)} detected within {seeds} seeds")
     return missed

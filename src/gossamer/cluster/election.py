@@ -5,7 +5,7 @@
 
 voting.py is the voter's side. Invariants: a vote counts only for the epoch in which it was requested; a
 replica whose data is too old requests no votes. A manual failover needs neither the delay nor a failed
-primary. The scenes that comments name are simulator tests in tests/sim/cluster/.
+primary. The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ def head_start_ms(core: Core) -> i64:
     """The delay that lets better replicas go first.
 
     A replica with more data may run Redis or Valkey, which wait longer before requesting votes. Overtaking it
-    would lose writes (scene the_better_replica_is_slow).
+    would lose writes (scenario the_better_replica_is_slow).
     """
     offset: i64 = core.backend.offset()
     wait_ms: i64 = 0
@@ -258,7 +258,7 @@ def explain(core: Core, reason: bytes) -> None:
 
 
 def on_vote(core: Core, message: Message, sender: Node) -> None:
-    """Count a vote, unless it answers an earlier request (scene late_votes)."""
+    """Count a vote, unless it answers an earlier request (scenario late_votes)."""
     election = core.election
     if election.asked and quorum.has_vote(core.state, sender) and message.current_epoch >= election.epoch:
         election.voters[sender.node_id] = None
@@ -283,7 +283,7 @@ def inherit_claims(core: Core, old: Node) -> None:
     """Continue the handovers in which the old primary had claimed the slots.
 
     The old primary claimed them only after this replica had the keys. It may also have finished the handover and
-    accepted writes, which arrived by replication while the bus lagged. Aborting would lose those writes (scene
+    accepted writes, which arrived by replication while the bus lagged. Aborting would lose those writes (scenario
     a_replica_misses_the_end).
     """
     if core.backend.offset() and has_recent_data(core):

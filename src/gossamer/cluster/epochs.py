@@ -6,7 +6,7 @@
 Two primaries can get the same config epoch, since some changes are made without a vote (CLUSTER SETSLOT,
 TAKEOVER). Exactly one of them then moves to a new epoch, so that they do not collide again.
 
-The scenes that comments name are simulator tests in tests/sim/cluster/.
+The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def wins_collision(myself: Node, sender: Node, claimed: bytes) -> bool:
 
 
 def resolve_collision(core: Core, sender: Node, claimed: bytes) -> None:
-    """If another primary has the same config epoch, move one of the two to a new epoch (scene two_takeovers)."""
+    """If another primary has the same config epoch, move one of the two to a new epoch (scenario two_takeovers)."""
     myself = core.state.myself
     if not (myself.is_primary() and sender.is_primary()) or sender.config_epoch != myself.config_epoch:
         return

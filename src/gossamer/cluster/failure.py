@@ -6,9 +6,9 @@
     up      every slot is served (require-full-coverage), and a majority is reachable
 
 A primary that returns from a minority partition waits before it accepts writes: it may have been failed over,
-and the new owner's claim needs time to arrive (scene a_replaced_primary_returns).
+and the new owner's claim needs time to arrive (scenario a_replaced_primary_returns).
 
-The scenes that comments name are simulator tests in tests/sim/cluster/.
+The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def watch(core: Core, node: Node) -> None:
 
 
 def report_ms(core: Core) -> i64:
-    """How long a failure report is valid. Old reports must not add up to a majority (scene an_old_report)."""
+    """How long a failure report is valid. Old reports must not add up to a majority (scenario an_old_report)."""
     return core.state.settings.node_timeout_ms * REPORT_TIMEOUTS
 
 
@@ -70,7 +70,7 @@ def drop_old_reports(core: Core, node: Node) -> None:
 
 
 def update_failure_flags(core: Core, node: Node) -> None:
-    """Turn PFAIL into FAIL only if a majority agrees (scene a_minority_suspects_a_primary)."""
+    """Turn PFAIL into FAIL only if a majority agrees (scenario a_minority_suspects_a_primary)."""
     if node.flags & PFAIL == 0 or node.flags & FAILED:
         return
     if not majority_suspects(core, node):
@@ -137,7 +137,7 @@ def on_answer(core: Core, node: Node) -> None:
 def clear_failure(core: Core, node: Node) -> None:
     """Clear FAIL on a node that answers again: at once if it has no slots, otherwise after a delay.
 
-    Without the delay, a primary that keeps restarting would never be failed over (scene a_crash_loop).
+    Without the delay, a primary that keeps restarting would never be failed over (scenario a_crash_loop).
     """
     if not node.votes():
         kind = b"replica" if node.is_replica() else b"master without slots"

@@ -6,7 +6,7 @@ node has failed, and membership.py which nodes may join.
     a packet has entries for max(3, N / 10) random nodes, and for every node flagged PFAIL
     a PONG that another node received counts as received here, so a large cluster sends few PINGs
 
-The scenes that comments name are simulator tests in tests/sim/cluster/.
+The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -219,7 +219,7 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
 
 
 def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
-    """Apply a packet's gossip, unless the sender is unknown (scene a_new_node_reuses_an_address)."""
+    """Apply a packet's gossip, unless the sender is unknown (scenario a_new_node_reuses_an_address)."""
     if sender is None:
         return
     state = core.state

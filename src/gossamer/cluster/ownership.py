@@ -9,7 +9,7 @@
 A primary that loses its last slot becomes a replica of the new owner; one that loses only some slots deletes
 their keys. For the slots of a handover, both are deferred until it ends (migration/handover.py).
 
-The scenes that comments name are simulator tests in tests/sim/cluster/.
+The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
 def record_given_up(state: State, message: Message, sender: Node) -> None:
     """Mark the slots that the sender has given up, before a packet of any type raises its config epoch.
 
-    Otherwise an UPDATE would list them under the new epoch, and their real owner would delete its keys (scene
+    Otherwise an UPDATE would list them under the new epoch, and their real owner would delete its keys (scenario
     a_bystander_receives_only_the_epoch).
     """
     if message.primary == NO_ID:
@@ -235,7 +235,7 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
 
 
 def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
-    """Send an UPDATE if a slot that the sender claims has a newer owner (scene a_replaced_primary_returns)."""
+    """Send an UPDATE if a slot that the sender claims has a newer owner (scenario a_replaced_primary_returns)."""
     claimed = without(message.slots, sender.slots) if sender.is_primary() else message.slots
     for slot in slots_of(claimed):
         owner = core.state.owners[slot]

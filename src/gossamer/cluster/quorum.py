@@ -4,7 +4,7 @@ By default these are the primaries with slots. A cluster of one or two shards ha
 primary fails, so `cluster-voters` can list other nodes instead.
 
 Any two majorities of one list overlap, whichever nodes serve the slots. These rules keep that true between
-nodes with different lists, and with Redis and Valkey, which have no list (scene different_voter_lists):
+nodes with different lists, and with Redis and Valkey, which have no list (scenario different_voter_lists):
 
 - Every packet carries a hash of its sender's list, in bytes that other servers ignore.
 - While a primary with slots has a different list, two majorities are needed: of the list, and of the
@@ -12,7 +12,7 @@ nodes with different lists, and with Redis and Valkey, which have no list (scene
 - No node votes for a replica if that replica, or its primary, has a different list.
 - After a change, a majority of the previous list is also needed until most of its nodes know of the change.
 
-The scenes that comments name are simulator tests in tests/sim/cluster/.
+The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
 
 from __future__ import annotations

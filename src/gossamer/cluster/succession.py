@@ -10,7 +10,7 @@ the failover's epoch, or it drops the claim. It gets an UPDATE that stops it fro
 greater epoch, which settles the conflict on all nodes. Both numbers are in nodes.conf. Redis and Valkey nodes
 have no term, so only their config epochs count.
 
-The scenes that comments name are simulator tests in tests/sim/cluster/succession_scenes.py.
+The scenarios that comments name are simulator tests in tests/sim/cluster/succession_scenarios.py.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def claim_epoch(node: Node, config_epoch: i64) -> i64:
 
 
 def candidate_epoch(primary: Node, request: Message) -> i64:
-    """The effective epoch of a candidate's claim: its data is as stale as its primary's (scene
+    """The effective epoch of a candidate's claim: its data is as stale as its primary's (scenario
     a_stale_replica_requests_votes).
     """
     if primary.replaced_epoch and request.term < primary.replaced_epoch:
@@ -92,7 +92,7 @@ def defend(core: Core, node: Node, claimed: bytes) -> None:
 
 
 def on_refusal(core: Core) -> None:
-    """Stop serving: another node reports this one as replaced, so writes would be lost (scene
+    """Stop serving: another node reports this one as replaced, so writes would be lost (scenario
     the_successor_is_down).
     """
     if core.now_ms >= core.refused_until_ms:

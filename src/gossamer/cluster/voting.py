@@ -1,6 +1,6 @@
 """Grants or refuses this node's vote. election.py is the candidate's side; quorum.py counts.
 
-Invariant: a node votes once in an epoch, and the vote is in nodes.conf before it is sent. The scenes that
+Invariant: a node votes once in an epoch, and the vote is in nodes.conf before it is sent. The scenarios that
 comments name are simulator tests in tests/sim/cluster/.
 """
 
@@ -60,7 +60,7 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
         # A delayed request. Its winner would claim the slots with an epoch that may already be in use.
         return b"reqEpoch (%d) < curEpoch(%d)" % (message.current_epoch, current)
     if state.last_vote_epoch == current:
-        # A second vote could give two candidates a majority in one epoch (scene two_voters_request_votes).
+        # A second vote could give two candidates a majority in one epoch (scenario two_voters_request_votes).
         return b"already voted for epoch %d" % current
     if sender.is_primary():
         return b"it is a master node"
@@ -68,11 +68,11 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
         return b"I don't know its master"
     if not primary.is_failed() and message.message_flags & FORCE_ACK == 0:
         # A replica that merely cannot reach its primary must not replace it: the primary still accepts
-        # writes, which would be lost (scene a_minority_suspects_a_primary).
+        # writes, which would be lost (scenario a_minority_suspects_a_primary).
         return b"its master is up"
     if primary.is_in_group and not sender.is_in_group:
         return b"its master has durability quorum, and it is not a member"
-    # Majorities of different voter lists need not overlap (scene different_voter_lists).
+    # Majorities of different voter lists need not overlap (scenario different_voter_lists).
     refusal = quorum.refusal_of(core, message.voters, primary)
     if refusal:
         return refusal

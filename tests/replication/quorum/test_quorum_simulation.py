@@ -7,7 +7,7 @@ from pathlib import Path
 
 from gossamer.replication.quorum.messages import Membership
 from sim.quorum.mutants import MUTANTS
-from sim.quorum.scenes import Scene, process
+from sim.quorum.scenarios import Scenario, process
 
 ROOT = Path(__file__).parents[3]
 
@@ -23,9 +23,9 @@ def campaign(*options):
 
 
 def test_the_shipped_code_holds_and_every_mutant_is_exposed():
-    output = campaign("--seeds", "150", "--stack-seeds", "10", "--scene-seeds", "1")
-    assert "150 of 150 modelled worlds hold" in output
-    assert "10 of 10 worlds of whole servers hold" in output
+    output = campaign("--seeds", "150", "--stack-seeds", "10", "--scenario-seeds", "1")
+    assert "150 of 150 modelled simulations hold" in output
+    assert "10 of 10 simulations of whole servers hold" in output
     assert f"{len(MUTANTS)} of {len(MUTANTS)} " in output
 
 
@@ -36,16 +36,16 @@ def test_every_rule_of_the_design_has_a_mutant():
 
 
 def test_a_seed_is_a_history():
-    first, second = (campaign("--seed", "3", "--world", "stack") for _ in range(2))
+    first, second = (campaign("--seed", "3", "--kind", "stack") for _ in range(2))
     assert first == second
     assert "serving" in first
 
 
 def test_a_log_restored_from_an_earlier_term_forgets_the_commit_offset():
     """Else replicas without the directive would be sent its end, which the later term has overwritten."""
-    scene = Scene(0)
-    a, b, c = scene.group()
-    scene.promote(b, a, c)
+    scenario = Scenario(0)
+    a, b, c = scenario.group()
+    scenario.promote(b, a, c)
     machine = process(c).machine
     later = machine.membership
     assert machine.committed > 0

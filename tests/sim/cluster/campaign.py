@@ -1,9 +1,9 @@
-"""The Cluster simulation campaign: thousands of worlds with random faults.
+"""The Cluster simulation campaign: thousands of simulations with random faults.
 
     PYTHONPATH=src:tests python -m sim.cluster.campaign --seeds 10000
-    PYTHONPATH=src:tests python -m sim.cluster.campaign --seed 17              one world, traced event by event
+    PYTHONPATH=src:tests python -m sim.cluster.campaign --seed 17              one simulation, traced event by event
 
-Owns: the figures. The invariants are in `rules.py`, the mutants in `broken.py`.
+Owns: the figures. The invariants are in `rules.py`, the mutants in `mutants.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 
 from sim.cluster.run import Run
-from sim.cluster.world import START_MS
+from sim.cluster.simulator import START_MS
 
 REPLAY = "replay: PYTHONPATH=src:tests python -m sim.cluster.campaign --seed"
 PIECE = 50  # seeds that a process takes at a time; the first of them is run again, to the same history
@@ -24,10 +24,10 @@ GRACE_MS = 5000  # all should agree within two node timeouts plus this after the
 
 
 class Figures:
-    """What was seen in some worlds together."""
+    """What was seen in some simulations together."""
 
     def __init__(self) -> None:
-        self.worlds = 0
+        self.simulations = 0
         self.faults = 0
         self.elections = 0
         self.handovers = 0
@@ -41,26 +41,35 @@ class Figures:
         self.problems: list[str] = []
 
     def add(self, run: Run) -> None:
-        self.worlds += 1
-        self.faults += sum(process is None for _, process, _ in run.world.history)
+        self.simulations += 1
+        self.faults += sum(process is None for _, process, _ in run.simulator.history)
         self.elections += run.rules.elections
-        self.handovers += sum(text.startswith("hands slots") for _, _, text in run.world.history)
+        self.handovers += sum(text.startswith("hands slots") for _, _, text in run.simulator.history)
         self.confirmed += len(run.rules.confirmed)
-        self.virtual_ms += run.world.now - START_MS
-        self.writes += len(run.rules.taken)
+        self.virtual_ms += run.simulator.now - START_MS
+        self.writes += len(run.rules.accepted)
         self.lost += run.rules.lost
-        self.longest_loss = max(self.longest_loss, run.rules.lost_span_ms / run.world.node_timeout_ms)
+        self.longest_loss = max(self.longest_loss, run.rules.lost_span_ms / run.simulator.node_timeout_ms)
         # A primary that was shut down just before the healing exits after it, and starts later still.
-        calm_ms = max([run.healed_ms, *[when for when, _, text in run.world.history if text == "start"]])
+        calm_ms = max([run.healed_ms, *[when for when, _, text in run.simulator.history if text == "start"]])
         if run.settled_ms:
-            self.healing.append((run.settled_ms - calm_ms) / run.world.node_timeout_ms)
-        if run.settled_ms - calm_ms > 2 * run.world.node_timeout_ms + GRACE_MS:
+            self.healing.append((run.settled_ms - calm_ms) / run.simulator.node_timeout_ms)
+        if run.settled_ms - calm_ms > 2 * run.simulator.node_timeout_ms + GRACE_MS:
             self.late.append(run.seed)
         if run.violations:
             self.problems.append(f"seed {run.seed}: {run.violations[0]}\n    {REPLAY} {run.seed}")
 
     def merge(self, other: Figures) -> None:
-        for name in ("worlds", "faults", "elections", "writes", "confirmed", "lost", "late", "virtual_ms"):
+        for name in (
+            "simulations",
+            "faults",
+            "elections",
+            "writes",
+            "confirmed",
+            "lost",
+            "late",
+            "virtual_ms",
+        ):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.longest_loss = max(self.longest_loss, other.longest_loss)
         self.handovers += other.handovers
@@ -71,18 +80,19 @@ class Figures:
         healing = sorted(self.healing) or [0.0]
         p50, p99 = (healing[int(len(healing) * share)] for share in (0.5, 0.99))
         return [
-            f"{self.worlds:,} worlds in {elapsed_s:.0f} s, {self.virtual_ms / 3_600_000:.1f} hours of their time",
+            f"{self.simulations:,} simulations in {elapsed_s:.0f} s, "
+            f"{self.virtual_ms / 3_600_000:.1f} hours of their time",
             f"{self.faults:,} faults, {self.elections:,} elections won, {self.handovers:,} slot handovers, "
             f"{self.confirmed:,} writes confirmed by WAIT",
             f"agreement after the last fault, in node timeouts: p50 {p50:.1f}, p99 {p99:.1f}, most {healing[-1]:.1f}",
-            f"{len(self.late)} worlds agreed later than two node timeouts and 5 s: {self.late[:10]}",
+            f"{len(self.late)} simulations agreed later than two node timeouts and 5 s: {self.late[:10]}",
             f"without WAIT {self.lost:,} of {self.writes:,} writes were lost; "
             f"one node's in a row for {self.longest_loss:.1f} node timeouts at most",
-            f"{len(self.problems)} of {self.worlds:,} worlds broke a rule",
+            f"{len(self.problems)} of {self.simulations:,} simulations broke a rule",
         ]
 
 
-def piece(first: int, last: int) -> Figures:
+def run_batch(first: int, last: int) -> Figures:
     figures = Figures()
     for seed in range(first, last):
         figures.add(Run(seed))
@@ -92,25 +102,27 @@ def piece(first: int, last: int) -> Figures:
 
 
 def campaign(first: int, seeds: int, parallel: int) -> list[str]:
-    """Run the worlds, print the figures; a line for each that broke a rule."""
+    """Run the simulations, print the figures; a line for each that broke a rule."""
     started = time.monotonic()
     figures = Figures()
     starts = range(first, first + seeds, PIECE)
     with ProcessPoolExecutor(parallel) as pool:
         ends = [min(start + PIECE, first + seeds) for start in starts]
-        for part in pool.map(piece, starts, ends):
+        for part in pool.map(run_batch, starts, ends):
             figures.merge(part)
             for problem in part.problems:
                 print("BROKEN", problem, flush=True)
-            if figures.worlds % PROGRESS == 0:
-                print(f"  {figures.worlds:,} worlds, {time.monotonic() - started:.0f} s", flush=True)
+            if figures.simulations % PROGRESS == 0:
+                print(
+                    f"  {figures.simulations:,} simulations, {time.monotonic() - started:.0f} s", flush=True
+                )
     for line in figures.lines(time.monotonic() - started):
         print(line)
     return figures.problems
 
 
 def print_trace(run: Run) -> int:
-    """Print what happened in a world; whether a rule was broken."""
+    """Print what happened in a simulation; whether a rule was broken."""
     print(run.title())
     for line in run.story():
         print(line)

@@ -1,4 +1,4 @@
-"""Atomic migrations in the simulated world, interrupted in every state, on either side.
+"""Atomic migrations in the simulator, interrupted in every state, on either side.
 
     PYTHONPATH=src:tests python -m sim.cluster.migrations --atomic --seeds 1000
 
@@ -19,7 +19,7 @@ from gossamer.cluster.nodes import Node
 from gossamer.engine.interfaces import ReplicationBackend
 from sim.cluster.data import Version, contains
 from sim.cluster.moves import drop_keys
-from sim.cluster.world import TICK_MS, Process, World
+from sim.cluster.simulator import TICK_MS, Process, Simulator
 from sim.simulation import Crash
 
 SENDING_MS: Final = 300
@@ -36,10 +36,10 @@ class Pausing:
 
     @property
     def holders(self) -> int:
-        return int(self.process.world.now < self.process.held_until_ms)
+        return int(self.process.simulator.now < self.process.held_until_ms)
 
     def hold_writes(self, holder: int) -> None:
-        self.process.held_until_ms = self.process.world.now + slot_jobs.PAUSE_MS
+        self.process.held_until_ms = self.process.simulator.now + slot_jobs.PAUSE_MS
 
     def release_writes(self, holder: int) -> None:
         self.process.held_until_ms = 0
@@ -62,7 +62,7 @@ class Replicas(ReplicationBackend):
             and other.has_data
             and other.upstream == self.process.ip
             and other.version.offset >= offset
-            for other in self.process.world.processes
+            for other in self.process.simulator.processes
         )
 
 
@@ -71,9 +71,9 @@ class Connection(ExportLink):
 
     def __init__(self, exports: Exports, source: Process, job: MigrationJob, target_ip: bytes) -> None:
         self.exports = exports
-        self.world = exports.world
+        self.simulator = exports.simulator
         self.source, self.source_life, self.job = source, source.life, job
-        target = self.world.at_ip[target_ip]
+        target = self.simulator.at_ip[target_ip]
         self.target, self.target_life = target, target.life
         self.closed = False
         self.sends = False
@@ -83,8 +83,8 @@ class Connection(ExportLink):
 
     def later(self, process: Process, function: Any, *arguments: Any) -> None:
         """Deliver something, in order, while the connection is open."""
-        self.due_ms = max(self.due_ms, self.world.now + self.world.latency())
-        self.world.after(self.due_ms - self.world.now, self.arrive, process, function, *arguments)
+        self.due_ms = max(self.due_ms, self.simulator.now + self.simulator.latency())
+        self.simulator.after(self.due_ms - self.simulator.now, self.arrive, process, function, *arguments)
 
     def arrive(self, process: Process, function: Any, *arguments: Any) -> None:
         if self.closed:
@@ -93,9 +93,9 @@ class Connection(ExportLink):
         if lives != (self.source_life, self.target_life) or not (self.source.alive and self.target.alive):
             self.lose()
             return
-        process.machine.core.now_ms = self.world.now
+        process.machine.core.now_ms = self.simulator.now
         process.guard(function, *arguments)
-        process.guard(process.machine.settle, self.world.now)
+        process.guard(process.machine.settle, self.simulator.now)
 
     def lose(self) -> None:
         """Both ends learn of it, if they are there."""
@@ -117,7 +117,7 @@ class Connection(ExportLink):
     def mark_pending(self) -> None: ...
 
     def close_soon(self) -> None:
-        self.world.after(1, self.lose)
+        self.simulator.after(1, self.lose)
 
     def push_writer(self, always: bool) -> Connection:
         return self
@@ -137,8 +137,8 @@ class Connection(ExportLink):
         self.sends = True
         for slot, number in sorted(self.source.version.writes()):
             self.forward_write(slot, number)
-        self.due_ms = max(self.due_ms, self.world.now + self.world.random.randrange(1, SENDING_MS))
-        self.world.after(self.due_ms - self.world.now, self.arrive, self.source, self.keys_sent)
+        self.due_ms = max(self.due_ms, self.simulator.now + self.simulator.random.randrange(1, SENDING_MS))
+        self.simulator.after(self.due_ms - self.simulator.now, self.arrive, self.source, self.keys_sent)
 
     def keys_sent(self) -> None:
         self.exports.jobs[self.source].on_keys_sent(self.job)
@@ -150,7 +150,7 @@ class Connection(ExportLink):
 
     def close(self) -> None:
         self.sends = False
-        self.world.after(self.world.latency(), self.lose)
+        self.simulator.after(self.simulator.latency(), self.lose)
 
 
 class Links(ExportLinks):
@@ -167,8 +167,8 @@ class Links(ExportLinks):
 class Exports:
     """The jobs of all nodes, and which node crashes when a job reaches a given state."""
 
-    def __init__(self, world: World, state: bytes, ends_other: bool, back_after_ms: int) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, state: bytes, ends_other: bool, back_after_ms: int) -> None:
+        self.simulator = simulator
         self.wanted = (state, ends_other, back_after_ms)
         self.as_valkey = False  # sources do not offer a handover
         self.interrupted = False
@@ -179,13 +179,13 @@ class Exports:
         # The import markers in the stream, and their positions.
         self.markers: list[tuple[Version, bytes]] = []
         self.seen: dict[Process, bytes] = {}
-        for process in world.processes:
+        for process in simulator.processes:
             self.begin(process)
             self.listen(process)
         self.tick()
 
     def listen(self, process: Process) -> None:
-        write, take_version = process.write, process.take_version
+        write, apply_version = process.write, process.apply_version
 
         def forwarded_write(slot: int, number: int) -> Version:
             for connection in self.connections:
@@ -194,7 +194,7 @@ class Exports:
             return write(slot, number)
 
         def read_version(ip: bytes, version: Version) -> None:
-            take_version(ip, version)
+            apply_version(ip, version)
             text = next(
                 (text for marker, text in reversed(self.markers) if contains(process.version, marker)), b""
             )
@@ -203,7 +203,7 @@ class Exports:
                 self.jobs[process].read_imports(text)
 
         process.write = forwarded_write  # type: ignore[method-assign]
-        process.take_version = read_version  # type: ignore[method-assign]
+        process.apply_version = read_version  # type: ignore[method-assign]
 
     def begin(self, process: Process) -> None:
         """A process has started: delete what it was importing when it crashed."""
@@ -211,7 +211,7 @@ class Exports:
             if process.state.is_stray(slot):
                 drop_keys(process, slot)
         engine: Any = SimpleNamespace(
-            loop_state=SimpleNamespace(unix_us=lambda: self.world.now * 1000, running=None),
+            loop_state=SimpleNamespace(unix_us=lambda: self.simulator.now * 1000, running=None),
             limits=SimpleNamespace(compat=REDIS_72),
             config=SimpleNamespace(settings=SimpleNamespace(repl_timeout=REPL_TIMEOUT_S)),
             state=SimpleNamespace(hidden_slots=frozenset()),
@@ -230,7 +230,7 @@ class Exports:
 
         def watched(job: MigrationJob, state: bytes) -> None:
             enter(job, state)
-            self.look(process, job, state)
+            self.interrupt_if_due(process, job, state)
 
         jobs.enter = watched  # type: ignore[method-assign]
 
@@ -238,7 +238,7 @@ class Exports:
         process.version = process.synced = Version(process.version, None, frozenset())
         self.markers.append((process.version, self.jobs[process].imports_text()))
 
-    def look(self, process: Process, job: MigrationJob, state: bytes) -> None:
+    def interrupt_if_due(self, process: Process, job: MigrationJob, state: bytes) -> None:
         wanted, ends_other, back_after_ms = self.wanted
         if state != wanted or self.interrupted:
             return
@@ -246,20 +246,20 @@ class Exports:
         connection = next(c for c in self.connections if c.job.name == job.name)
         other = connection.target if process is connection.source else connection.source
         ends = other if ends_other else process
-        self.world.after(back_after_ms + 1, lambda: None if ends.alive else ends.start())
+        self.simulator.after(back_after_ms + 1, lambda: None if ends.alive else ends.start())
         if not ends_other:
             raise Crash
         other.crash()
 
     def tick(self) -> None:
-        for process in self.world.processes:
+        for process in self.simulator.processes:
             if not process.alive:
                 continue
             if self.lives[process] != process.life:
                 self.begin(process)
-            process.machine.core.now_ms = self.world.now
+            process.machine.core.now_ms = self.simulator.now
             process.guard(self.jobs[process].tick)
         for connection in self.connections:
             if not connection.closed and connection.target.life != connection.target_life:
                 connection.lose()
-        self.world.after(TICK_MS // 2, self.tick)
+        self.simulator.after(TICK_MS // 2, self.tick)

@@ -16,7 +16,7 @@ from typing import Final
 from sim.cluster.exports import STATES, Exports
 from sim.cluster.moves import Moves, holds
 from sim.cluster.run import FOLLOWING_MS, Client, Run
-from sim.cluster.world import Process
+from sim.cluster.simulator import Process
 
 STEPS: Final = ("begin", "copy", "delete", "give_target", "give_source")
 SLOTS_AT_ONCE: Final = 3
@@ -41,61 +41,61 @@ class InterruptedMoves(Moves):
             process = source if self.ends_source else target
             ends = name == self.step and not self.done and process.alive
             if ends and self.in_the_middle:
-                announcing = len(self.world.processes) + 1 if name == "give_target" else 0  # of the epoch
-                process.crash_after_steps = self.world.random.randrange(1, 6 + announcing)
+                announcing = len(self.simulator.processes) + 1 if name == "give_target" else 0  # of the epoch
+                process.crash_after_steps = self.simulator.random.randrange(1, 6 + announcing)
             original(source, target, *arguments)
             if ends:
                 self.done = True
                 process.crash_after_steps = 0
                 if process.alive:
                     process.crash()
-                self.world.after(self.back_after_ms, process.start)
+                self.simulator.after(self.back_after_ms, process.start)
 
         return run
 
 
 class MigrationRun(Run):
-    """A world in which slots move and nothing else goes wrong."""
+    """A simulation in which slots move and nothing else goes wrong."""
 
     may_have_voters = False
     interrupted = False
 
     def play(self) -> None:
-        world, rules = self.world, self.rules
-        world.start_whole()
-        world.run_until(world.now + FOLLOWING_MS)
-        client = Client(world, rules)
-        world.run_until(world.now + 1500)
-        moves = InterruptedMoves(world)
+        simulator, rules = self.simulator, self.rules
+        simulator.start_converged()
+        simulator.run_until(simulator.now + FOLLOWING_MS)
+        client = Client(simulator, rules)
+        simulator.run_until(simulator.now + 1500)
+        moves = InterruptedMoves(simulator)
         case = self.seed
         step = STEPS[case % len(STEPS)]
         case //= len(STEPS)
         with_failover = bool(case & 4)
-        back_after_ms = 4 * world.node_timeout_ms if with_failover else 50
+        back_after_ms = 4 * simulator.node_timeout_ms if with_failover else 50
         moves.plan(step, bool(case & 1), bool(case & 2), back_after_ms)
-        source, target = world.random.sample(world.processes[: world.shards], 2)
+        source, target = simulator.random.sample(simulator.processes[: simulator.shards], 2)
         slots = sorted({slot for slot, _ in source.version.writes() if source.serves(slot)})
         client.wanted = slots[:SLOTS_AT_ONCE]
         for slot in client.wanted:
             moves.begin(source, target, slot)
-        self.run_watching(world.now + 1000 + back_after_ms)
+        self.run_watching(simulator.now + 1000 + back_after_ms)
         while not (source.alive and target.alive):  # the real `fix` refuses while a primary is out of reach
-            self.run_watching(world.now + 100)
-        self.healed_ms = world.now
+            self.run_watching(simulator.now + 100)
+        self.healed_ms = simulator.now
         self.interrupted = moves.done
         moves.fix()
         self.await_agreement()
         if not rules.violations:
-            rules.check_writes(world)
-            self.check_places(moves)
+            rules.check_writes(simulator)
+            self.check_key_locations(moves)
 
-    def check_places(self, moves: Moves) -> None:
-        primaries = [process for process in self.world.processes if process.state.myself.primary is None]
+    def check_key_locations(self, moves: Moves) -> None:
+        primaries = [process for process in self.simulator.processes if process.state.myself.primary is None]
         for slot in sorted(moves.moved):
             for process in primaries:
                 if holds(process, slot) and process.state.owners[slot] is not process.state.myself:
-                    self.rules.broken(
-                        "places", f"n{process.index} has keys of slot {slot}, which it does not serve"
+                    self.rules.violate(
+                        "placement", f"n{process.index} has keys of slot {slot}, which it does not serve"
                     )
 
 
@@ -103,30 +103,30 @@ class AtomicRun(MigrationRun):
     """The same with CLUSTER MIGRATESLOTS, without any repair."""
 
     def play(self) -> None:
-        world, rules = self.world, self.rules
-        world.start_whole()
-        world.run_until(world.now + FOLLOWING_MS)
-        client = Client(world, rules)
-        world.run_until(world.now + 1500)
+        simulator, rules = self.simulator, self.rules
+        simulator.start_converged()
+        simulator.run_until(simulator.now + FOLLOWING_MS)
+        client = Client(simulator, rules)
+        simulator.run_until(simulator.now + 1500)
         case, state = divmod(self.seed, len(STATES))
-        back_after_ms = 4 * world.node_timeout_ms if case & 2 else 50
-        exports = Exports(world, STATES[state], bool(case & 1), back_after_ms)
+        back_after_ms = 4 * simulator.node_timeout_ms if case & 2 else 50
+        exports = Exports(simulator, STATES[state], bool(case & 1), back_after_ms)
         exports.as_valkey = bool(case & 4)
-        source, target = world.random.sample(world.processes[: world.shards], 2)
-        moves = Moves(world)
+        source, target = simulator.random.sample(simulator.processes[: simulator.shards], 2)
+        moves = Moves(simulator)
         client.wanted = sorted({slot for slot, _ in source.version.writes()})[:SLOTS_AT_ONCE]
         moves.moved = set(client.wanted)
-        node = world.node_of(target, source)
+        node = simulator.node_of(target, source)
         assert node is not None
-        source.machine.core.now_ms = world.now
+        source.machine.core.now_ms = simulator.now
         exports.jobs[source].export([(slot, slot) for slot in sorted(moves.moved)], node)
-        self.run_watching(world.now + 2000 + back_after_ms)
-        self.healed_ms = world.now
+        self.run_watching(simulator.now + 2000 + back_after_ms)
+        self.healed_ms = simulator.now
         self.interrupted = exports.interrupted
         self.await_agreement()
         if not rules.violations:
-            rules.check_writes(world)
-            self.check_places(moves)
+            rules.check_writes(simulator)
+            self.check_key_locations(moves)
 
 
 def main() -> int:
@@ -143,7 +143,7 @@ def main() -> int:
         if run.violations:
             broken += 1
             print(f"BROKEN seed {seed}: {run.violations[0]}", flush=True)
-    print(f"{options.seeds:,} worlds, {interrupted:,} interrupted; {broken} broke a rule")
+    print(f"{options.seeds:,} simulations, {interrupted:,} interrupted; {broken} broke a rule")
     return 1 if broken else 0
 
 

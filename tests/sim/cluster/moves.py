@@ -11,17 +11,17 @@ from typing import Final
 
 from gossamer.cluster.slot_commands import set_slot
 from sim.cluster.data import Version, contains
-from sim.cluster.world import Process, World
+from sim.cluster.simulator import Process, Simulator
 
 STEP_MS: Final = 400
 FIX_MS: Final = 2000
 
 
 class Moves:
-    """All moves of one world."""
+    """All moves of one simulation."""
 
-    def __init__(self, world: World) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator) -> None:
+        self.simulator = simulator
         self.moved: set[int] = set()
 
     def order(self, process: Process, slot: int, action: bytes, target: Process | None) -> bool:
@@ -30,14 +30,14 @@ class Moves:
             return False
         if process.state.has_unconfirmed_claim(b""):
             return False
-        node = None if target is None else self.world.node_of(target, process)
+        node = None if target is None else self.simulator.node_of(target, process)
         if target is not None and (node is None or node.is_replica()):
             return False
         if action == b"importing" and process.state.owners[slot] is process.state.myself:
             return False
         if action == b"migrating" and process.state.owners[slot] is not process.state.myself:
             return False
-        process.machine.core.now_ms = self.world.now
+        process.machine.core.now_ms = self.simulator.now
         process.guard(set_slot, process.machine.core, slot, action, node)
         return process.alive
 
@@ -47,8 +47,8 @@ class Moves:
             self.later(self.copy, source, target, slot)
 
     def later(self, step: object, source: Process, target: Process, slot: int) -> None:
-        delay_ms = self.world.random.randrange(1, STEP_MS)
-        self.world.after(delay_ms, step, source, target, slot)  # type: ignore[arg-type]
+        delay_ms = self.simulator.random.randrange(1, STEP_MS)
+        self.simulator.after(delay_ms, step, source, target, slot)  # type: ignore[arg-type]
 
     def can_copy(self, source: Process, target: Process, slot: int) -> bool:
         state = target.state
@@ -58,17 +58,17 @@ class Moves:
             and not (source.paused or target.paused)
             and slot in source.state.migrating
             and slot in state.importing
-            and self.world.is_open(source, target)
-            and self.world.is_open(target, source)
+            and self.simulator.is_open(source, target)
+            and self.simulator.is_open(target, source)
         )
 
     def copy(self, source: Process, target: Process, slot: int) -> None:
         if self.can_copy(source, target, slot):
             version = copy_keys(source, target, slot)
-            self.world.after(300, self.delete, source, target, slot, version)
+            self.simulator.after(300, self.delete, source, target, slot, version)
 
     def delete(self, source: Process, target: Process, slot: int, version: Version) -> None:
-        copies = sum(p is not target and contains(p.version, version) for p in self.world.processes)
+        copies = sum(p is not target and contains(p.version, version) for p in self.simulator.processes)
         if copies >= target.replica_count() and self.can_copy(source, target, slot):
             drop_keys(source, slot)
             self.later(self.give_target, source, target, slot)
@@ -79,7 +79,7 @@ class Moves:
 
     def give_source(self, source: Process, target: Process, slot: int) -> None:
         if not holds(source, slot) and self.order(source, slot, b"node", target):
-            for other in self.world.processes:
+            for other in self.simulator.processes:
                 if other is not source and other is not target:
                     self.order(other, slot, b"node", target)
 
@@ -87,7 +87,7 @@ class Moves:
 
     def fix(self) -> None:
         """As `redis-cli --cluster fix`: all keys of an open slot to one node, and the slot too."""
-        primaries = [p for p in self.world.processes if p.alive and p.state.myself.primary is None]
+        primaries = [p for p in self.simulator.processes if p.alive and p.state.myself.primary is None]
         for slot in sorted(self.moved):
             owners = [p for p in primaries if p.state.owners[slot] is p.state.myself]
             holders = [p for p in primaries if holds(p, slot)]
@@ -105,7 +105,7 @@ class Moves:
                 self.order(owner, slot, b"importing", next(p for p in primaries if p is not owner))
                 self.order(owner, slot, b"node", owner)
         if self.moved:
-            self.world.after(FIX_MS, self.fix)
+            self.simulator.after(FIX_MS, self.fix)
 
 
 def holds(process: Process, slot: int) -> bool:

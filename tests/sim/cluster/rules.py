@@ -1,4 +1,4 @@
-"""What must be true in every world of cluster nodes, at every moment and in the end.
+"""What must be true in every simulation of cluster nodes, at every moment and in the end.
 
 votes        a node votes once in an epoch, also over its crashes
 winners      an epoch has one winner
@@ -6,7 +6,7 @@ epochs       the current epoch of a node never falls, also over its crashes, unl
              not above it
 owners       two nodes never claim a slot with one config epoch
 minority     a primary that has not reached most of the others for long takes no writes
-places       two nodes do not take writes to the same slots for long
+split brain  two nodes do not take writes to the same slots for long
 writes       what a replica acknowledged, and then was confirmed to the client, is there in the end
 agreement    after everything has healed, all agree on members, roles and slots, soon
 forgotten    a node that all have forgotten does not come back
@@ -19,7 +19,7 @@ from zlib import crc32
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.cluster.wire import AUTH_REQUEST, NO_ID, PING, Message
-from sim.cluster.world import Observer, Process, World
+from sim.cluster.simulator import Observer, Process, Simulator
 
 MINORITY_GRACE_MS: Final = 300
 
@@ -35,15 +35,17 @@ class Rules(Observer):
         self.claims: dict[tuple[int, bytes], bytes] = {}  # (config epoch, sender) -> slots
         self.claimers: dict[int, set[bytes]] = {}
         self.by_hand = False  # epochs without votes
-        self.doubles: dict[tuple[int, int], tuple[int, int]] = {}  # processes -> since when, and until when
+        self.split_brain_spans: dict[
+            tuple[int, int], tuple[int, int]
+        ] = {}  # processes -> since when, and until when
         self.confirmed: list[tuple[int, int]] = []
-        self.taken: list[tuple[int, int, tuple[int, int]]] = []  # every write: when, by which process
+        self.accepted: list[tuple[int, int, tuple[int, int]]] = []  # every write: when, by which process
         self.lost = 0  # of them
         self.lost_span_ms = 0  # the longest time of which a node lost every write
         self.elections = 0
         self.trace = 0  # distinguishes one history from another
 
-    def broken(self, rule: str, text: str) -> None:
+    def violate(self, rule: str, text: str) -> None:
         self.violations.append(f"{rule}: {text}")
 
     # -- at every moment ----------------------------------------------------------------------------------
@@ -53,7 +55,7 @@ class Rules(Observer):
         key = (process.index, message.current_epoch)
         is_own = message.kind == AUTH_REQUEST
         if key in self.votes and not (is_own and self.votes[key]):
-            self.broken("votes", f"n{process.index} votes twice in epoch {message.current_epoch}")
+            self.violate("votes", f"n{process.index} votes twice in epoch {message.current_epoch}")
         self.votes[key] = is_own
 
     def on_promotion(self, process: Process) -> None:
@@ -61,14 +63,20 @@ class Rules(Observer):
             self.elections += 1
             epoch = process.machine.core.election.epoch
             if self.winners.setdefault(epoch, process.index) != process.index:
-                self.broken("winners", f"n{process.index} and n{self.winners[epoch]} win epoch {epoch}")
+                self.violate("winners", f"n{process.index} and n{self.winners[epoch]} win epoch {epoch}")
 
     def on_message(self, process: Process, message: Message) -> None:
-        info_fields = (process.world.now, process.index, message.kind, message.config_epoch, message.offset)
+        info_fields = (
+            process.simulator.now,
+            process.index,
+            message.kind,
+            message.config_epoch,
+            message.offset,
+        )
         self.trace = crc32(b"%d %d %d %d %d" % info_fields, self.trace)
         told = self.epochs.get(process.index, 0)
         if message.current_epoch < told:
-            self.broken("epochs", f"n{process.index} goes back from epoch {told} to {message.current_epoch}")
+            self.violate("epochs", f"n{process.index} goes back from epoch {told} to {message.current_epoch}")
         if not process.has_not_saved:  # it casts no vote then, and follows the others' epochs
             self.epochs[process.index] = message.current_epoch
         if message.kind == AUTH_REQUEST and process.state.myself.node_id in process.state.settings.voters:
@@ -76,7 +84,7 @@ class Rules(Observer):
         if message.kind != PING or message.primary != NO_ID or not process.state.myself.slot_count:
             return
         if message.config_epoch > message.current_epoch:
-            self.broken("epochs", f"n{process.index} claims an epoch that is not there yet")
+            self.violate("epochs", f"n{process.index} claims an epoch that is not there yet")
         self.claims[message.config_epoch, message.sender] = message.slots
         claimers = self.claimers.setdefault(message.config_epoch, set())
         claimers.add(message.sender)
@@ -86,30 +94,32 @@ class Rules(Observer):
                 if other != message.sender:
                     if int.from_bytes(self.claims[message.config_epoch, other], "little") & mine:
                         text = f"two nodes claim a slot with config epoch {message.config_epoch}"
-                        self.broken("owners", text)
+                        self.violate("owners", text)
 
-    def on_write(self, world: World, process: Process, alone_since_ms: int) -> None:
+    def on_write(self, simulator: Simulator, process: Process, alone_since_ms: int) -> None:
         """A node accepts a write. Also gets since when it has been without a majority; 0: it has one."""
-        limit_ms = world.node_timeout_ms * 3 // 2 + MINORITY_GRACE_MS
-        if alone_since_ms and world.now - alone_since_ms > limit_ms:
-            text = f"n{process.index} takes writes {world.now - alone_since_ms} ms after it was cut off"
-            self.broken("minority", text)
+        limit_ms = simulator.node_timeout_ms * 3 // 2 + MINORITY_GRACE_MS
+        if alone_since_ms and simulator.now - alone_since_ms > limit_ms:
+            text = f"n{process.index} takes writes {simulator.now - alone_since_ms} ms after it was cut off"
+            self.violate("minority", text)
 
-    def on_two_places(self, world: World, takers: list[Process]) -> None:
+    def on_split_brain(self, simulator: Simulator, serving_nodes: list[Process]) -> None:
         """Two nodes have accepted writes to one slot: track for how long."""
-        pair = (takers[0].index, takers[1].index)
-        first_ms, last_ms = self.doubles.get(pair, (0, 0))
-        if world.now - last_ms > world.node_timeout_ms:
-            first_ms = world.now
-        self.doubles[pair] = (first_ms, world.now)
-        if world.now - first_ms > world.node_timeout_ms * 3 // 2 + MINORITY_GRACE_MS:
-            self.broken("places", f"n{pair[0]} and n{pair[1]} take writes for {world.now - first_ms} ms")
+        pair = (serving_nodes[0].index, serving_nodes[1].index)
+        first_ms, last_ms = self.split_brain_spans.get(pair, (0, 0))
+        if simulator.now - last_ms > simulator.node_timeout_ms:
+            first_ms = simulator.now
+        self.split_brain_spans[pair] = (first_ms, simulator.now)
+        if simulator.now - first_ms > simulator.node_timeout_ms * 3 // 2 + MINORITY_GRACE_MS:
+            self.violate(
+                "split brain", f"n{pair[0]} and n{pair[1]} take writes for {simulator.now - first_ms} ms"
+            )
 
     # -- in the end ---------------------------------------------------------------------------------------
 
-    def unsettled(self, world: World) -> str:
+    def unsettled(self, simulator: Simulator) -> str:
         """What not all agree on yet; nothing where they do."""
-        alive = [process for process in world.processes if process.alive and not process.forgotten]
+        alive = [process for process in simulator.processes if process.alive and not process.forgotten]
         ids = {process.state.myself.node_id for process in alive}
         first = alive[0].state
         for process in alive:
@@ -128,7 +138,7 @@ class Rules(Observer):
                 if owner is None or other is None or owner.node_id != other.node_id:
                     return f"n{process.index} has another owner of slot {slot}"
             if state.myself.primary is not None:
-                followed = world.at_ip.get(process.upstream)
+                followed = simulator.at_ip.get(process.upstream)
                 if followed is None or followed.state.myself.node_id != state.myself.primary.node_id:
                     return f"n{process.index} does not get its primary's data"
             if state.handovers:
@@ -140,22 +150,22 @@ class Rules(Observer):
             return f"equal config epochs: {epochs}"
         return ""
 
-    def check_writes(self, world: World) -> None:
+    def check_writes(self, simulator: Simulator) -> None:
         """Every write that was confirmed is at the node that serves its slot; of the others, count the lost ones."""
         kept: set[tuple[int, int]] = set()
-        for process in world.processes:
+        for process in simulator.processes:
             myself = process.state.myself
             if process.alive and myself.slot_count:
                 kept.update([write for write in process.version.writes() if myself.owns(write[0])])
         for write in self.confirmed:
             if write not in kept:
-                self.broken("writes", f"write {write[1]} to slot {write[0]} is not at the slot's owner")
+                self.violate("writes", f"write {write[1]} to slot {write[0]} is not at the slot's owner")
                 return
         losing: dict[int, tuple[int, int]] = {}  # process -> since when, and until when
-        for when_ms, index, write in self.taken:
+        for when_ms, index, write in self.accepted:
             first_ms, last_ms = losing.pop(index, (when_ms, when_ms))
             if write not in kept:
-                if when_ms - last_ms > world.node_timeout_ms:
+                if when_ms - last_ms > simulator.node_timeout_ms:
                     first_ms = when_ms
                 losing[index] = (first_ms, when_ms)
                 self.lost += 1

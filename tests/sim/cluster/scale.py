@@ -1,8 +1,8 @@
-"""A world for thousands of cluster nodes: the real machines, in virtual time, with as little around them as
+"""A simulation for thousands of cluster nodes: the real machines, in virtual time, with as little around them as
 possible.
 
 Owns: a network without faults but dead nodes, clusters that know one another from the start, and how one is
-joined by a chain of MEETs. What goes wrong in smaller clusters is world.py's.
+joined by a chain of MEETs. What goes wrong in smaller clusters is simulator.py's.
 
 Messages are delivered as objects, which are never modified. A node that is killed is gone at once, and its
 peers see their links reset, as they would from its kernel.
@@ -37,67 +37,67 @@ SILENT: Final = 9  # above all levels of the log
 class Member(ClusterBackend):
     """One node, and the backend of its machine."""
 
-    def __init__(self, world: ScaleWorld, index: int) -> None:
-        self.world = world
+    def __init__(self, simulator: ScaleSimulator, index: int) -> None:
+        self.simulator = simulator
         self.index = index
         self.ip = b"10.%d.%d.1" % (index >> 8, index & 255)
-        self.node_id = b"%040x" % world.random.getrandbits(160)
+        self.node_id = b"%040x" % simulator.random.getrandbits(160)
         self.alive = True
         self.promoted_ms = 0
-        me = new_myself(self.node_id, world.now)
+        me = new_myself(self.node_id, simulator.now)
         me.ip, me.port, me.bus_port = self.ip, PORT, BUS_PORT
         me.shard_id = self.node_id
         self.state = State(me)
         self.state.unix_offset_ms = UNIX_MS
-        self.state.settings.node_timeout_ms = world.node_timeout_ms
+        self.state.settings.node_timeout_ms = simulator.node_timeout_ms
         self.state.settings.log_level = SILENT
         self.machine = Cluster(self.state, self, EventLog())
 
     def tick(self) -> None:
         if self.alive:
-            world = self.world
-            self.machine.tick(world.now)
-            world.after(TICK_MS, self.tick)
+            simulator = self.simulator
+            self.machine.tick(simulator.now)
+            simulator.after(TICK_MS, self.tick)
 
     # -- the network --------------------------------------------------------------------------------------
 
     def connect(self, link: Link) -> bool:
-        world = self.world
+        simulator = self.simulator
         assert link.node is not None
-        other = world.at_ip[link.node.ip]
+        other = simulator.at_ip[link.node.ip]
         if not other.alive:
             return False
-        join(link, self, other, world.now)
-        world.after(2 * LATENCY_MS, self.connected, link)
+        join(link, self, other, simulator.now)
+        simulator.after(2 * LATENCY_MS, self.connected, link)
         return True
 
     def connected(self, link: Link) -> None:
         if self.alive and link.handle is not None:
-            self.machine.on_connected(link, self.world.now)
-            self.machine.settle(self.world.now)
+            self.machine.on_connected(link, self.simulator.now)
+            self.machine.settle(self.simulator.now)
 
     def close(self, link: Link) -> None:
         far = link.handle
         link.handle = None
         if isinstance(far, Link):
-            self.world.after(LATENCY_MS, self.world.at_ip[link.peer_ip].lost, far)
+            self.simulator.after(LATENCY_MS, self.simulator.at_ip[link.peer_ip].lost, far)
 
     def lost(self, link: Link) -> None:
         if self.alive and link.handle is not None:
             link.handle = None
-            self.machine.on_lost(link, self.world.now)
-            self.machine.settle(self.world.now)
+            self.machine.on_lost(link, self.simulator.now)
+            self.machine.settle(self.simulator.now)
 
     def send(self, link: Link, message: Message) -> None:
-        world = self.world
-        world.sent += 1
-        if world.sent % SAMPLED == 0:
-            world.sampled_bytes += len(encode(message))
-        world.after(LATENCY_MS, world.at_ip[link.peer_ip].on_packet, link.handle, message)
+        simulator = self.simulator
+        simulator.sent += 1
+        if simulator.sent % SAMPLED == 0:
+            simulator.sampled_bytes += len(encode(message))
+        simulator.after(LATENCY_MS, simulator.at_ip[link.peer_ip].on_packet, link.handle, message)
 
     def on_packet(self, link: Link, message: Message) -> None:
         if self.alive and link is not None and link.handle is not None:
-            now = self.world.now
+            now = self.simulator.now
             self.machine.on_message(link, message, now)
             self.machine.settle(now)
 
@@ -112,15 +112,15 @@ class Member(ClusterBackend):
     # -- everything else is well --------------------------------------------------------------------------
 
     def save(self) -> None:
-        self.world.saves += 1
+        self.simulator.saves += 1
 
     def save_soon(self) -> None:
-        self.world.saves += 1
+        self.simulator.saves += 1
 
     def follow(self, ip: bytes, port: i64) -> None: ...
 
     def promote(self) -> None:
-        self.promoted_ms = self.world.now
+        self.promoted_ms = self.simulator.now
 
     def has_primary(self) -> bool:
         return True
@@ -144,10 +144,10 @@ class Member(ClusterBackend):
         return text
 
     def random_below(self, limit: i64) -> int:
-        return self.world.random.randrange(int(limit))
+        return self.simulator.random.randrange(int(limit))
 
     def random_id(self) -> bytes:
-        return b"%040x" % self.world.random.getrandbits(160)
+        return b"%040x" % self.simulator.random.getrandbits(160)
 
 
 def join(link: Link, source: Member, target: Member, now: int) -> Link:
@@ -159,7 +159,7 @@ def join(link: Link, source: Member, target: Member, now: int) -> Link:
     return far
 
 
-class ScaleWorld(Timeline):
+class ScaleSimulator(Timeline):
     """`shards` primaries, the first members, then as many replicas of each as there are."""
 
     def __init__(self, shards: int, replicas: int, node_timeout_ms: int, seed: int = 1) -> None:
@@ -213,11 +213,11 @@ class ScaleWorld(Timeline):
             for member in self.members
         )
 
-    def know_one_another(self) -> None:
+    def connect_all(self) -> None:
         """Set up a converged cluster directly, without simulating the handshakes."""
         bitmaps = self.bitmaps()
         for member in self.members:
-            self.know_everybody(member, bitmaps)
+            self.all_know_each_other(member, bitmaps)
         for member in self.members:
             for node, other in zip(member.state.order, self.members_seen_by(member), strict=True):
                 if other is member:
@@ -233,7 +233,7 @@ class ScaleWorld(Timeline):
         """In the order of its nodes."""
         return [member, *[other for other in self.members if other is not member]]
 
-    def know_everybody(self, member: Member, bitmaps: list[bytes]) -> None:
+    def all_know_each_other(self, member: Member, bitmaps: list[bytes]) -> None:
         state, shards = member.state, self.shards
         views: list[Node] = []
         for other in self.members:

@@ -3,7 +3,7 @@
     PYTHONPATH=tests python -m sim.cluster.scale_runs                         all that docs/benchmarks.md reports
     PYTHONPATH=tests python -m sim.cluster.scale_runs --shards 100 --killed 10,50 --rules valkey-9
 
-Owns: what is asked of a `ScaleWorld`: to join, to be idle for a minute, and to recover from the death of many
+Owns: what is asked of a `ScaleSimulator`: to join, to be idle for a minute, and to recover from the death of many
 primaries. The recovery time is Valkey's: from the moment when any node suspects a primary until all slots are
 served, and every node that is left reports that the cluster is up.
 """
@@ -20,7 +20,7 @@ from concurrent.futures import ProcessPoolExecutor
 from typing import Final, TypeVar
 
 from gossamer.base import build
-from sim.cluster.scale import Member, ScaleWorld
+from sim.cluster.scale import Member, ScaleSimulator
 
 Result = TypeVar("Result")
 
@@ -32,28 +32,28 @@ COMPARED_SHARDS_MAX: Final = 300  # of 2,000 nodes a second takes half a minute,
 VALKEY_S: Final = {0.1: 9, 10: 11, 25: 14, 33: 24, 50: 52}  # 1,000 + 1,000 nodes, as Valkey 9.0 was announced
 
 
-def take_ours(world: ScaleWorld) -> None:
+def use_our_rules(simulator: ScaleSimulator) -> None:
     """Nothing to do: the machine has them."""
 
 
-def use_valkey_8_rules(world: ScaleWorld) -> None:
+def use_valkey_8_rules(simulator: ScaleSimulator) -> None:
     """Suspicion spreads by random gossip, all shards request votes at once, and a loser waits for its attempt
     to expire.
     """
-    for member in world.members:
+    for member in simulator.members:
         pace = member.machine.core.pace
         pace.notifies_successors, pace.asks_again, pace.shard_delay_ms = False, False, 0
 
 
-def use_valkey_9_rules(world: ScaleWorld) -> None:
+def use_valkey_9_rules(simulator: ScaleSimulator) -> None:
     """As before, but the shards request votes one after the other, half a second apart."""
-    use_valkey_8_rules(world)
-    for member in world.members:
+    use_valkey_8_rules(simulator)
+    for member in simulator.members:
         member.machine.core.pace.shard_delay_ms = 500
 
 
-RULES: Final[dict[str, Callable[[ScaleWorld], None]]] = {
-    "ours": take_ours,
+RULES: Final[dict[str, Callable[[ScaleSimulator], None]]] = {
+    "ours": use_our_rules,
     "valkey-8": use_valkey_8_rules,
     "valkey-9": use_valkey_9_rules,
 }
@@ -65,47 +65,47 @@ class Recovery:
     def __init__(
         self, shards: int, percent: float, rules: str, node_timeout_ms: int = NODE_TIMEOUT_MS
     ) -> None:
-        self.world = world = ScaleWorld(shards, 1, node_timeout_ms)
-        RULES[rules](world)
+        self.simulator = simulator = ScaleSimulator(shards, 1, node_timeout_ms)
+        RULES[rules](simulator)
         self.killed = min(max(round(shards * percent / 100), 1), (shards - 1) // 2)  # a majority has to live
         self.curve: list[
             tuple[float, int]
         ] = []  # seconds since the first suspicion, shards without a primary
         self.suspected_ms = 0
         self.recovered_s = -1.0
-        world.know_one_another()
-        world.start()
-        world.run_until(world.now + IDLE_MS)
+        simulator.connect_all()
+        simulator.start()
+        simulator.run_until(simulator.now + IDLE_MS)
         self.run()
 
     def run(self) -> None:
-        world, shards = self.world, self.world.shards
-        dead = world.random.sample(world.members[:shards], self.killed)
-        heirs = [world.members[member.index + shards] for member in dead]
+        simulator, shards = self.simulator, self.simulator.shards
+        dead = simulator.random.sample(simulator.members[:shards], self.killed)
+        heirs = [simulator.members[member.index + shards] for member in dead]
         for member in dead:
             member.end()
-        alive = [member for member in world.members if member.alive]
-        world.run_until(world.now + IDLE_MS)
-        self.skip_the_silence(alive, dead)
-        while self.recovered_s < 0 and world.now - (self.suspected_ms or world.now) < PATIENCE_MS:
-            world.run_until(world.now + LOOK_MS)
+        alive = [member for member in simulator.members if member.alive]
+        simulator.run_until(simulator.now + IDLE_MS)
+        self.skip_idle_time(alive, dead)
+        while self.recovered_s < 0 and simulator.now - (self.suspected_ms or simulator.now) < PATIENCE_MS:
+            simulator.run_until(simulator.now + LOOK_MS)
             if not self.suspected_ms:
                 if not any(member.machine.core.suspects for member in alive):
                     continue
-                self.suspected_ms = world.now
-            since_s = (world.now - self.suspected_ms) / 1000
+                self.suspected_ms = simulator.now
+            since_s = (simulator.now - self.suspected_ms) / 1000
             missing = sum(not heir.promoted_ms for heir in heirs)
             if not self.curve or self.curve[-1][1] != missing:
                 self.curve.append((since_s, missing))
             if missing == 0 and all(member.state.is_ok for member in alive):
                 self.recovered_s = since_s
 
-    def skip_the_silence(self, alive: list[Member], dead: list[Member]) -> None:
+    def skip_idle_time(self, alive: list[Member], dead: list[Member]) -> None:
         """Skip ahead to just before the node timeout: nothing happens until then."""
         for member in alive:
             for other in dead:
                 node = member.state.nodes[other.node_id]
-                node.ping_sent_ms -= self.world.node_timeout_ms - 2 * IDLE_MS
+                node.ping_sent_ms -= self.simulator.node_timeout_ms - 2 * IDLE_MS
                 node.data_received_ms = node.ping_sent_ms
 
     def left_behind(self) -> int:
@@ -139,16 +139,16 @@ def idle_minute(nodes: int) -> str:
     """What a cluster without any trouble sends, and how long its minute takes here."""
     gc.disable()
     begun_s = time.process_time()
-    world = ScaleWorld(nodes, 0, NODE_TIMEOUT_MS)
-    world.know_one_another()
-    world.start()
-    world.run_until(world.now + 60_000)
+    simulator = ScaleSimulator(nodes, 0, NODE_TIMEOUT_MS)
+    simulator.connect_all()
+    simulator.start()
+    simulator.run_until(simulator.now + 60_000)
     took_s, gigabytes = (
         time.process_time() - begun_s,
         resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20,
     )
-    each = world.sent / nodes / 60
-    kilobytes = world.sent_bytes() / nodes / 60 / 1000
+    each = simulator.sent / nodes / 60
+    kilobytes = simulator.sent_bytes() / nodes / 60 / 1000
     return (
         f"{nodes} nodes, an idle minute: {took_s:.0f} s of processor time, {gigabytes:.1f} GB; "
         f"each node sends {each:.1f} packets and {kilobytes:.0f} kB a second"
@@ -159,20 +159,20 @@ def joining(nodes: int) -> str:
     """Every node meets the one before it; how long until all know and reach all."""
     gc.disable()
     begun_s = time.process_time()
-    world = ScaleWorld(nodes, 0, NODE_TIMEOUT_MS)
-    world.start()
-    world.meet_in_a_chain()
-    begun_ms = world.now
-    while not world.is_joined() and world.now - begun_ms < 300_000:
-        world.run_until(world.now + LOOK_MS)
-    joined_s, took_s = (world.now - begun_ms) / 1000, time.process_time() - begun_s
-    how = f"know one another after {joined_s:.1f} s" if world.is_joined() else "do not know one another"
-    kilobytes = world.sent_bytes() / nodes / 1000
+    simulator = ScaleSimulator(nodes, 0, NODE_TIMEOUT_MS)
+    simulator.start()
+    simulator.meet_in_a_chain()
+    begun_ms = simulator.now
+    while not simulator.is_joined() and simulator.now - begun_ms < 300_000:
+        simulator.run_until(simulator.now + LOOK_MS)
+    joined_s, took_s = (simulator.now - begun_ms) / 1000, time.process_time() - begun_s
+    how = f"know one another after {joined_s:.1f} s" if simulator.is_joined() else "do not know one another"
+    kilobytes = simulator.sent_bytes() / nodes / 1000
     sent = f"{kilobytes:.0f} kB sent by each"
     return f"{nodes} nodes, a chain of MEETs: all {how}, {sent} ({took_s:.0f} s of processor time)"
 
 
-def apart(function: Callable[..., Result], *arguments: object) -> Result:
+def in_subprocess(function: Callable[..., Result], *arguments: object) -> Result:
     """Call it in a process of its own, which gives its memory back."""
     with ProcessPoolExecutor(1) as pool:
         return pool.submit(function, *arguments).result()
@@ -196,14 +196,14 @@ def main() -> int:
     print(f"Gossamer {build.mode()}, node timeout {NODE_TIMEOUT_MS // 1000} s", flush=True)
     for nodes in numbers(options.nodes):
         for function in (joining, idle_minute):
-            print(apart(function, nodes), flush=True)
+            print(in_subprocess(function, nodes), flush=True)
     print("shards  killed         rules     half of it  90 %     all  known  Valkey    left")
     lost = 0
     for shards in numbers(options.shards):
         usual = list(RULES) if shards <= COMPARED_SHARDS_MAX else ["ours"]
         for percent in numbers(options.killed):
             for rules in options.rules.split(",") if options.rules else usual:
-                line, left = apart(recover, shards, percent, rules)
+                line, left = in_subprocess(recover, shards, percent, rules)
                 print(line, flush=True)
                 lost += left if rules == "ours" else 0
     return 1 if lost else 0

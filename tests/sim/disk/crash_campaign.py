@@ -2,7 +2,7 @@
 
     PYTHONPATH=src:tests python -m sim.disk.crash_campaign --states 100000 --seed 1
 
-Owns: the order of the three and the tables. The invariants are in `crash_histories.py`, `broken_servers.py`
+Owns: the order of the three and the tables. The invariants are in `crash_histories.py`, `mutants.py`
 and `fault_campaign.py`.
 """
 
@@ -14,14 +14,14 @@ import sys
 import time
 
 from gossamer.base import build
-from sim.disk.broken_servers import detect_all
 from sim.disk.crash_histories import SCENARIOS, Tally, campaign, holes
 from sim.disk.fault_campaign import SCENARIOS as FAULT_SCENARIOS
 from sim.disk.fault_campaign import Outcome, try_all
+from sim.disk.mutants import detect_all
 
 SHOWN = 20  # violations
 
-COLUMNS = ("histories", "units", "points", "judged", "states", "again", "broken")
+COLUMNS = ("histories", "units", "points", "checked", "states", "again", "broken")
 
 
 def row(name: str, tallies: list[Tally]) -> str:
@@ -29,9 +29,9 @@ def row(name: str, tallies: list[Tally]) -> str:
         sum(tally.histories for tally in tallies),
         sum(tally.units for tally in tallies),
         sum(tally.points for tally in tallies),
-        sum(tally.judged for tally in tallies),
+        sum(tally.checked for tally in tallies),
         sum(len(tally.states) for tally in tallies),
-        sum(tally.second_lives for tally in tallies),
+        sum(tally.restarts for tally in tallies),
         sum(len(tally.violations) for tally in tallies),
     )
     return f"{name:<28}" + "".join(f"{figure:>11,}" for figure in figures)
@@ -75,14 +75,14 @@ def files_with_holes(states: int, seed: int) -> list[str]:
     return problems
 
 
-def broken_servers(seed: int) -> list[str]:
-    """Print the table; the variants that were not detected."""
-    print(f"\n{'broken servers':<58}{'scenario':<28}{'convicted by':>20}")
+def run_mutants(seed: int) -> list[str]:
+    """Print the table; the mutants that were not detected."""
+    print(f"\n{'broken servers':<58}{'scenario':<28}{'detected by':>20}")
     detections = detect_all(seed)
     for detection in detections:
         print(detection.line(), flush=True)
-    print(f"{sum(1 for each in detections if each.violations)} of {len(detections)} found out")
-    return [f"not found out: {each.name}" for each in detections if not each.violations]
+    print(f"{sum(1 for each in detections if each.violations)} of {len(detections)} detected")
+    return [f"not detected: {each.name}" for each in detections if not each.violations]
 
 
 def failing_operations() -> list[str]:
@@ -126,7 +126,7 @@ def main() -> int:
     )
     problems = crash_states(options.states, options.seed, tuple(options.scenario))
     if not options.scenario:
-        problems += broken_servers(options.seed)
+        problems += run_mutants(options.seed)
         problems += failing_operations()
         problems += files_with_holes(options.states // 20, options.seed)
     for problem in problems[:SHOWN]:

@@ -41,9 +41,9 @@ class Tally:
         self.histories = 0
         self.units = 0
         self.points = 0
-        self.judged = 0
+        self.checked = 0
         self.states: set[int] = set()
-        self.second_lives = 0
+        self.restarts = 0
         self.violations: list[str] = []
 
 
@@ -65,21 +65,21 @@ class History:
             if content not in promise.config:
                 raise Violation(f"the configuration file is neither old nor new: {content!r}")
             return
-        places = self.places_of(image, promise.appendonly)
-        if isinstance(places, str):
-            raise Violation(places)
+        indexes = self.indexes_of(image, promise.appendonly)
+        if isinstance(indexes, str):
+            raise Violation(indexes)
         if promise.snapshots is not None:
-            if not promise.snapshots.intersection(places):
-                raise Violation(f"state {places} is none of the snapshots {sorted(promise.snapshots)}")
-        elif places[-1] < promise.at_least:
-            raise Violation(f"{places[-1]} units are left where {promise.at_least} were promised")
+            if not promise.snapshots.intersection(indexes):
+                raise Violation(f"state {indexes} is none of the snapshots {sorted(promise.snapshots)}")
+        elif indexes[-1] < promise.at_least:
+            raise Violation(f"{indexes[-1]} units are left where {promise.at_least} were promised")
 
     def index_of(self, image: Image, appendonly: bool) -> int | str:
         """After how many units at most the data equalled the image; or what is wrong with it."""
-        places = self.places_of(image, appendonly)
-        return places if isinstance(places, str) else places[-1]
+        indexes = self.indexes_of(image, appendonly)
+        return indexes if isinstance(indexes, str) else indexes[-1]
 
-    def places_of(self, image: Image, appendonly: bool) -> list[int] | str:
+    def indexes_of(self, image: Image, appendonly: bool) -> list[int] | str:
         """After how many units the data equalled the image, sometimes more than once."""
         key = (image.key(), appendonly)
         known = self.found.get(key)
@@ -104,14 +104,14 @@ def crashes(
     machine = history.machine
     replay = Replay(machine.model)
     journal = machine.model.journal
-    for place in range(len(journal) + 1):
-        if place:
-            replay.advance(journal[place - 1])
-        promise = machine.promised_at(place)
+    for index in range(len(journal) + 1):
+        if index:
+            replay.advance(journal[index - 1])
+        promise = machine.promised_at(index)
         tally.points += 1
         for image in replay.images(rng, limit, holes):
-            tally.judged += 1
-            yield place, image, promise
+            tally.checked += 1
+            yield index, image, promise
 
 
 def try_history(
@@ -122,7 +122,7 @@ def try_history(
     tally.histories += 1
     tally.units += len(history.machine.history) - 1
     reached: dict[int, Image] = {}
-    for place, image, promise in crashes(history, rng, limit, tally):
+    for index, image, promise in crashes(history, rng, limit, tally):
         key = image.key()
         if key not in tally.states and promise.appendonly and promise.config is None:
             reached[key] = image
@@ -130,16 +130,16 @@ def try_history(
         try:
             history.check_promise(image, promise)
         except Violation as violation:
-            operation = history.machine.model.journal[place - 1].describe() if place else "the start"
-            tally.violations.append(f"{name}, seed {seed}, place {place} ({operation}): {violation}; {image}")
+            operation = history.machine.model.journal[index - 1].describe() if index else "the start"
+            tally.violations.append(f"{name}, seed {seed}, index {index} ({operation}): {violation}; {image}")
     for key in rng.sample(sorted(reached), min(again, len(reached))):
-        second = second_life(history, reached[key], rng)
+        second = restart_from(history, reached[key], rng)
         if second is not None:
-            tally.second_lives += 1
+            tally.restarts += 1
             try_history(f"{name}, again", second, seed, limit // 2, tally, 0)
 
 
-def second_life(history: History, image: Image, rng: random.Random) -> History | None:
+def restart_from(history: History, image: Image, rng: random.Random) -> History | None:
     """A server that continues from a crash; None where it does not start, which was checked already."""
     directives = {**history.directives, "appendonly": "yes"}
     now_us = int(history.machine.clock.now_us())
@@ -424,7 +424,7 @@ def holes(checksums: bool, states: int, seed: int) -> HoleTally:
     """Crash states whose unsynced tail may have blocks of zeros in it, with and without checksum lines.
 
     This is beyond what the appendonly file promises by itself: zeros inside of a value look like a value.
-    With checksums a server refuses them and names the place, unless the crash has also torn off the sum that
+    With checksums a server refuses them and names the index, unless the crash has also torn off the sum that
     covers them.
     """
     tally = HoleTally()
@@ -442,15 +442,15 @@ def holes(checksums: bool, states: int, seed: int) -> HoleTally:
             if image.key() in tally.states:
                 continue
             tally.states.add(image.key())
-            places = history.places_of(image, True)
-            if isinstance(places, list) and places[-1] >= promise.at_least:
+            indexes = history.indexes_of(image, True)
+            if isinstance(indexes, list) and indexes[-1] >= promise.at_least:
                 tally.whole += 1
-            elif isinstance(places, str) and places.startswith(NO_START):
+            elif isinstance(indexes, str) and indexes.startswith(NO_START):
                 tally.refused += 1
             else:
                 tally.wrong += 1
                 if checksums:
-                    places = history.places_of(summed_part(image), True)
-                    tally.unsummed += isinstance(places, list) and places[-1] >= promise.at_least
+                    indexes = history.indexes_of(summed_part(image), True)
+                    tally.unsummed += isinstance(indexes, list) and indexes[-1] >= promise.at_least
         seed += 1
     return tally

@@ -54,7 +54,7 @@ CHILD: Final = 1000  # the first process id of a child
 class MachineDisk(Disk):
     """The disk as the server sees it: the model, or what a child's job is keeping for later.
 
-    A broken variant of the server overrides something here.
+    A mutant of the server overrides something here.
     """
 
     directives: ClassVar[dict[str, str]] = {}
@@ -222,8 +222,8 @@ class ModelBackground(Background):
     def finish_one(self) -> None:
         if not self.tasks:
             return
-        task, place = self.tasks.pop(0)
-        self.disk.model.covers = place
+        task, index = self.tasks.pop(0)
+        self.disk.model.covers = index
         try:
             task.run()
         except OSError as error:
@@ -284,7 +284,7 @@ class MachineHooks(EngineHooks):
 
 
 class Promise:
-    """What must be found after a crash at a place of the journal or later.
+    """What must be found after a crash at an index of the journal or later.
 
     With `snapshots`, one of those states of the history; else any state that is no older than `at_least`.
     """
@@ -355,14 +355,14 @@ class Machine:
         )
         self.client: Client = self.engine.new_client()
         self.history: list[bytes] = []  # the digest after each unit; the first of what was loaded
-        self.at: dict[bytes, list[int]] = {}  # the places of a digest in the history
+        self.at: dict[bytes, list[int]] = {}  # the indexes of a digest in the history
         self.answered: list[tuple[int, int]] = []  # when how many units had been answered
         self.promises: list[tuple[int, Promise]] = []
         self.saved: int = 0
         self.save_tried: set[int] = set()
         self.forked_at = -1
         self.switched = directives is not None and directives.get("appendonly") == "yes"  # AOF is complete
-        self.rewrite_from = -1  # the place in the history where a rewrite in progress began
+        self.rewrite_from = -1  # the index in the history where a rewrite in progress began
         self.floor = 0  # what a finished rewrite holds in any case
         self.config_name = ""
         self.config_contents: frozenset[bytes] | None = None
@@ -389,7 +389,7 @@ class Machine:
         index = max(before.at.get(digest, [-1]))
         assert index >= before.promises[-1][1].at_least, "a kill lost what was promised"
         self.history = before.history[: index + 1]
-        self.at = {each: [p for p in places if p <= index] for each, places in before.at.items()}
+        self.at = {each: [p for p in indexes if p <= index] for each, indexes in before.at.items()}
         self.answered = [(at_us, min(index, answered)) for at_us, answered in before.answered]
         self.promises = before.promises
         self.floor = min(before.floor, index)
@@ -435,8 +435,8 @@ class Machine:
         self.clock.advance_ms(ms)
         self.engine.begin_iteration()
         self.persistence.on_cron(0)
-        self.see_child()
-        self.see_rewrite()
+        self.poll_child()
+        self.poll_rewrite()
         self.flush()
 
     # -- snapshots ----------------------------------------------------------------------------------------
@@ -457,15 +457,15 @@ class Machine:
         self.promise()
         assert self.run(b"BGSAVE") == b"+Background saving started\r\n"
 
-    def see_child(self) -> None:
+    def poll_child(self) -> None:
         if self.forked_at >= 0 and not self.persistence.snapshots.in_background():
             if self.persistence.snapshots.last_background_ok:
                 self.record_saved(self.forked_at)
             self.forked_at = -1
 
-    def record_saved(self, place: int) -> None:
-        self.saved = place
-        self.save_tried = {place}
+    def record_saved(self, index: int) -> None:
+        self.saved = index
+        self.save_tried = {index}
         self.promise()
 
     # -- the append only file -----------------------------------------------------------------------------
@@ -491,7 +491,7 @@ class Machine:
         self.promise()
         assert self.run(b"CONFIG", b"SET", b"appendonly", b"no") == b"+OK\r\n"
 
-    def see_rewrite(self) -> None:
+    def poll_rewrite(self) -> None:
         """Whether a rewrite has come to its end: then its base is there whatever happens."""
         if self.rewrite_from < 0:
             return
@@ -547,23 +547,23 @@ class Machine:
 
     # -- promises -----------------------------------------------------------------------------------------
 
-    def promise(self, place: int | None = None) -> None:
+    def promise(self, index: int | None = None) -> None:
         if self.switched:
-            made = Promise(self.kept(), True, None, self.config_contents)
+            promise = Promise(self.kept(), True, None, self.config_contents)
         else:
             snapshots = frozenset(self.save_tried | {self.saved})
-            made = Promise(self.saved, False, snapshots, self.config_contents)
-        if not self.promises or self.promises[-1][1] != made:
-            self.promises.append((self.model.mark() if place is None else place, made))
+            promise = Promise(self.saved, False, snapshots, self.config_contents)
+        if not self.promises or self.promises[-1][1] != promise:
+            self.promises.append((self.model.mark() if index is None else index, promise))
 
-    def promised_at(self, place: int) -> Promise:
+    def promised_at(self, journal_index: int) -> Promise:
         """The promise in force when the journal had so many operations; the strictest, where it changed meanwhile."""
-        index = bisect_right(self.promises, place, key=lambda pair: pair[0]) - 1
+        index = bisect_right(self.promises, journal_index, key=lambda pair: pair[0]) - 1
         promise = self.promises[index][1]
         if not promise.appendonly:
             return promise
         at_least = promise.at_least
-        while index > 0 and self.promises[index][0] == place:
+        while index > 0 and self.promises[index][0] == journal_index:
             index -= 1
             earlier = self.promises[index][1]
             if earlier.appendonly:

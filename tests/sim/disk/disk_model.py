@@ -53,15 +53,15 @@ MESSAGES: Final = {EIO: "Input/output error", ENOSPC: "No space left on device"}
 class Operation:
     """One line of the journal.
 
-    `inode` is the file or directory; `upto` the place in the journal that a sync covers; `entries` are the
+    `inode` is the file or directory; `upto` the index in the journal that a sync covers; `entries` are the
     changes (directory, name, inode or None) that happen at once.
     """
 
-    __slots__ = ("data", "entries", "inode", "kind", "place", "position", "upto")
+    __slots__ = ("data", "entries", "inode", "kind", "index", "position", "upto")
 
-    def __init__(self, kind: int, place: int, inode: int = ROOT) -> None:
+    def __init__(self, kind: int, index: int, inode: int = ROOT) -> None:
         self.kind = kind
-        self.place = place
+        self.index = index
         self.inode = inode
         self.position = 0
         self.data = b""
@@ -119,7 +119,7 @@ class Fault:
         self.last = last
         self.error = error
         self.part = part  # of the bytes of a write that failed
-        self.struck: list[str] = []  # what it broke
+        self.failed_operations: list[str] = []  # what it broke
 
 
 class ModelDisk(Disk):
@@ -200,7 +200,7 @@ class ModelDisk(Disk):
         return operation
 
     def mark(self) -> int:
-        """A place in the journal: what is promised from here on."""
+        """An index in the journal: what is promised from here on."""
         return len(self.journal)
 
     def change(self, *entries: tuple[int, str, int | None]) -> None:
@@ -221,7 +221,7 @@ class ModelDisk(Disk):
         fault = self.fault
         if fault is None or not fault.first <= len(self.operations) <= fault.last:
             return None
-        fault.struck.append(what)
+        fault.failed_operations.append(what)
         return fault.part
 
     def fail(self) -> OSError:
@@ -394,7 +394,7 @@ class Replay:
         later: list[Operation] = []
         content = self.contents.get(inode, b"")
         for operation in self.waiting.pop(inode, []):
-            if operation.place < upto:
+            if operation.index < upto:
                 content = applied(content, operation)
             else:
                 later.append(operation)
@@ -406,9 +406,9 @@ class Replay:
         """Make durable what the directory needs, and of others what cannot be separated from it."""
         needed = {inode: upto}
         for operation in reversed(self.changes):
-            if any(needed.get(directory, 0) > operation.place for directory, _, _ in operation.entries):
+            if any(needed.get(directory, 0) > operation.index for directory, _, _ in operation.entries):
                 for directory, _, _ in operation.entries:
-                    needed[directory] = max(needed.get(directory, 0), operation.place + 1)
+                    needed[directory] = max(needed.get(directory, 0), operation.index + 1)
         self.changes = self.change_entries(self.entries, needed)
 
     def change_entries(self, entries: dict[int, dict[str, int]], cuts: dict[int, int]) -> list[Operation]:
@@ -420,7 +420,7 @@ class Replay:
         left: list[Operation] = []
         for operation in self.changes:
             directories = {directory for directory, _, _ in operation.entries}
-            if directories & stopped or any(cuts.get(each, 0) <= operation.place for each in directories):
+            if directories & stopped or any(cuts.get(each, 0) <= operation.index for each in directories):
                 stopped |= directories
                 left.append(operation)
                 continue
@@ -435,17 +435,17 @@ class Replay:
 
     def directory_choices(self) -> list[dict[int, int]]:
         """Cuts of all directories: the whole product, as long as it is small."""
-        everything = self.changes[-1].place + 1 if self.changes else 0
+        everything = self.changes[-1].index + 1 if self.changes else 0
         chosen: list[dict[int, int]] = [{}]
         for directory in sorted({each for change in self.changes for each, _, _ in change.entries}):
-            places = [
-                change.place + 1
+            indexes = [
+                change.index + 1
                 for change in self.changes
                 if any(each == directory for each, _, _ in change.entries)
             ]
-            if len(chosen) * (len(places) + 1) > 256:
-                places = [places[0], places[len(places) // 2], everything]
-            chosen = [cuts | {directory: place} for cuts in chosen for place in (0, *places)]
+            if len(chosen) * (len(indexes) + 1) > 256:
+                indexes = [indexes[0], indexes[len(indexes) // 2], everything]
+            chosen = [cuts | {directory: index} for cuts in chosen for index in (0, *indexes)]
         return chosen
 
     def tree(self, cuts: dict[int, int]) -> tuple[dict[str, int], tuple[str, ...]]:
@@ -509,45 +509,45 @@ class Replay:
         """
         choices = [self.tree(cuts) for cuts in self.directory_choices()]
         rng.shuffle(choices)
-        made = 0
+        count = 0
         for files, directories in choices:
             oldest = {path: self.contents.get(inode, b"") for path, inode in files.items()}
             yield Image(oldest, directories)
-            made += 1
+            count += 1
             if any(inode in self.waiting for inode in files.values()):
                 newest = {path: self.newest(inode) for path, inode in files.items()}
                 yield Image(newest, directories)
-                made += 1
-            if made >= limit:
+                count += 1
+            if count >= limit:
                 return
         if not self.waiting:
             return
-        last = max(self.waiting, key=lambda inode: self.waiting[inode][-1].place)
+        last = max(self.waiting, key=lambda inode: self.waiting[inode][-1].index)
         for files, directories in choices:
             paths = [path for path, inode in files.items() if inode == last]
             if not paths or holes:
                 continue
             base = {path: self.random_content(inode, rng, False) for path, inode in files.items()}
-            for content in thinned(list(self.newest_contents(last)), limit - made, rng):
+            for content in sample_at_most(list(self.newest_contents(last)), limit - count, rng):
                 yield Image(base | {paths[0]: content}, directories)
-                made += 1
+                count += 1
             break
-        while made < limit:
+        while count < limit:
             files, directories = rng.choice(choices)
             waiting = [inode for inode in files.values() if inode in self.waiting]
             if not waiting and not holes:
-                made += 1
+                count += 1
                 continue
             yield Image(
                 {path: self.random_content(inode, rng, holes) for path, inode in files.items()}, directories
             )
-            made += 1
+            count += 1
 
     def newest(self, inode: int) -> bytes:
         return self.content(inode, len(self.waiting.get(inode, [])), 0)
 
 
-def thinned(contents: list[bytes], count: int, rng: random.Random) -> list[bytes]:
+def sample_at_most(contents: list[bytes], count: int, rng: random.Random) -> list[bytes]:
     return contents if len(contents) <= count else rng.sample(contents, max(0, count))
 
 

@@ -75,7 +75,7 @@ class FaultyRun:
         self.history = History(self.machine, directives)
         self.refused = False
         self.wants_switch = False
-        self.struck: list[str] = []
+        self.failed_operations: list[str] = []
         self.answered = 0
         self.pending = 0  # units of this iteration
         self.saved_at_least = 0
@@ -92,7 +92,7 @@ class FaultyRun:
             machine.background.drain()  # a sync that is in progress may let the write wait
             machine.flush()
             self.answered = len(machine.history) - 1
-            self.look("a flush")
+            self.check("a flush")
         elif kind == "tick":
             self.pass_time(2)
         elif kind == "seconds":
@@ -176,7 +176,7 @@ class FaultyRun:
         if isinstance(index, str) or index < at_least:
             raise Wrong(f"after {when}: {index} where {at_least} units were answered")
 
-    def look(self, when: str) -> None:
+    def check(self, when: str) -> None:
         """Nothing that was answered is missing, or writes are refused."""
         image = self.model.volatile()
         if not self.machine.switched:
@@ -191,15 +191,15 @@ class FaultyRun:
             )
         self.refused = True
 
-    def look_after_death(self) -> None:
+    def check_after_exit(self) -> None:
         if self.machine.switched:
             for image in (self.model.volatile(), self.durable()):
                 self.must_hold(image, self.answered, True, "the server ended itself")
 
-    def look_at_end(self) -> None:
+    def check_at_end(self) -> None:
         """The disk works again: the server must have recovered by itself."""
         if self.model.fault is not None:
-            self.struck = self.model.fault.struck
+            self.failed_operations = self.model.fault.failed_operations
         self.model.fault = None
         self.pass_time(80)
         if not self.machine.switched:
@@ -226,7 +226,7 @@ class FaultyRun:
         if self.saved_at_least != everything:
             raise Wrong("SAVE fails although the disk works again")
 
-    def look_for_garbage(self) -> None:
+    def check_for_leftover_files(self) -> None:
         names = [name for name in self.model.names() if "temp" in name or name.endswith(".tmp")]
         if names:
             raise Wrong(f"temporary files stay: {names}")
@@ -262,15 +262,15 @@ class FaultScenario:
         try:
             self.live(run, outcome)
         except (Wrong, AssertionError) as wrong:
-            struck = fault.struck[0] if fault.struck else "nothing"
-            outcome.wrong.append(f"{name} at operation {number} ({struck}): {wrong}")
+            failed_operations = fault.failed_operations[0] if fault.failed_operations else "nothing"
+            outcome.wrong.append(f"{name} at operation {number} ({failed_operations}): {wrong}")
 
     def live(self, run: FaultyRun, outcome: Outcome) -> None:
         try:
             run.machine.start()
         except LoadingFailed:
             outcome.start_failed += 1
-            self.look_after_failed_start(run)
+            self.check_after_failed_start(run)
             return
         except (GossamerError, OSError) as error:
             raise Wrong(f"the start failed with {error!r}, which nobody expects") from error
@@ -279,17 +279,17 @@ class FaultScenario:
                 run.step(step)
             refused = run.refused
             run.wants_switch = ("switch on",) in self.steps
-            run.look_at_end()
-            if not any("remove" in each for each in run.struck):
-                run.look_for_garbage()
+            run.check_at_end()
+            if not any("remove" in each for each in run.failed_operations):
+                run.check_for_leftover_files()
         except Died:
             outcome.died += 1
-            run.look_after_death()
+            run.check_after_exit()
             return
         outcome.refused += refused
         outcome.unharmed += not refused
 
-    def look_after_failed_start(self, run: FaultyRun) -> None:
+    def check_after_failed_start(self, run: FaultyRun) -> None:
         """A later start on a disk that works finds everything."""
         if not run.machine.switched:
             return

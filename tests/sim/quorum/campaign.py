@@ -1,8 +1,8 @@
-"""The evidence for `durability quorum`: random worlds, scripted scenes, and the mutants that they must expose.
+"""The evidence for `durability quorum`: random simulations, scripted scenarios, and the mutants that they must expose.
 
     PYTHONPATH=src:tests python -m sim.quorum.campaign                          everything
-    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17                one modelled world, event by event
-    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17 --world stack  one of whole servers, or a scene
+    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17                one modelled simulation, event by event
+    PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 17 --kind stack  one of whole servers, or a scenario
     PYTHONPATH=src:tests python -m sim.quorum.campaign --seed 0 --mutant "R3 resumes as the leader"
 
 Owns the figures and tables. The checks are in `history.py`, `run.py` and `stack_run.py`.
@@ -21,20 +21,20 @@ from gossamer.base import build
 from sim.quorum.mutants import MUTANTS
 from sim.quorum.network import Network
 from sim.quorum.run import Run
-from sim.quorum.scenes import SCENES, play
+from sim.quorum.scenarios import SCENARIOS, play
 from sim.quorum.stack_run import StackRun
-from sim.quorum.stack_scenes import STACK_SCENES, play_stack
+from sim.quorum.stack_scenarios import STACK_SCENARIOS, play_stack
 from sim.simulation import Detection, detect, patched, print_detections
 
-MUTANT_SEEDS = 20  # of its scene
+MUTANT_SEEDS = 20  # of its scenario
 BATCH = 25
 
 
-def run_world(kind: str, seed: int) -> Network:
-    """`kind` is "model", "stack" or the name of a scene."""
+def run_simulation(kind: str, seed: int) -> Network:
+    """`kind` is "model", "stack" or the name of a scenario."""
     if kind in ("model", "stack"):
-        return Run(seed).world if kind == "model" else StackRun(seed).world
-    return play(kind, seed) if kind in SCENES else play_stack(kind, seed)
+        return Run(seed).simulator if kind == "model" else StackRun(seed).simulator
+    return play(kind, seed) if kind in SCENARIOS else play_stack(kind, seed)
 
 
 def run_batch(job: tuple[str, range]) -> tuple[Counter[str], list[str]]:
@@ -43,12 +43,12 @@ def run_batch(job: tuple[str, range]) -> tuple[Counter[str], list[str]]:
     problems = []
     for seed in seeds:
         try:
-            world = run_world(kind, seed)
+            simulator = run_simulation(kind, seed)
         except Exception as error:
-            error.add_note(f"replay: --world {kind} --seed {seed}")
+            error.add_note(f"replay: --kind {kind} --seed {seed}")
             raise
-        counts.update(world.counts)
-        problems += [f"--world {kind} --seed {seed}: {text}" for text in world.history.violations[:1]]
+        counts.update(simulator.counts)
+        problems += [f"--kind {kind} --seed {seed}: {text}" for text in simulator.history.violations[:1]]
     return counts, problems
 
 
@@ -75,7 +75,7 @@ def expose(name: str) -> Detection:
     is_safety_rule = name[1].isdigit()
 
     def violations_of(seed: int) -> list[str]:
-        found = run_world(kind, seed).history.violations
+        found = run_simulation(kind, seed).history.violations
         return [text for text in found if not (is_safety_rule and text.startswith("no service"))]
 
     with patched(patches):
@@ -83,26 +83,26 @@ def expose(name: str) -> Detection:
 
 
 def replay(kind: str, seed: int, mutant: str | None) -> int:
-    scene, patches = MUTANTS[mutant] if mutant else ("model", [])
+    scenario, patches = MUTANTS[mutant] if mutant else ("model", [])
     with patched(patches):
-        world = run_world(kind or scene, seed)
-    for when_ms, text in world.story:
+        simulator = run_simulation(kind or scenario, seed)
+    for when_ms, text in simulator.story:
         print(f"{when_ms / 1000:9.3f}  {text}")
-    for text in world.history.violations:
+    for text in simulator.history.violations:
         print("VIOLATION", text)
-    return 1 if world.history.violations else 0
+    return 1 if simulator.history.violations else 0
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Simulate durability quorum under faults.")
-    parser.add_argument("--seeds", type=int, default=20_000, help="of the modelled world")
+    parser.add_argument("--seeds", type=int, default=20_000, help="of the modelled simulation")
     parser.add_argument("--stack-seeds", type=int, help="of whole servers; default: a fiftieth of --seeds")
-    parser.add_argument("--scene-seeds", type=int, default=10, help="of each scene")
+    parser.add_argument("--scenario-seeds", type=int, default=10, help="of each scenario")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--no-mutants", action="store_true")
-    parser.add_argument("--seed", type=int, help="replay one world")
-    worlds = ["model", "stack", *SCENES, *STACK_SCENES]
-    parser.add_argument("--world", choices=worlds, metavar="model|stack|SCENE", help="with --seed")
+    parser.add_argument("--seed", type=int, help="replay one simulation")
+    kinds = ["model", "stack", *SCENARIOS, *STACK_SCENARIOS]
+    parser.add_argument("--kind", choices=kinds, metavar="model|stack|SCENARIO", help="with --seed")
     parser.add_argument("--mutant", choices=list(MUTANTS), metavar="NAME", help="with --seed")
     parser.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
     options = parser.parse_args()
@@ -112,14 +112,14 @@ def main() -> int:
         module = [sys.executable, "-m", "sim.quorum.campaign", *sys.argv[1:]]
         os.execve(sys.executable, module, {**os.environ, "PYTHONHASHSEED": "0"})
     if options.seed is not None:
-        return replay(options.world, options.seed, options.mutant)
+        return replay(options.kind, options.seed, options.mutant)
     stack_seeds = options.seeds // 50 if options.stack_seeds is None else options.stack_seeds
     problems: list[str] = []
     with ProcessPoolExecutor(options.parallel) as pool:
         for title, kinds, count in (
-            ("modelled worlds", ["model"], options.seeds),
-            ("worlds of whole servers", ["stack"], stack_seeds),
-            ("scenes", [*SCENES, *STACK_SCENES], options.scene_seeds),
+            ("modelled simulations", ["model"], options.seeds),
+            ("simulations of whole servers", ["stack"], stack_seeds),
+            ("scenarios", [*SCENARIOS, *STACK_SCENARIOS], options.scenario_seeds),
         ):
             problems += run_all(pool, title, kinds, range(options.first, options.first + count))
         if not options.no_mutants:

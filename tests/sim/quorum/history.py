@@ -1,4 +1,4 @@
-"""What clients have seen, and the rules that it must satisfy. Both quorum worlds use it.
+"""What clients have seen, and the rules that it must satisfy. Both quorum simulations use it.
 
 A state of the data set is the tuple of its writes, in order. A reply reveals one state.
 """

@@ -23,7 +23,7 @@ from gossamer.replication.quorum.messages import LogPosition
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.replication import Replication
-from sim.quorum.world import Process
+from sim.quorum.simulator import Process
 from sim.simulation import Patch
 
 
@@ -44,7 +44,7 @@ RESUME: Final = """self.enter(state)
             self.backend.start_writing()
             self.enter(LEADER)"""
 
-# By name: the scene that exposes it, and the edits.
+# By name: the scenario that exposes it, and the edits.
 MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     "R1 a vote is not saved": (
         "a_voter_restarts_between_two_candidates",

@@ -1,4 +1,4 @@
-"""What both quorum worlds have in common: chance, cuts that delay or lose messages, and the record of a run."""
+"""What both quorum simulations have in common: chance, cuts that delay or lose messages, and the record of a run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One seed of the modelled world: a group forms, things go wrong, everything heals, and service must resume.
+"""One seed of the modelled simulation: a group forms, things go wrong, everything heals, and service must resume.
 
 Faults come at random times, and right after events of the protocol, where its windows are a few milliseconds wide.
 """
@@ -9,7 +9,7 @@ from gossamer.base.errors import CommandError
 from gossamer.replication.quorum.messages import Membership
 from sim.quorum.history import contains
 from sim.quorum.network import between
-from sim.quorum.world import CLOCK_RATES, EMPTY, Node, World
+from sim.quorum.simulator import CLOCK_RATES, EMPTY, Node, Simulator
 
 RECOVERY_MS = 15_000
 FAULTS = {
@@ -35,7 +35,7 @@ def member_id(node: Node) -> bytes:
     return node.process.machine.vote.member_id if node.process else node.stored_vote.partition(b" ")[0]
 
 
-def is_whole(world: World, primary: Node, nodes: list[Node]) -> bool:
+def is_whole(simulator: Simulator, primary: Node, nodes: list[Node]) -> bool:
     """Whether the primary serves, exactly these nodes are the members, and all have its committed log."""
     process = primary.process
     if process is None or not process.machine.is_serving or process.log.membership is None:
@@ -45,28 +45,32 @@ def is_whole(world: World, primary: Node, nodes: list[Node]) -> bool:
     return {each.member_id for each in process.log.membership.members} == {member_id(node) for node in nodes}
 
 
-def await_group(world: World, primary: Node, nodes: list[Node]) -> bool:
-    deadline = world.now + RECOVERY_MS
-    while not is_whole(world, primary, nodes) and world.now < deadline and not world.history.violations:
-        world.run_until(world.now + 20)
-    return is_whole(world, primary, nodes)
+def await_group(simulator: Simulator, primary: Node, nodes: list[Node]) -> bool:
+    deadline = simulator.now + RECOVERY_MS
+    while (
+        not is_whole(simulator, primary, nodes)
+        and simulator.now < deadline
+        and not simulator.history.violations
+    ):
+        simulator.run_until(simulator.now + 20)
+    return is_whole(simulator, primary, nodes)
 
 
-def form_group(world: World, nodes: list[Node]) -> None:
+def form_group(simulator: Simulator, nodes: list[Node]) -> None:
     for node in nodes:
         node.follow(nodes[0])
         node.start()
-    if not await_group(world, nodes[0], nodes):
-        world.history.violations.append("no service: the group does not form")
+    if not await_group(simulator, nodes[0], nodes):
+        simulator.history.violations.append("no service: the group does not form")
 
 
-def recover(world: World, primary: Node) -> None:
+def recover(simulator: Simulator, primary: Node) -> None:
     """End every fault, and point all nodes at any one of them."""
-    history = world.history
-    world.on_event = lambda kind, node: None
-    world.heal()
+    history = simulator.history
+    simulator.on_event = lambda kind, node: None
+    simulator.heal()
     primary.follow(None)
-    for node in world.nodes:
+    for node in simulator.nodes:
         node.save_failures = 0.0
         node.is_sync_stuck = node.is_link_blocked = node.ignores_statuses = False
         node.follow(primary)
@@ -75,12 +79,18 @@ def recover(world: World, primary: Node) -> None:
         node.process.resume()
     process = primary.process
     assert process is not None
-    deadline = world.now + RECOVERY_MS
+    deadline = simulator.now + RECOVERY_MS
     newest = history.newest
-    while history.newest is newest and await_group(world, primary, world.nodes) and world.now < deadline:
+    while (
+        history.newest is newest
+        and await_group(simulator, primary, simulator.nodes)
+        and simulator.now < deadline
+    ):
         process.run(process.request, True)
-        world.run_until(world.now + 50)
-    if not history.violations and (history.newest is newest or not await_group(world, primary, world.nodes)):
+        simulator.run_until(simulator.now + 50)
+    if not history.violations and (
+        history.newest is newest or not await_group(simulator, primary, simulator.nodes)
+    ):
         history.violations.append("no service: the group is not whole again after every fault has ended")
     if not history.violations and not contains(process.log.state, history.newest):
         history.violations.append("lost write: the final log lacks it")
@@ -89,83 +99,83 @@ def recover(world: World, primary: Node) -> None:
 class Run:
     def __init__(self, seed: int) -> None:
         members, spares = [(3, 0), (3, 0), (3, 0), (3, 1), (3, 2), (5, 0)][seed % 6]
-        self.world = world = World(seed, members + spares)
-        self.random = rng = world.random
+        self.simulator = simulator = Simulator(seed, members + spares)
+        self.random = rng = simulator.random
         self.is_over = False
         self.faults = [name for name in FAULTS if rng.random() < 0.7 or name == "failover"]
         self.reactions = rng.choice([2, 5, 10])  # faults that follow an event of the protocol
-        world.loss_at_healing = rng.random()
-        world.backlog_entries = rng.choice([1, 1000])
-        for node in world.nodes:
+        simulator.loss_at_healing = rng.random()
+        simulator.backlog_entries = rng.choice([1, 1000])
+        for node in simulator.nodes:
             node.clock_rate = rng.choice(CLOCK_RATES)
         if seed % 12 in (0, 4, 5):  # faults during the founding too
-            for node in world.nodes:
-                node.follow(world.nodes[0])
+            for node in simulator.nodes:
+                node.follow(simulator.nodes[0])
                 node.start()
         else:
-            form_group(world, world.nodes[:members])
-        world.latency_ms = rng.choice([2, 10, 40])
-        world.sync_ms = rng.choice([2, 10, 60])
-        world.load_ms = rng.choice([10, 150])
-        world.on_event = self.react
-        for node in world.nodes[members:]:
-            node.follow(world.nodes[0])
-            world.after(world.up_to(1500), node.start)
+            form_group(simulator, simulator.nodes[:members])
+        simulator.latency_ms = rng.choice([2, 10, 40])
+        simulator.sync_ms = rng.choice([2, 10, 60])
+        simulator.load_ms = rng.choice([10, 150])
+        simulator.on_event = self.react
+        for node in simulator.nodes[members:]:
+            node.follow(simulator.nodes[0])
+            simulator.after(simulator.up_to(1500), node.start)
         self.send_requests()
-        end = world.now + rng.choice([2000, 4000, 6000])
+        end = simulator.now + rng.choice([2000, 4000, 6000])
         interval_ms = rng.choice([400, 1000, 1600])
-        while world.now < end and not world.history.violations:
-            self.inject(rng.choice(world.nodes))
-            world.run_until(world.now + world.up_to(interval_ms))
+        while simulator.now < end and not simulator.history.violations:
+            self.inject(rng.choice(simulator.nodes))
+            simulator.run_until(simulator.now + simulator.up_to(interval_ms))
         self.is_over = True
-        if not world.history.violations:
-            recover(world, rng.choice(world.nodes))
+        if not simulator.history.violations:
+            recover(simulator, rng.choice(simulator.nodes))
 
     def send_requests(self) -> None:
         if not self.is_over:
-            for node in self.world.nodes:
+            for node in self.simulator.nodes:
                 if node.process is not None and node.process.machine.is_serving:
                     node.process.run(node.process.request, self.random.random() < 0.7)
-            self.world.after(self.world.up_to(250), self.send_requests)
+            self.simulator.after(self.simulator.up_to(250), self.send_requests)
 
     def react(self, kind: str, node: Node) -> None:
         if self.reactions > 0 and self.random.random() < (0.1 if kind == "confirmed" else 0.3):
             self.reactions -= 1
-            self.world.after(self.random.choice([0, 0, self.world.latency_ms]), self.inject, node)
+            self.simulator.after(self.random.choice([0, 0, self.simulator.latency_ms]), self.inject, node)
 
     def duration(self) -> int:
-        return self.world.up_to(self.random.choice([10, 300, 1000, 4000]))
+        return self.simulator.up_to(self.random.choice([10, 300, 1000, 4000]))
 
     def inject(self, node: Node) -> None:
         if self.is_over:
             return
-        world, rng, process = self.world, self.random, node.process
-        others = [each for each in world.nodes if each is not node]
+        simulator, rng, process = self.simulator, self.random, node.process
+        others = [each for each in simulator.nodes if each is not node]
         fault = rng.choices(self.faults, [FAULTS[name] for name in self.faults])[0]
         if fault in ("power failure", "kill"):
             self.restart(node, fault != "kill")
         elif fault == "power failure of all":
-            for each in world.nodes:
+            for each in simulator.nodes:
                 self.restart(each, True)
         elif fault == "lost disk":
             if not self.may_lose_disk(node):
                 return
             self.restart(node, rng.random() < 0.5)
             lost = rng.choice(["log", "state file", "log and state file"])
-            world.log(f"node {node.number} loses its {lost}")
+            simulator.log(f"node {node.number} loses its {lost}")
             node.stored_log = EMPTY if "log" in lost else node.stored_log
             node.stored_vote = b"" if "state file" in lost else node.stored_vote
         elif fault == "pause" and process is not None:
             process.pause()
-            world.after(self.duration(), process.resume)
+            simulator.after(self.duration(), process.resume)
         elif fault in ("partition", "one way cut"):
-            side = [node, *rng.sample(others, rng.randrange(len(world.nodes) // 2))]
+            side = [node, *rng.sample(others, rng.randrange(len(simulator.nodes) // 2))]
             rest = [each for each in others if each not in side]
             pairs = between(side, rest)
             if fault == "one way cut":
                 pairs = rng.sample(pairs, len(pairs) // 2)
-            world.cut(pairs)
-            world.after(self.duration(), world.heal, pairs)
+            simulator.cut(pairs)
+            simulator.after(self.duration(), simulator.heal, pairs)
             if rng.random() < 0.6:
                 self.fail_over(rng.choice(rest), rest)
         elif fault == "connection reset" and process is not None:
@@ -174,31 +184,33 @@ class Run:
                     connection.reset()
         elif fault == "failing saves":
             node.save_failures = rng.choice([0.5, 1.0])
-            world.after(self.duration(), setattr, node, "save_failures", 0.0)
+            simulator.after(self.duration(), setattr, node, "save_failures", 0.0)
         elif fault == "slow disk":
             node.is_sync_stuck = True
-            world.after(self.duration(), setattr, node, "is_sync_stuck", False)
+            simulator.after(self.duration(), setattr, node, "is_sync_stuck", False)
         elif fault == "blocked link":
             node.block_link()
-            world.after(self.duration(), node.block_link, False)
+            simulator.after(self.duration(), node.block_link, False)
         elif fault == "rival primaries":
-            rivals = rng.sample(world.nodes, 2)
+            rivals = rng.sample(simulator.nodes, 2)
             for rival in rivals:
                 rival.follow(None)
-            for each in world.nodes:
+            for each in simulator.nodes:
                 for _ in range(0 if each in rivals else 3):
-                    world.after(self.duration() // 4, self.repoint, each, rng.choice(rivals))
+                    simulator.after(self.duration() // 4, self.repoint, each, rng.choice(rivals))
         elif fault == "failover":
-            self.fail_over(rng.choice(world.nodes), [each for each in world.nodes if rng.random() < 0.75])
+            self.fail_over(
+                rng.choice(simulator.nodes), [each for each in simulator.nodes if rng.random() < 0.75]
+            )
         elif fault == "repointing":
             node.follow(rng.choice([None, *others]))
         elif fault != "removal" or not self.remove_member():
             return
-        world.counts[f"fault: {fault}"] += 1
+        simulator.counts[f"fault: {fault}"] += 1
 
     def restart(self, node: Node, is_power_failure: bool) -> None:
         node.stop(is_power_failure)
-        self.world.after(self.duration(), node.start)
+        self.simulator.after(self.duration(), node.start)
 
     def repoint(self, node: Node, primary: Node) -> None:
         if not self.is_over:
@@ -212,18 +224,18 @@ class Run:
     # -- what the promise assumes -------------------------------------------------------------------------
 
     def memberships(self) -> list[Membership]:
-        logs = [node.stored_log for node in self.world.nodes]
-        logs += [node.process.log for node in self.world.nodes if node.process]
+        logs = [node.stored_log for node in self.simulator.nodes]
+        logs += [node.process.log for node in self.simulator.nodes if node.process]
         return [log.membership for log in logs if log.membership]
 
     def intact_ids(self, without: Node) -> set[bytes]:
-        nodes = [node for node in self.world.nodes if node is not without]
+        nodes = [node for node in self.simulator.nodes if node is not without]
         return {member_id(node) for node in nodes if node.stored_log.membership and node.stored_vote}
 
     def may_lose_disk(self, node: Node) -> bool:
         """A majority of the members keeps its disks, and there are never three empty nodes to found a group."""
         ids = self.intact_ids(node)
-        if not self.world.history.newest or len(self.world.nodes) - len(ids) > 2:
+        if not self.simulator.history.newest or len(self.simulator.nodes) - len(ids) > 2:
             return False
         for membership in self.memberships():
             kept = sum(each.member_id in ids for each in membership.members)
@@ -234,13 +246,13 @@ class Run:
 
     def remove_member(self) -> bool:
         """The operator removes a member that is absent. It may be running behind a cut, and come back."""
-        for node in self.world.nodes:
+        for node in self.simulator.nodes:
             process = node.process
             if process is None or process.deferred is not None or not process.is_leader():
                 continue
             assert process.log.membership is not None
             members = process.log.membership.members
-            for absent in self.world.nodes:
+            for absent in self.simulator.nodes:
                 ids = self.intact_ids(absent)
                 if 2 * sum(each.member_id in ids for each in members) <= len(members):
                     continue

@@ -1,4 +1,4 @@
-"""One seed of the world of whole servers: clients on every primary, faults, healing, and what the clients saw.
+"""One seed of the simulator of whole servers: clients on every primary, faults, healing, and what the clients saw.
 
 Each write is a transaction that appends a new number to a list, queues it for a blocked client, sets a key whose
 event has a subscriber, and returns the list. A replica without the directive follows along.
@@ -12,8 +12,8 @@ from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.resp.reply_reader import ErrorReply
 from sim.quorum.history import State, contains
 from sim.quorum.network import between
-from sim.quorum.stack_world import Node, Server, Session, World, command
-from sim.quorum.world import CLOCK_RATES
+from sim.quorum.simulator import CLOCK_RATES
+from sim.quorum.stack_simulator import Node, Server, Session, Simulator, command
 
 RECOVERY_MS: Final = 30_000
 FLUSH_BEFORE_LOAD: Final = 4  # by its number, because only Valkey's configuration has the word
@@ -50,7 +50,7 @@ def state_of(reply: list[bytes]) -> State:
     return tuple(int(value) for value in reply)
 
 
-class Shard(World):
+class Shard(Simulator):
     """Members, one other replica, and their clients."""
 
     def __init__(self, seed: int, members: int = 3) -> None:
@@ -248,104 +248,106 @@ class Shard(World):
 
 class StackRun:
     def __init__(self, seed: int) -> None:
-        self.world = world = Shard(seed, 5 if seed % 5 == 4 else 3)
-        self.random = rng = world.random
+        self.simulator = simulator = Shard(seed, 5 if seed % 5 == 4 else 3)
+        self.random = rng = simulator.random
         self.is_over = False
         self.reactions = rng.choice([2, 5, 10])
         self.faults = [name for name in FAULTS if rng.random() < 0.7 or name == "failover"]
-        self.fragile = rng.sample(world.members, len(world.members) // 2)  # whose disks may be lost
+        self.fragile = rng.sample(simulator.members, len(simulator.members) // 2)  # whose disks may be lost
         settings = {name: rng.choice(values) for name, values in CHOICES.items()}
-        world.log(str(settings))
-        for node in world.members:
+        simulator.log(str(settings))
+        for node in simulator.members:
             node.settings.update(settings)
             node.clock_rate = rng.choice(CLOCK_RATES)
-        world.form()
-        world.latency_ms = rng.choice([2, 10, 30])
-        world.loss_at_healing = rng.random()
-        world.on_event = self.react
+        simulator.form()
+        simulator.latency_ms = rng.choice([2, 10, 30])
+        simulator.loss_at_healing = rng.random()
+        simulator.on_event = self.react
         self.send_requests()
-        end = world.now + rng.choice([3000, 5000, 9000])
+        end = simulator.now + rng.choice([3000, 5000, 9000])
         interval_ms = rng.choice([600, 1500])
-        while world.now < end and not world.history.violations:
-            self.inject(rng.choice(world.members))
-            world.wait(world.up_to(interval_ms))
+        while simulator.now < end and not simulator.history.violations:
+            self.inject(rng.choice(simulator.members))
+            simulator.wait(simulator.up_to(interval_ms))
         self.is_over = True
-        if not world.history.violations:
-            world.recover(rng.choice(world.members))
+        if not simulator.history.violations:
+            simulator.recover(rng.choice(simulator.members))
 
     def send_requests(self) -> None:
-        world = self.world
+        simulator = self.simulator
         if not self.is_over:
-            for node in world.members:
-                world.listen(node)
-                (world.write if self.random.random() < 0.7 else world.read)(node)
-            world.after(world.up_to(300), self.send_requests)
+            for node in simulator.members:
+                simulator.listen(node)
+                (simulator.write if self.random.random() < 0.7 else simulator.read)(node)
+            simulator.after(simulator.up_to(300), self.send_requests)
 
     def react(self, kind: str, node: Node) -> None:
-        self.world.watch(kind, node)
-        if kind != "iteration" and node is not self.world.other and self.reactions > 0:
+        self.simulator.watch(kind, node)
+        if kind != "iteration" and node is not self.simulator.other and self.reactions > 0:
             if self.random.random() < (0.1 if kind == "confirmed" else 0.5):
                 self.reactions -= 1
-                self.world.after(self.random.choice([0, 0, 20]), self.inject, node)
+                self.simulator.after(self.random.choice([0, 0, 20]), self.inject, node)
 
     def duration(self) -> int:
-        return self.world.up_to(self.random.choice([10, 300, 1000, 7000]))
+        return self.simulator.up_to(self.random.choice([10, 300, 1000, 7000]))
 
     def inject(self, node: Node) -> None:
-        world, rng, server = self.world, self.random, node.server
+        simulator, rng, server = self.simulator, self.random, node.server
         if self.is_over:
             return
-        others = [each for each in world.members if each is not node]
+        others = [each for each in simulator.members if each is not node]
         fault = rng.choices(self.faults, [FAULTS[name] for name in self.faults])[0]
         if fault in ("power failure", "kill"):
             self.stop_soon(node, [node], fault != "kill")
         elif fault == "power failure of all":
-            self.stop_soon(node, world.members, True)
+            self.stop_soon(node, simulator.members, True)
         elif fault == "lost disk":
             node = rng.choice(self.fragile)
             node.lose_disk()
-            world.after(self.duration(), node.start)
+            simulator.after(self.duration(), node.start)
         elif fault == "pause" and server is not None:
             server.pause()
-            world.after(self.duration(), server.resume)
+            simulator.after(self.duration(), server.resume)
         elif fault in ("partition", "one way cut"):
-            side = [node, *rng.sample(others, rng.randrange(len(world.members) // 2))]
+            side = [node, *rng.sample(others, rng.randrange(len(simulator.members) // 2))]
             rest = [each for each in others if each not in side]
             pairs = between(side, rest)
             pairs = rng.sample(pairs, len(pairs) // 2) if fault == "one way cut" else pairs
-            world.cut(pairs)
-            world.after(self.duration(), world.heal, pairs)
+            simulator.cut(pairs)
+            simulator.after(self.duration(), simulator.heal, pairs)
             if rng.random() < 0.6:
-                world.promote(rng.choice(rest), rest)
+                simulator.promote(rng.choice(rest), rest)
         elif fault == "connection reset" and server is not None:
             for wire in list(server.wires):
                 wire.reset()
         elif fault == "failing saves":
             node.disk.fails_saves = True
-            world.after(self.duration(), setattr, node.disk, "fails_saves", False)
+            simulator.after(self.duration(), setattr, node.disk, "fails_saves", False)
         elif fault == "wall clock step" and server is not None:
-            server.clock.steps_us += rng.choice([-1, 1]) * world.up_to(10**9)
+            server.clock.steps_us += rng.choice([-1, 1]) * simulator.up_to(10**9)
         elif fault in ("rewrite", "snapshot", "FAILOVER"):
             node.call({"rewrite": "BGREWRITEAOF", "snapshot": "BGSAVE"}.get(fault, fault))
-            world.after(2000, node.call, "FAILOVER", "ABORT")
+            simulator.after(2000, node.call, "FAILOVER", "ABORT")
         elif fault == "failover":
-            world.promote(rng.choice(world.members), [each for each in world.nodes if rng.random() < 0.75])
+            simulator.promote(
+                rng.choice(simulator.members), [each for each in simulator.nodes if rng.random() < 0.75]
+            )
         elif fault == "repointing":
             node.follow(rng.choice([None, *others]))
-        world.counts[f"fault: {fault}"] += 1
+        simulator.counts[f"fault: {fault}"] += 1
 
     def stop_soon(self, node: Node, victims: list[Node], is_power_failure: bool) -> None:
         """In front of one of the node's next disk operations."""
-        steps = self.random.choice([0, 1, 1, 2, self.world.up_to(25)])
+        steps = self.random.choice([0, 1, 1, 2, self.simulator.up_to(25)])
 
         def before_step(what: str) -> None:
             nonlocal steps
             steps -= 1
             if steps < 0:
-                self.world.log(f"before {what}:")
+                self.simulator.log(f"before {what}:")
                 for victim in victims:
                     victim.stop(is_power_failure)
-                    self.world.after(self.duration(), victim.start)
+                    self.simulator.after(self.duration(), victim.start)
 
         node.disk.before_step = before_step
         if steps == 0:

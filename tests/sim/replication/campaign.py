@@ -1,10 +1,10 @@
-"""The replication campaign: thousands of simulated worlds with random faults, and the mutants.
+"""The replication campaign: thousands of simulations with random faults, and the mutants.
 
-    PYTHONPATH=src:tests python -m sim.replication.campaign --seeds 5000          the code, then the broken ones
-    PYTHONPATH=src:tests python -m sim.replication.campaign --seed 17             one world, traced event by event
-    PYTHONPATH=src:tests python -m sim.replication.campaign --seed 17 --variant "no SELECT at all"
+    PYTHONPATH=src:tests python -m sim.replication.campaign --seeds 5000          the code, then the mutants
+    PYTHONPATH=src:tests python -m sim.replication.campaign --seed 17             one simulation, traced event by event
+    PYTHONPATH=src:tests python -m sim.replication.campaign --seed 17 --mutant "no SELECT at all"
 
-Owns: the figures and tables. The rules are in `run.py`, the variants in `broken.py`.
+Owns: the figures and tables. The rules are in `run.py`, the mutants in `mutants.py`.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 
 from gossamer.base import build
-from sim.replication.broken import VARIANTS, detect
 from sim.replication.guarded import run_of
+from sim.replication.mutants import MUTANTS, detect
 from sim.simulation import patched, print_detections
 
 # The commands of a seed differ between the build modes, so a replay needs the same mode.
 PATH = "tests" if build.compiled() else "src:tests"
 REPLAY = f"replay: PYTHONPATH={PATH} python -m sim.replication.campaign --seed"
-LIMIT_OF_BROKEN = 500  # seeds within which each variant has to be detected
+MUTANT_SEEDS = 500  # seeds within which each mutant has to be detected
 BATCH = 25
 
 
 def batch(first: int, count: int) -> tuple[Counter[str], list[str]]:
-    """Some worlds: what was seen, and a line for each that broke a rule."""
+    """Some simulations: what was seen, and a line for each that broke a rule."""
     seen: Counter[str] = Counter()
     problems: list[str] = []
     for seed in range(first, first + count):
         run = run_of(seed)
-        seen.update(run.world.counts)
-        seen["worlds"] += 1
+        seen.update(run.simulator.counts)
+        seen["simulations"] += 1
         seen["writes"] += run.writes
         if run.violations:
             problems.append(f"seed {seed}: {run.violations[0]}\n    {REPLAY} {seed}")
@@ -44,7 +44,7 @@ def batch(first: int, count: int) -> tuple[Counter[str], list[str]]:
 
 
 def campaign(first: int, seeds: int, parallel: int) -> list[str]:
-    """Run the worlds, print the figures; a line for each that broke a rule."""
+    """Run the simulations, print the figures; a line for each that broke a rule."""
     started = time.monotonic()
     seen: Counter[str] = Counter()
     problems: list[str] = []
@@ -56,30 +56,32 @@ def campaign(first: int, seeds: int, parallel: int) -> list[str]:
             problems += bad
             for line in bad:
                 print("BROKEN", line, flush=True)
-            if seen["worlds"] % 1000 < BATCH:
-                print(f"  {seen['worlds']:,} worlds, {time.monotonic() - started:.0f} s", flush=True)
-    print(f"{seen['worlds']:,} worlds in {time.monotonic() - started:.0f} s")
+            if seen["simulations"] % 1000 < BATCH:
+                print(
+                    f"  {seen['simulations']:,} simulations, {time.monotonic() - started:.0f} s", flush=True
+                )
+    print(f"{seen['simulations']:,} simulations in {time.monotonic() - started:.0f} s")
     for name in sorted(seen):
         print(f"  {seen[name]:>12,} {name}")
-    print(f"{len(problems)} of {seen['worlds']:,} worlds broke a rule", flush=True)
+    print(f"{len(problems)} of {seen['simulations']:,} simulations broke a rule", flush=True)
     return problems
 
 
-def broken_variants(names: list[str], parallel: int) -> list[str]:
-    """Print the table; the variants that were not detected."""
+def run_mutants(names: list[str], parallel: int) -> list[str]:
+    """Print the table; the mutants that were not detected."""
     if build.compiled():
-        print("broken variants are made of the sources: run this with PYTHONPATH=src")
+        print("mutants are made of the sources: run this with PYTHONPATH=src")
         return []
     with ProcessPoolExecutor(parallel) as pool:
-        detections = list(pool.map(detect, names, [range(LIMIT_OF_BROKEN)] * len(names)))
-    return print_detections(detections, LIMIT_OF_BROKEN)
+        detections = list(pool.map(detect, names, [range(MUTANT_SEEDS)] * len(names)))
+    return print_detections(detections, MUTANT_SEEDS)
 
 
-def replay(seed: int, variant: str) -> int:
-    """Print the trace of one world; return whether a rule was broken."""
-    with patched(VARIANTS[variant]) if variant else contextlib.nullcontext():
+def replay(seed: int, mutant: str) -> int:
+    """Print the trace of one simulation; return whether a rule was broken."""
+    with patched(MUTANTS[mutant]) if mutant else contextlib.nullcontext():
         run = run_of(seed)
-    for line in run.world.story:
+    for line in run.simulator.story:
         print(line)
     for violation in run.violations:
         print("BROKEN", violation)
@@ -93,12 +95,10 @@ def main() -> int:
     arguments.add_argument("--seeds", type=int, default=5000)
     arguments.add_argument("--first", type=int, default=0, help="the first seed")
     arguments.add_argument("--seed", type=int, help="replay one and tell it")
-    arguments.add_argument(
-        "--variant", choices=list(VARIANTS), default="", help="with --seed: a broken variant"
-    )
-    arguments.add_argument("--broken", action="store_true", help="the broken variants only")
-    arguments.add_argument("--sound-only", action="store_true", help="leave the broken variants out")
-    arguments.add_argument("--only", choices=list(VARIANTS), action="append", help="of the broken variants")
+    arguments.add_argument("--mutant", choices=list(MUTANTS), default="", help="with --seed: a mutant")
+    arguments.add_argument("--mutants", action="store_true", help="the mutants only")
+    arguments.add_argument("--sound-only", action="store_true", help="leave the mutants out")
+    arguments.add_argument("--only", choices=list(MUTANTS), action="append", help="of the mutants")
     arguments.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
     options = arguments.parse_args()
     if os.environ.get("PYTHONHASHSEED") != "0":
@@ -107,10 +107,10 @@ def main() -> int:
         module = [sys.executable, "-m", "sim.replication.campaign", *sys.argv[1:]]
         os.execve(sys.executable, module, {**os.environ, "PYTHONHASHSEED": "0"})
     if options.seed is not None:
-        return replay(options.seed, options.variant)
-    problems = [] if options.broken else campaign(options.first, options.seeds, options.parallel)
+        return replay(options.seed, options.mutant)
+    problems = [] if options.mutants else campaign(options.first, options.seeds, options.parallel)
     if not options.sound_only:
-        problems += broken_variants(options.only or list(VARIANTS), options.parallel)
+        problems += run_mutants(options.only or list(MUTANTS), options.parallel)
     return 1 if problems else 0
 
 

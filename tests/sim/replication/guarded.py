@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from gossamer.persistence.aof import ALWAYS
 from sim.replication.run import Run
-from sim.replication.world import Node, is_settled
+from sim.replication.simulator import Node, is_settled
 from support.fakes import FakeDisk
 from support.wire import parse_info
 
@@ -45,14 +45,14 @@ def copy_of(disk: FakeDisk) -> FakeDisk:
 
 class GuardedRun(Run):
     def before(self) -> None:
-        world = self.world
-        rng = world.random
+        simulator = self.simulator
+        rng = simulator.random
         self.has_aof = rng.random() < 0.7
         self.is_writing = True
         self.acknowledged: set[bytes] = set()
         count = rng.randint(2, 4)
         for number in range(count):
-            node = Node(world, number, rng.choice([600, 1 << 20]))
+            node = Node(simulator, number, rng.choice([600, 1 << 20]))
             node.settings = {
                 "safe-start-guard": True,
                 "safe-start-delay": DELAY_S,
@@ -60,19 +60,19 @@ class GuardedRun(Run):
                 "appendfsync": ALWAYS,
                 "repl-diskless-sync": rng.random() < 0.5,
             }
-            world.nodes.append(node)
-        self.primary = world.nodes[0]
-        for node in world.nodes[1:]:
-            node.configured = world.nodes[1] if node.number > 1 and rng.random() < 0.3 else self.primary
-        direct = sum(node.configured is self.primary for node in world.nodes)
+            simulator.nodes.append(node)
+        self.primary = simulator.nodes[0]
+        for node in simulator.nodes[1:]:
+            node.configured = simulator.nodes[1] if node.number > 1 and rng.random() < 0.3 else self.primary
+        direct = sum(node.configured is self.primary for node in simulator.nodes)
         self.counts_replicas = rng.random() < 0.4
         self.primary.settings["safe-start-replicas"] = direct if self.counts_replicas else 0
-        for node in world.nodes:
+        for node in simulator.nodes:
             node.start()
-        world.after(0, self.write)
+        simulator.after(0, self.write)
 
     def write(self) -> None:
-        self.world.after(self.world.random.randint(50, 250), self.write)
+        self.simulator.after(self.simulator.random.randint(50, 250), self.write)
         node = self.primary
         if self.is_writing and node.alive:
             self.writes += 1
@@ -82,13 +82,13 @@ class GuardedRun(Run):
             node.call("PUBLISH", "__sentinel__:hello", "hello")
 
     def pass_ms(self, length_ms: int) -> None:
-        self.world.run_until(self.world.now + length_ms)
+        self.simulator.run_until(self.simulator.now + length_ms)
 
     def settle(self, what: str, nodes: list[Node]) -> bool:
         self.is_writing = False
-        until = self.world.now + SETTLING_MS
+        until = self.simulator.now + SETTLING_MS
         while not is_settled(nodes, self.primary):
-            if self.world.now >= until:
+            if self.simulator.now >= until:
                 self.violate("recovery", f"no agreement {what}: {[info_of(node) for node in nodes]}")
                 return False
             self.pass_ms(250)
@@ -102,9 +102,9 @@ class GuardedRun(Run):
 
     def heal(self) -> None:
         """The load of the first start is over; the faults of this run come now."""
-        world = self.world
-        rng = world.random
-        nodes = world.nodes
+        simulator = self.simulator
+        rng = simulator.random
+        nodes = simulator.nodes
         primary, best = nodes[:2]
         if not self.acknowledged:
             self.violate("recovery", "the first start accepted no write")
@@ -136,7 +136,9 @@ class GuardedRun(Run):
             primary.start()
         for node in nodes[1:]:
             if not node.alive:
-                world.after(LATE_MS if is_late and node is best else rng.randint(0, IN_TIME_MS), node.start)
+                simulator.after(
+                    LATE_MS if is_late and node is best else rng.randint(0, IN_TIME_MS), node.start
+                )
         self.pass_ms(LATE_MS + 3000)
         must_wait = not is_late or (damage == "empty" and self.counts_replicas)
         if damage != "intact" and must_wait and self.acknowledged:
@@ -144,8 +146,8 @@ class GuardedRun(Run):
         self.recover(old, is_conflict=damage != "intact" and bool(self.acknowledged))
 
     def damage(self, node: Node, how: str, stale: FakeDisk) -> None:
-        self.world.log_event(f"the disk of node {node.number} is {how}")
-        self.world.count(f"guarded restarts, {how}")
+        self.simulator.log_event(f"the disk of node {node.number} is {how}")
+        self.simulator.count(f"guarded restarts, {how}")
         if how == "empty":
             node.disk = FakeDisk()
         elif how == "stale":
@@ -153,28 +155,28 @@ class GuardedRun(Run):
         elif how == "truncated":
             name = max(name for name in node.disk.files if name.endswith(".incr.aof"))
             data = node.disk.files[name]
-            node.disk.files[name] = data[: self.world.random.randint(0, data.rindex(b"key"))]
+            node.disk.files[name] = data[: self.simulator.random.randint(0, data.rindex(b"key"))]
 
     def fail_over(self) -> None:
         """If PING fails, promote the eligible replica with the greatest offset."""
         if self.primary.call("PING") == b"+PONG\r\n":
             return
-        replicas = [(node, info_of(node)) for node in self.world.nodes if node.follows() is self.primary]
+        replicas = [(node, info_of(node)) for node in self.simulator.nodes if node.follows() is self.primary]
         offsets = {
             node: int(info["slave_repl_offset"])
             for node, info in replicas
             if info["slave_priority"] != "0" and int(info.get("master_link_down_since_seconds", 0)) < 5
         }
         if offsets:
-            self.world.count("guarded failovers")
+            self.simulator.count("guarded failovers")
             self.primary = max(offsets, key=offsets.__getitem__)
             self.primary.follow(None)
-            for node in self.world.nodes:
+            for node in self.simulator.nodes:
                 if node is not self.primary:
                     node.follow(self.primary)
 
     def recover(self, old: set[bytes], is_conflict: bool) -> None:
-        nodes = self.world.nodes
+        nodes = self.simulator.nodes
         self.fail_over()
         self.pass_ms(4000)
         everywhere = set().union(*map(keys_of, nodes))
@@ -183,8 +185,8 @@ class GuardedRun(Run):
         if not self.acknowledged <= keys_of(self.primary):
             self.violate("acknowledged", "the primary lacks writes that were acknowledged after the restart")
         if is_conflict:
-            self.world.count("conflicts for an operator")
+            self.simulator.count("conflicts for an operator")
             self.primary.follow(None)
         if self.settle("after the faults", nodes) and not is_conflict and not old <= keys_of(self.primary):
             self.violate("recovery", "the group converged on the poorer copy")
-        self.world.log_event("all faults are over")
+        self.simulator.log_event("all faults are over")

@@ -12,11 +12,11 @@ import functools
 from collections.abc import Callable
 
 from gossamer.engine.client import Client
-from sim.replication.world import Node, World
+from sim.replication.simulator import Node, Simulator
 from support.random_load import Scene, draw_scenes
 
 SCENES = 300
-POOL_NUMBER = 1  # all worlds choose from the same scenes, so that a seed can be replayed alone
+POOL_NUMBER = 1  # all simulations choose from the same scenes, so that a seed can be replayed alone
 SCENE_MAX_BYTES = 2000  # larger ones take time and show nothing more
 STEP_MS = 12
 
@@ -32,18 +32,18 @@ def size_of(scene: Scene) -> int:
     return sum(len(word) for step in scene.steps for word in step.argv)
 
 
-class Player:
+class Workload:
     """The clients of one scene at one server."""
 
-    def __init__(self, world: World, node: Node, scene: Scene, database: int) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, node: Node, scene: Scene, database: int) -> None:
+        self.simulator = simulator
         self.node = node
         self.life = node.lives
         self.steps = list(scene.steps)
         self.clients: list[Client] = [node.engine.new_client() for _ in range(scene.clients)]
         for client in self.clients:
             node.engine.execute(client, [b"SELECT", b"%d" % database])
-        world.count("scenes")
+        simulator.count("scenes")
         self.next_step()
 
     def next_step(self) -> None:
@@ -52,20 +52,20 @@ class Player:
         if not node.alive or node.lives != self.life:
             return
         node.engine.begin_iteration()
-        for _ in range(self.world.random.randint(1, 6)):
+        for _ in range(self.simulator.random.randint(1, 6)):
             if not self.steps:
                 break
             step = self.steps.pop(0)
             client = self.clients[step.client]
             if step.argv and not client.closed and client.blocked_command is None:
                 node.engine.execute(client, list(step.argv))
-                self.world.count("commands")
+                self.simulator.count("commands")
         for client in self.clients:
             client.reply.out.truncate(0)
         if self.steps:
-            self.world.after(self.world.random.randint(0, STEP_MS), self.next_step)
+            self.simulator.after(self.simulator.random.randint(0, STEP_MS), self.next_step)
         else:
-            self.world.after(self.world.random.randint(0, 500), self.leave)
+            self.simulator.after(self.simulator.random.randint(0, 500), self.leave)
 
     def leave(self) -> None:
         node = self.node
@@ -74,29 +74,29 @@ class Player:
                 node.engine.free_client(client)
 
 
-class Promise:
+class PendingWait:
     """A client that has written, and waits for replicas."""
 
     def __init__(self, node: Node, client: Client) -> None:
         self.node = node
         self.life = node.lives
         self.client = client
-        self.offset = node.place()[1]
-        self.ids = {node.place()[0]}  # of the primary's history since: it continues under each of them
+        self.offset = node.position()[1]
+        self.ids = {node.position()[0]}  # of the primary's history since: it continues under each of them
 
 
 class Waits:
     """All promises that are still open, and how far every server has ever been."""
 
-    def __init__(self, world: World, violate: Callable[[str, str], None]) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, violate: Callable[[str, str], None]) -> None:
+        self.simulator = simulator
         self.violate = violate
-        self.open: list[Promise] = []
+        self.open: list[PendingWait] = []
         self.reached: dict[tuple[int, bytes], int] = {}
 
     def record_position(self, node: Node) -> None:
         """Record that it holds everything up to its offset."""
-        replication_id, offset = node.place()
+        replication_id, offset = node.position()
         where = (node.number, replication_id)
         self.reached[where] = max(self.reached.get(where, -1), offset)
 
@@ -110,34 +110,34 @@ class Waits:
             engine.free_client(client)
             return
         client.reply.out.truncate(0)
-        promise = Promise(node, client)
-        engine.execute(client, [b"WAIT", b"%d" % self.world.random.randint(1, 2), b"800"])
-        self.open.append(promise)
+        wait = PendingWait(node, client)
+        engine.execute(client, [b"WAIT", b"%d" % self.simulator.random.randint(1, 2), b"800"])
+        self.open.append(wait)
 
     def check(self) -> None:
         """The answers that have come."""
-        for promise in list(self.open):
-            node = promise.node
-            client = promise.client
-            if not node.alive or node.lives != promise.life:
-                self.open.remove(promise)
+        for wait in list(self.open):
+            node = wait.node
+            client = wait.client
+            if not node.alive or node.lives != wait.life:
+                self.open.remove(wait)
                 continue
-            promise.ids.add(node.place()[0])
+            wait.ids.add(node.position()[0])
             answer = client.reply.out.getvalue()
             if not answer and not client.closed:
                 continue
-            self.open.remove(promise)
+            self.open.remove(wait)
             node.engine.free_client(client)
             if answer.startswith(b":"):
-                self.check_promise(promise, int(answer[1:]))
+                self.check_wait(wait, int(answer[1:]))
 
-    def check_promise(self, promise: Promise, count: int) -> None:
+    def check_wait(self, wait: PendingWait, count: int) -> None:
         holders = 0
-        for node in self.world.nodes:
-            reached = max(self.reached.get((node.number, each), -1) for each in promise.ids)
-            if node is not promise.node and reached >= promise.offset:
+        for node in self.simulator.nodes:
+            reached = max(self.reached.get((node.number, each), -1) for each in wait.ids)
+            if node is not wait.node and reached >= wait.offset:
                 holders += 1
         if holders < count:
-            what = f"WAIT of node {promise.node.number} answered {count}, and {holders} hold {promise.offset}"
+            what = f"WAIT of node {wait.node.number} answered {count}, and {holders} hold {wait.offset}"
             self.violate("wait", what)
-        self.world.count("acknowledged writes", 1 if count else 0)
+        self.simulator.count("acknowledged writes", 1 if count else 0)

@@ -1,9 +1,9 @@
 """One simulated run of replication: a few servers, a random load, and everything that can go wrong; and what must hold.
 
-Owns the faults, the load and the rules. `world.py` has the servers and the network.
+Owns the faults, the load and the rules. `simulator.py` has the servers and the network.
 
 The rules:
-  place     at one offset of one history all servers hold the same
+  position  at one offset of one history all servers hold the same
   prefix    what a server keeps of a history are the bytes that its primary sent
   half      what is half loaded is never served; what cannot be loaded leaves nothing
   ack       no server acknowledges what it has not run
@@ -21,16 +21,16 @@ from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.replication.primary_link import CONNECTED, NO_PRIMARY
 from gossamer.replication.replica import ONLINE
 from sim.replication.fingerprint import EMPTY
-from sim.replication.load import Player, Waits, scenes
-from sim.replication.world import Node, World, is_settled
+from sim.replication.load import Waits, Workload, scenes
+from sim.replication.simulator import Node, Simulator, is_settled
 
 Words = tuple[bytes | str | int, ...]
 LOAD_MS = 12_000
 HEALING_MS = 90_000
-LOOKED_AT_ONE_IN = 3  # of the offsets: all servers are checked there or none; a difference persists
+CHECKED_ONE_IN = 3  # of the offsets: all servers are checked there or none; a difference persists
 
 
-class Tape:
+class RecordedStream:
     """What was propagated in one history, from the offset where it began."""
 
     def __init__(self, first: int) -> None:
@@ -46,37 +46,39 @@ class Run:
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
-        self.world = World(seed)
+        self.simulator = Simulator(seed)
         self.violations: list[str] = []
         self.digests: dict[tuple[bytes, int], bytes] = {}
-        self.tapes: dict[bytes, Tape] = {}
-        self.taped: dict[int, tuple[bytes, int]] = {}
+        self.streams: dict[bytes, RecordedStream] = {}
+        self.recorded_until: dict[int, tuple[bytes, int]] = {}
         self.writes = 0
         self.database = 0
-        self.waits = Waits(self.world, self.violate)
+        self.waits = Waits(self.simulator, self.violate)
         self.before()
-        self.world.after_step = self.check
-        self.world.run_until(LOAD_MS)
+        self.simulator.after_step = self.check
+        self.simulator.run_until(LOAD_MS)
         self.heal()
 
-    # -- the world ----------------------------------------------------------------------------------------
+    # -- the simulator ------------------------------------------------------------------------------------
 
     def before(self) -> None:
-        world = self.world
-        rng = world.random
+        simulator = self.simulator
+        rng = simulator.random
         size = rng.choice([600, 3000, 1 << 20])
         for number in range(rng.randint(2, 4)):
-            node = Node(world, number, size)
+            node = Node(simulator, number, size)
             node.settings = {
                 "repl-diskless-sync": rng.random() < 0.5,
                 "repl-diskless-load": rng.choice([0, 2]),
                 "repl-backlog-ttl": rng.choice([0, 3, 3600]),
             }
-            world.nodes.append(node)
-        self.primary = world.nodes[0]
-        for node in world.nodes[1:]:
-            node.configured = rng.choice(world.nodes[: node.number]) if rng.random() < 0.4 else self.primary
-        for node in world.nodes:
+            simulator.nodes.append(node)
+        self.primary = simulator.nodes[0]
+        for node in simulator.nodes[1:]:
+            node.configured = (
+                rng.choice(simulator.nodes[: node.number]) if rng.random() < 0.4 else self.primary
+            )
+        for node in simulator.nodes:
             node.start()
         self.repeat(5, 60, self.write)
         self.repeat(300, 2500, self.fault)
@@ -86,18 +88,18 @@ class Run:
 
     def repeat(self, least: int, most: int, what: Callable[[], None]) -> None:
         def again() -> None:
-            if self.world.now < LOAD_MS:
+            if self.simulator.now < LOAD_MS:
                 what()
-                self.world.after(self.world.random.randint(least, most), again)
+                self.simulator.after(self.simulator.random.randint(least, most), again)
 
-        self.world.after(self.world.random.randint(0, most), again)
+        self.simulator.after(self.simulator.random.randint(0, most), again)
 
     # -- load ---------------------------------------------------------------------------------------------
 
     def write(self) -> None:
         """A command at the server that accepts writes."""
-        rng = self.world.random
-        takers = [n for n in self.world.nodes if n.alive and not n.engine.is_replica]
+        rng = self.simulator.random
+        takers = [n for n in self.simulator.nodes if n.alive and not n.engine.is_replica]
         if not takers:
             return
         node = self.primary if self.primary in takers and rng.random() < 0.9 else rng.choice(takers)
@@ -117,7 +119,7 @@ class Run:
         """A client that connects, sends all this, and disconnects; the database is mostly that of the one
         before.
         """
-        rng = self.world.random
+        rng = self.simulator.random
         if rng.random() < 0.1:
             self.database = rng.randrange(3)
         engine = node.engine
@@ -128,7 +130,7 @@ class Run:
         engine.free_client(client)
 
     def command(self) -> Words:
-        rng = self.world.random
+        rng = self.simulator.random
         n = rng.randrange(4)
         choices: list[Words] = [
             ("SET", f"s{n}", rng.randrange(1000)),
@@ -157,7 +159,7 @@ class Run:
 
     def read(self) -> None:
         """Read from a replica, whatever its state: half of a data set must not show."""
-        node = self.world.random.choice(self.world.nodes)
+        node = self.simulator.random.choice(self.simulator.nodes)
         if not node.alive:
             return
         reply = node.call("DBSIZE")
@@ -166,10 +168,10 @@ class Run:
 
     def scene(self) -> None:
         """A sequence of any group of commands, by clients of its own."""
-        rng = self.world.random
-        takers = [n for n in self.world.nodes if n.alive and not n.engine.is_replica]
+        rng = self.simulator.random
+        takers = [n for n in self.simulator.nodes if n.alive and not n.engine.is_replica]
         if takers:
-            Player(self.world, rng.choice(takers), rng.choice(scenes()), rng.randrange(3))
+            Workload(self.simulator, rng.choice(takers), rng.choice(scenes()), rng.randrange(3))
 
     def wait(self) -> None:
         node = self.primary
@@ -179,16 +181,16 @@ class Run:
     # -- faults -------------------------------------------------------------------------------------------
 
     def fault(self) -> None:
-        rng = self.world.random
-        nodes = self.world.nodes
+        rng = self.simulator.random
+        nodes = self.simulator.nodes
         node = rng.choice(nodes)
         what = rng.randrange(9)
         if what <= 2:
             wires = [wire for each in nodes if each.alive for wire in each.wires]
             if wires:
                 wire = rng.choice(wires)
-                self.world.log_event(f"the connection of node {wire.replica.number} is cut")
-                self.world.count("cuts")
+                self.simulator.log_event(f"the connection of node {wire.replica.number} is cut")
+                self.simulator.count("cuts")
                 wire.cut("cut")
         elif what == 3 and len(nodes) > 1:
             self.split_network()
@@ -196,7 +198,7 @@ class Run:
             if rng.random() < 0.5:
                 node.save()
             node.crash()
-            self.world.after(rng.randint(100, 4000), lambda: None if node.alive else node.start())
+            self.simulator.after(rng.randint(100, 4000), lambda: None if node.alive else node.start())
         elif what == 5 and node.alive:
             node.save()
         elif what == 6:
@@ -204,31 +206,31 @@ class Run:
         elif what == 7:
             self.attach(node, rng.choice(nodes))
         elif node.alive and not node.engine.is_replica:
-            self.world.log_event(f"node {node.number} is to hand its role over")
+            self.simulator.log_event(f"node {node.number} is to hand its role over")
             node.call("FAILOVER", "TIMEOUT", rng.randint(500, 4000))
 
     def split_network(self) -> None:
-        rng = self.world.random
-        a, b = rng.sample(self.world.nodes, 2)
+        rng = self.simulator.random
+        a, b = rng.sample(self.simulator.nodes, 2)
         pairs = [(a.number, b.number), (b.number, a.number)]
-        self.world.log_event(f"nodes {a.number} and {b.number} cannot reach each other")
-        self.world.count("partitions")
-        self.world.change_cut(pairs, 1)
+        self.simulator.log_event(f"nodes {a.number} and {b.number} cannot reach each other")
+        self.simulator.count("partitions")
+        self.simulator.change_cut(pairs, 1)
         for node, other in ((a, b), (b, a)):
             for wire in list(node.wires):
                 if wire.replica is other:
                     wire.cut("apart")
-        self.world.after(rng.randint(200, 6000), self.world.change_cut, pairs, -1)
+        self.simulator.after(rng.randint(200, 6000), self.simulator.change_cut, pairs, -1)
 
     def promote(self, node: Node) -> None:
         """A manual failover: one becomes the primary, and most of the others are pointed at it."""
         if not node.alive or node.engine.server_flags.bits & SERVER_LOADING:
             return
-        self.world.count("promotions")
+        self.simulator.count("promotions")
         self.primary = node
         node.follow(None)
-        for other in self.world.nodes:
-            if other is not node and self.world.random.random() < 0.8:
+        for other in self.simulator.nodes:
+            if other is not node and self.simulator.random.random() < 0.8:
                 self.attach(other, node)
 
     def attach(self, node: Node, to: Node) -> None:
@@ -253,19 +255,19 @@ class Run:
 
     def violate(self, rule: str, what: str) -> None:
         if len(self.violations) < 5:
-            self.violations.append(f"{rule}: {what} (at {self.world.now / 1000:.3f} s)")
-            self.world.log_event(f"BROKEN {self.violations[-1]}")
+            self.violations.append(f"{rule}: {what} (at {self.simulator.now / 1000:.3f} s)")
+            self.simulator.log_event(f"BROKEN {self.violations[-1]}")
 
     def check(self) -> None:
-        for node in self.world.nodes:
+        for node in self.simulator.nodes:
             if node.alive:
                 self.check_node(node)
         self.waits.check()
 
     def check_node(self, node: Node) -> None:
         if node.log.bugs:
-            place, bug = node.log.bugs.pop()
-            self.violate("refusal", f"node {node.number}, {place}: {bug!r}")
+            source, bug = node.log.bugs.pop()
+            self.violate("refusal", f"node {node.number}, {source}: {bug!r}")
         if node.engine.statistics.unexpected_error_replies:
             node.engine.statistics.unexpected_error_replies = 0
             self.violate("refusal", f"node {node.number} refused what its primary said")
@@ -273,14 +275,14 @@ class Run:
         mark = (
             node.lives,
             node.engine.state.dirty,
-            node.place(),
+            node.position(),
             node.engine.server_flags.bits & SERVER_LOADING,
-            node.knows(),
+            node.has_history(),
         )
         if node.checked == mark:
             return
         node.checked = mark
-        self.check_place(node)
+        self.check_position(node)
         self.check_prefix(node)
         self.check_acknowledgements(node)
 
@@ -291,20 +293,22 @@ class Run:
             self.violate("link", f"node {node.number} took a replica without a link of its own")
         node.served = served
 
-    def check_place(self, node: Node) -> None:
-        if not node.knows():
+    def check_position(self, node: Node) -> None:
+        if not node.has_history():
             self.check_unknown(node)
             return
         node.last_known = None
         self.waits.record_position(node)
-        place = node.place()
-        if place[1] % LOOKED_AT_ONE_IN:
+        position = node.position()
+        if position[1] % CHECKED_ONE_IN:
             return
         digest = node.digest()
-        known = self.digests.setdefault(place, digest)
-        self.world.count("comparisons" if known is digest else "agreements")
+        known = self.digests.setdefault(position, digest)
+        self.simulator.count("comparisons" if known is digest else "agreements")
         if known != digest:
-            self.violate("place", f"node {node.number} differs at {place[0][:8].decode()}:{place[1]}")
+            self.violate(
+                "position", f"node {node.number} differs at {position[0][:8].decode()}:{position[1]}"
+            )
 
     def check_unknown(self, node: Node) -> None:
         """What it has may be what it had when it last knew its history, or nothing."""
@@ -317,78 +321,80 @@ class Run:
     def check_prefix(self, node: Node) -> None:
         """The end of what it keeps, against what was first propagated."""
         backlog = node.replicas.stream.backlog
-        if backlog is None or not node.knows():
+        if backlog is None or not node.has_history():
             return
-        name, offset = node.place()
-        tape = self.tapes.get(name)
-        if tape is None:
-            tape = self.tapes[name] = Tape(int(backlog.first))
-        start = max(int(backlog.first), self.looked_from(node, name))
+        name, offset = node.position()
+        recorded = self.streams.get(name)
+        if recorded is None:
+            recorded = self.streams[name] = RecordedStream(int(backlog.first))
+        start = max(int(backlog.first), self.first_unchecked_offset(node, name))
         data = bytearray()
         at = start
         while at <= backlog.end:
             piece = backlog.read(at, 1 << 20)
             data += piece
             at += len(piece)
-        self.taped[node.number] = (name, int(backlog.end) + 1)
-        self.compare(node, name, tape, start, bytes(data))
+        self.recorded_until[node.number] = (name, int(backlog.end) + 1)
+        self.compare(node, name, recorded, start, bytes(data))
 
-    def looked_from(self, node: Node, name: bytes) -> int:
-        before = self.taped.get(node.number)
+    def first_unchecked_offset(self, node: Node, name: bytes) -> int:
+        before = self.recorded_until.get(node.number)
         return before[1] if before is not None and before[0] == name else 0
 
-    def compare(self, node: Node, name: bytes, tape: Tape, start: int, data: bytes) -> None:
-        if start < tape.first:
-            data = data[tape.first - start :]
-            start = tape.first
-        if start > tape.end() + 1:
+    def compare(self, node: Node, name: bytes, recorded: RecordedStream, start: int, data: bytes) -> None:
+        if start < recorded.first:
+            data = data[recorded.first - start :]
+            start = recorded.first
+        if start > recorded.end() + 1:
             return  # there is a gap in what we have seen
-        shared = min(len(data), tape.end() + 1 - start)
-        if bytes(tape.data[start - tape.first : start - tape.first + shared]) != data[:shared]:
+        shared = min(len(data), recorded.end() + 1 - start)
+        if bytes(recorded.data[start - recorded.first : start - recorded.first + shared]) != data[:shared]:
             self.violate(
                 "prefix", f"node {node.number} keeps other bytes of {name[:8].decode()} from {start} on"
             )
-        tape.data += data[shared:]
+        recorded.data += data[shared:]
 
     def check_acknowledgements(self, node: Node) -> None:
         for wire in node.wires:
             replica = node.replicas.by_client.get(wire.client.client_id)
-            if replica is None or replica.state != ONLINE or not wire.replica.alive or wire.life.over:
+            if replica is None or replica.state != ONLINE or not wire.replica.alive or wire.life.has_ended:
                 continue
             said = int(replica.acknowledged)
-            if wire.replica.link.state == CONNECTED and said > wire.replica.place()[1]:
+            if wire.replica.link.state == CONNECTED and said > wire.replica.position()[1]:
                 self.violate("ack", f"node {wire.replica.number} acknowledged {said}, and is not there")
 
     # -- the end ------------------------------------------------------------------------------------------
 
     def heal(self) -> None:
-        world = self.world
-        world.log_event("all faults are over")
-        world.cuts.clear()
-        for node in world.nodes:
+        simulator = self.simulator
+        simulator.log_event("all faults are over")
+        simulator.cuts.clear()
+        for node in simulator.nodes:
             if not node.alive:
                 node.start()
-        for node in world.nodes:
+        for node in simulator.nodes:
             if node.replication.role.failover.state:
                 node.call("FAILOVER", "ABORT")
-        world.run_until(world.now + 6_000)
+        simulator.run_until(simulator.now + 6_000)
         if self.primary.engine.server_flags.bits & SERVER_LOADING:
-            world.run_until(world.now + 6_000)
+            simulator.run_until(simulator.now + 6_000)
         self.primary.follow(None)
-        for node in world.nodes:
+        for node in simulator.nodes:
             if node is not self.primary and (
                 node.link.state == NO_PRIMARY or node.follows() is not self.primary
             ):
                 if node.engine.server_flags.bits & SERVER_LOADING:
-                    world.run_until(world.now + 3_000)
+                    simulator.run_until(simulator.now + 3_000)
                 node.follow(self.primary)
         self.primary.call("SET", "last", self.seed)
-        until = world.now + HEALING_MS
-        while world.now < until and not is_settled(world.nodes, self.primary):
-            world.run_until(world.now + 500)
-        if not is_settled(world.nodes, self.primary):
-            places = [(n.number, n.place()[0][:8], n.place()[1], int(n.link.state)) for n in world.nodes]
-            self.violate("healing", f"no agreement: {places}")
-        for node in world.nodes:
-            world.count("partial synchronisations", int(node.engine.statistics.sync_partial))
-            world.count("full synchronisations", int(node.engine.statistics.sync_full))
+        until = simulator.now + HEALING_MS
+        while simulator.now < until and not is_settled(simulator.nodes, self.primary):
+            simulator.run_until(simulator.now + 500)
+        if not is_settled(simulator.nodes, self.primary):
+            positions = [
+                (n.number, n.position()[0][:8], n.position()[1], int(n.link.state)) for n in simulator.nodes
+            ]
+            self.violate("healing", f"no agreement: {positions}")
+        for node in simulator.nodes:
+            simulator.count("partial synchronisations", int(node.engine.statistics.sync_partial))
+            simulator.count("full synchronisations", int(node.engine.statistics.sync_full))

@@ -1,10 +1,10 @@
-"""The Sentinel campaign: thousands of simulated worlds with random faults, and the mutants.
+"""The Sentinel campaign: thousands of simulations with random faults, and the mutants.
 
-    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seeds 5000            the machine, then the broken ones
-    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed 17               one world, traced event by event
-    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed 17 --variant "votes twice per epoch"
+    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seeds 5000            the machine, then the mutants
+    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed 17               one simulation, traced event by event
+    PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed 17 --mutant "votes twice per epoch"
 
-Owns: the figures and tables. The invariants are in `rules.py`, the mutants in `broken.py`.
+Owns: the figures and tables. The invariants are in `rules.py`, the mutants in `mutants.py`.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ import contextlib
 import sys
 import time
 
-from sim.sentinel.broken import RARELY_CAUGHT, VARIANTS, broken, detect
+from sim.sentinel.mutants import MUTANTS, RARELY_CAUGHT, broken, detect
 from sim.sentinel.run import Run
 from sim.simulation import print_detections
 
 REPLAY = "replay: PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed"
-LIMIT_OF_BROKEN = 500  # seeds within which each variant has to be detected
+MUTANT_SEEDS = 500  # seeds within which each mutant has to be detected
 PROGRESS = 1000
 
 
 class Figures:
-    """What was seen in all worlds together."""
+    """What was seen in all simulations together."""
 
     def __init__(self) -> None:
-        self.worlds = 0
+        self.simulations = 0
         self.faults = 0
         self.lives = 0
         self.tries = 0
@@ -36,14 +36,14 @@ class Figures:
         self.healing_ms: list[int] = []
 
     def add(self, run: Run) -> None:
-        self.worlds += 1
-        self.faults += sum(1 for _, node, _, _ in run.world.history if node is None)
+        self.simulations += 1
+        self.faults += sum(1 for _, node, _, _ in run.simulator.history if node is None)
         self.lives += sum(
-            1 for _, node, kind, _ in run.world.history if node is not None and kind == b"start"
+            1 for _, node, kind, _ in run.simulator.history if node is not None and kind == b"start"
         )
         self.tries += run.rules.tries
         self.elections += run.rules.elections
-        self.virtual_ms += run.world.now - run.started_ms
+        self.virtual_ms += run.simulator.now - run.started_ms
         if run.settled_ms:
             self.healing_ms.append(run.settled_ms - run.healed_ms)
 
@@ -51,7 +51,8 @@ class Figures:
         healing = sorted(self.healing_ms) or [0]
         p50, p99 = (healing[int(len(healing) * share)] / 1000 for share in (0.5, 0.99))
         return [
-            f"{self.worlds:,} worlds in {elapsed_s:.0f} s ({elapsed_s * 1000 / max(self.worlds, 1):.0f} ms each), "
+            f"{self.simulations:,} simulations in {elapsed_s:.0f} s "
+            f"({elapsed_s * 1000 / max(self.simulations, 1):.0f} ms each), "
             f"{self.virtual_ms / 3_600_000:.1f} hours of their time",
             f"{self.faults:,} faults, {self.lives:,} restarts of Sentinels from their disks",
             f"{self.tries:,} failovers tried, {self.elections:,} leaders elected",
@@ -60,7 +61,7 @@ class Figures:
 
 
 def campaign(first: int, seeds: int) -> list[str]:
-    """Run the worlds, print the figures; a line for each that broke a rule."""
+    """Run the simulations, print the figures; a line for each that broke a rule."""
     started = time.monotonic()
     figures = Figures()
     problems: list[str] = []
@@ -70,23 +71,23 @@ def campaign(first: int, seeds: int) -> list[str]:
         if run.violations:
             problems.append(f"seed {seed}: {run.violations[0]}\n    {REPLAY} {seed}")
             print("BROKEN", problems[-1], flush=True)
-        if figures.worlds % PROGRESS == 0:
-            print(f"  {figures.worlds:,} worlds, {time.monotonic() - started:.0f} s", flush=True)
+        if figures.simulations % PROGRESS == 0:
+            print(f"  {figures.simulations:,} simulations, {time.monotonic() - started:.0f} s", flush=True)
     for line in figures.lines(time.monotonic() - started):
         print(line)
-    print(f"{len(problems)} of {figures.worlds:,} worlds broke a rule", flush=True)
+    print(f"{len(problems)} of {figures.simulations:,} simulations broke a rule", flush=True)
     return problems
 
 
-def broken_sentinels() -> list[str]:
-    """Print the table; the variants that were not found out."""
-    detections = [detect(name, range(LIMIT_OF_BROKEN)) for name in VARIANTS]
-    return print_detections(detections, LIMIT_OF_BROKEN)
+def run_mutants() -> list[str]:
+    """Print the table; the mutants that were not detected."""
+    detections = [detect(name, range(MUTANT_SEEDS)) for name in MUTANTS]
+    return print_detections(detections, MUTANT_SEEDS)
 
 
-def replay(seed: int, variant: str) -> int:
-    """Print the trace of one world; return whether a rule was broken."""
-    with broken({**VARIANTS, **RARELY_CAUGHT}[variant]) if variant else contextlib.nullcontext():
+def replay(seed: int, mutant: str) -> int:
+    """Print the trace of one simulation; return whether a rule was broken."""
+    with broken({**MUTANTS, **RARELY_CAUGHT}[mutant]) if mutant else contextlib.nullcontext():
         run = Run(seed)
     print(run.title())
     for line in run.story():
@@ -104,14 +105,14 @@ def main() -> int:
     arguments.add_argument("--first", type=int, default=0, help="the first seed")
     arguments.add_argument("--seed", type=int, help="replay one and tell it")
     arguments.add_argument(
-        "--variant", choices=[*VARIANTS, *RARELY_CAUGHT], default="", help="with --seed: a broken Sentinel"
+        "--mutant", choices=[*MUTANTS, *RARELY_CAUGHT], default="", help="with --seed: a mutant"
     )
-    arguments.add_argument("--broken", action="store_true", help="the broken Sentinels only")
+    arguments.add_argument("--mutants", action="store_true", help="the mutants only")
     options = arguments.parse_args()
     if options.seed is not None:
-        return replay(options.seed, options.variant)
-    problems = [] if options.broken else campaign(options.first, options.seeds)
-    problems += broken_sentinels()
+        return replay(options.seed, options.mutant)
+    problems = [] if options.mutants else campaign(options.first, options.seeds)
+    problems += run_mutants()
     return 1 if problems else 0
 
 

@@ -1,4 +1,4 @@
-"""What goes wrong in a world of Sentinels, drawn from its seed.
+"""What goes wrong in a simulation of Sentinels, drawn from its seed.
 
 Owns the kinds of faults and when they begin and end; every one can end, and `heal` ends all.
 """
@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from sim.sentinel.servers import Node
-from sim.sentinel.world import SentinelNode, World
+from sim.sentinel.simulator import SentinelNode, Simulator
 
 
 class Faults:
-    """A plan for one world."""
+    """A plan for one simulation."""
 
-    def __init__(self, world: World) -> None:
-        self.world = world
-        self.random = world.random
+    def __init__(self, simulator: Simulator) -> None:
+        self.simulator = simulator
+        self.random = simulator.random
         self.healed = False
         self.cuts: list[list[tuple[int, int]]] = []
         self.kinds: list[tuple[int, Callable[[], None]]] = [
@@ -42,7 +42,7 @@ class Faults:
         self.is_stable = False  # nothing happens for which a primary may be held for down
 
     def plan(self, start_ms: int, length_ms: int) -> None:
-        """Most worlds have a few kinds of faults only, each world other ones: so each kind is seen at its worst."""
+        """Most simulations have a few kinds of faults only, so each kind is seen at its worst."""
         choose = self.random.choice
         functions = [function for weight, function in self.kinds for _ in range(weight)]
         if choose((True, True, False)):
@@ -53,40 +53,44 @@ class Faults:
             functions = [self.restart_primary_quickly]
         elif self.is_stable:
             functions = [self.jump_far]
-            self.world.delay_ms = int(self.world.down_after_ms * 0.2)  # answers are awaited most of the time
+            self.simulator.delay_ms = int(
+                self.simulator.down_after_ms * 0.2
+            )  # answers are awaited most of the time
         else:
             first = choose((self.crash_primary, self.crash_primary, self.isolate_primary))
-            self.world.at(start_ms + self.random.randrange(500), self.begin, first)
+            self.simulator.at(start_ms + self.random.randrange(500), self.begin, first)
         for _ in range(self.random.randrange(2, 8)):
-            self.world.at(start_ms + self.random.randrange(length_ms), self.begin, choose(functions))
+            self.simulator.at(start_ms + self.random.randrange(length_ms), self.begin, choose(functions))
 
     def begin(self, fault: Callable[[], None]) -> None:
         if not self.healed:
-            self.world.record(None, fault.__name__.encode(), b"")
+            self.simulator.record(None, fault.__name__.encode(), b"")
             fault()
 
     def later(self, least_ms: int, most_ms: int, function: Callable[..., None], *arguments: object) -> None:
-        self.world.after(self.random.randrange(least_ms, most_ms), function, *arguments)
+        self.simulator.after(self.random.randrange(least_ms, most_ms), function, *arguments)
 
     def sentinel(self) -> SentinelNode:
-        return self.random.choice(self.world.sentinels)
+        return self.random.choice(self.simulator.sentinels)
 
     # -- processes ----------------------------------------------------------------------------------------
 
     def crash_primary(self) -> None:
-        primaries = [s for s in self.world.servers if s.alive and s.upstream is None]
+        primaries = [s for s in self.simulator.servers if s.alive and s.upstream is None]
         if primaries:
             self.crash(self.random.choice(primaries), 2000, 25_000)
 
     def restart_primary_quickly(self) -> None:
         """It is back well within `down-after-milliseconds`, which may be as short as the ping period."""
-        primaries = [s for s in self.world.servers if s.alive and s.upstream is None]
-        if primaries and self.world.now >= self.next_restart_ms:  # two in a row may keep it away for too long
-            self.next_restart_ms = self.world.now + 2 * self.world.down_after_ms
-            self.crash(self.random.choice(primaries), 50, self.world.down_after_ms // 2)
+        primaries = [s for s in self.simulator.servers if s.alive and s.upstream is None]
+        if (
+            primaries and self.simulator.now >= self.next_restart_ms
+        ):  # two in a row may keep it away for too long
+            self.next_restart_ms = self.simulator.now + 2 * self.simulator.down_after_ms
+            self.crash(self.random.choice(primaries), 50, self.simulator.down_after_ms // 2)
 
     def crash_replica(self) -> None:
-        self.crash(self.random.choice(self.world.servers), 500, 15_000)
+        self.crash(self.random.choice(self.simulator.servers), 500, 15_000)
 
     def crash_sentinel(self) -> None:
         self.crash(self.sentinel(), 100, 10_000)
@@ -96,11 +100,11 @@ class Faults:
         node = self.sentinel()
         node.crash_after_steps = self.random.randrange(1, 60)
         for wait_ms in range(500, 20_000, 1500):
-            self.world.after(wait_ms, self.start, node)
+            self.simulator.after(wait_ms, self.start, node)
 
     def crash_after_vote(self) -> None:
         """As soon as the vote has left."""
-        for node in self.world.sentinels:
+        for node in self.simulator.sentinels:
             node.crashes_after_vote = self.random.random() < 0.7
 
     def crash(self, node: Node, least_ms: int, most_ms: int) -> None:
@@ -113,20 +117,20 @@ class Faults:
             node.start()  # type: ignore[attr-defined]
 
     def pause_server(self) -> None:
-        self.pause(self.random.choice(self.world.servers), 500, 12_000)
+        self.pause(self.random.choice(self.simulator.servers), 500, 12_000)
 
     def pause_sentinel(self) -> None:
         self.pause(self.sentinel(), 200, self.random.choice((1500, 10_000)))
 
     def pause(self, node: Node, least_ms: int, most_ms: int) -> None:
         if node.alive and not node.paused:
-            self.world.settle_all()
+            self.simulator.settle_all()
             node.paused = True
             self.later(least_ms, most_ms, self.resume, node)
 
     def resume(self, node: Node) -> None:
         if node.paused:
-            self.world.settle_all()
+            self.simulator.settle_all()
             node.resume()
 
     def jump_clock(self) -> None:
@@ -146,14 +150,14 @@ class Faults:
     # -- the network --------------------------------------------------------------------------------------
 
     def cut(self, pairs: list[tuple[int, int]]) -> None:
-        self.world.change_cut(pairs, 1)
+        self.simulator.change_cut(pairs, 1)
         self.cuts.append(pairs)
         self.later(1000, 15_000, self.end_fault, pairs)
 
     def end_fault(self, pairs: list[tuple[int, int]]) -> None:
         if pairs in self.cuts:
             self.cuts.remove(pairs)
-            self.world.change_cut(pairs, -1)
+            self.simulator.change_cut(pairs, -1)
 
     def between(self, one: list[Node], other: list[Node]) -> list[tuple[int, int]]:
         return [pair for a in one for b in other for pair in ((a.index, b.index), (b.index, a.index))]
@@ -162,28 +166,28 @@ class Faults:
         """Two halves of any shape."""
         one: list[Node] = []
         other: list[Node] = []
-        for node in self.world.nodes:
+        for node in self.simulator.nodes:
             (one if self.random.random() < 0.5 else other).append(node)
         self.cut(self.between(one, other))
 
     def isolate(self) -> None:
-        node = self.random.choice(self.world.nodes)
-        self.cut(self.between([node], [other for other in self.world.nodes if other is not node]))
+        node = self.random.choice(self.simulator.nodes)
+        self.cut(self.between([node], [other for other in self.simulator.nodes if other is not node]))
 
     def isolate_primary(self) -> None:
         """From the others, or from the Sentinels alone."""
         primary = self.random.choice(
-            [s for s in self.world.servers if s.upstream is None] or self.world.servers
+            [s for s in self.simulator.servers if s.upstream is None] or self.simulator.servers
         )
-        others = [other for other in self.world.nodes if other is not primary]
+        others = [other for other in self.simulator.nodes if other is not primary]
         if self.random.random() < 0.5:
-            others = [*self.world.sentinels]
+            others = [*self.simulator.sentinels]
         self.cut(self.between([primary], others))
 
     def cut_one_way(self) -> None:
         """Some directions between some nodes: requests arrive, replies do not."""
         chosen = self.random.randrange(1, 5)
-        nodes = self.world.nodes
+        nodes = self.simulator.nodes
         pairs = []
         for _ in range(chosen):
             a, b = self.random.sample(nodes, 2)
@@ -192,27 +196,32 @@ class Faults:
 
     def cut_sentinels_one_way(self) -> None:
         """As above, among Sentinels: requests for votes, or the votes, are lost."""
-        pairs = [(a.index, b.index) for a in self.world.sentinels for b in self.world.sentinels if a is not b]
+        pairs = [
+            (a.index, b.index)
+            for a in self.simulator.sentinels
+            for b in self.simulator.sentinels
+            if a is not b
+        ]
         self.cut(self.random.sample(pairs, self.random.randrange(1, len(pairs) // 2 + 1)))
 
     def split_sentinels(self) -> None:
         """Sentinels that see all servers and not each other."""
-        shuffled = self.random.sample(self.world.sentinels, len(self.world.sentinels))
+        shuffled = self.random.sample(self.simulator.sentinels, len(self.simulator.sentinels))
         at = self.random.randrange(1, len(shuffled))
         self.cut(self.between([*shuffled[:at]], [*shuffled[at:]]))
 
     def slow_network(self) -> None:
-        self.world.delay_ms = self.random.choice((100, 400, 1200))
-        self.later(2000, 10_000, self.hasten)
+        self.simulator.delay_ms = self.random.choice((100, 400, 1200))
+        self.later(2000, 10_000, self.restore_network)
 
-    def hasten(self) -> None:
-        self.world.delay_ms = 5
+    def restore_network(self) -> None:
+        self.simulator.delay_ms = 5
 
     def reset_connections(self) -> None:
-        for server in self.world.servers:
+        for server in self.simulator.servers:
             for wire in list(server.wires):
                 if self.random.random() < 0.5:
-                    self.world.lose(wire)
+                    self.simulator.lose(wire)
 
     # -- the end ------------------------------------------------------------------------------------------
 
@@ -221,11 +230,11 @@ class Faults:
         self.healed = True
         for pairs in list(self.cuts):
             self.end_fault(pairs)
-        self.hasten()
-        for sentinel in self.world.sentinels:
+        self.restore_network()
+        for sentinel in self.simulator.sentinels:
             sentinel.disk_fails = False
             sentinel.crash_after_steps = 0
             sentinel.crashes_after_vote = False
-        for node in self.world.nodes:
+        for node in self.simulator.nodes:
             self.resume(node)
             self.start(node)

@@ -1,4 +1,4 @@
-"""What must be true in every world of Sentinels, whatever goes wrong, and what must come true when nothing does.
+"""What must be true in every simulation of Sentinels, whatever goes wrong, and what must come true when nothing does.
 
 At every moment:
   votes        a Sentinel reports one vote per epoch, across restarts, and only after its disk holds it
@@ -29,7 +29,7 @@ from gossamer.sentinel.instances import (
     current_address,
 )
 from sim.sentinel.servers import ServerNode
-from sim.sentinel.world import Observer, SentinelNode, World
+from sim.sentinel.simulator import Observer, SentinelNode, Simulator
 
 DOWN_WINDOW_MS = 12_000  # an answer is valid for five seconds, and may have been on its way for some
 SWITCHES_AFTER_HEALING = 3
@@ -40,7 +40,7 @@ class Rules(Observer):
     """Collects what was broken."""
 
     def __init__(self) -> None:
-        self.world: World | None = None
+        self.simulator: Simulator | None = None
         self.violations: list[str] = []
         # by the name of a primary and an epoch
         self.leaders: dict[tuple[bytes, int], tuple[SentinelNode, int]] = {}
@@ -48,7 +48,7 @@ class Rules(Observer):
         self.addresses: dict[tuple[bytes, int], tuple[bytes, bytes]] = {}
         # by the name of a primary and a Sentinel
         self.down_until: dict[tuple[bytes, SentinelNode], tuple[int, bool]] = {}
-        self.told_epoch: dict[tuple[bytes, SentinelNode], int] = {}
+        self.announced_epoch: dict[tuple[bytes, SentinelNode], int] = {}
         self.promoted: dict[bytes, tuple[int, bytes]] = {}  # the newest of each primary: epoch, address
         self.leading: dict[SentinelNode, int] = {}
         self.tried: dict[SentinelNode, set[int]] = {}  # epochs in which a Sentinel began a failover
@@ -58,9 +58,9 @@ class Rules(Observer):
         self.forced: set[SentinelNode] = set()
         self.is_stable = False
 
-    def broken(self, rule: str, text: str) -> None:
-        assert self.world is not None
-        seconds = (self.world.now - 1_700_000_000_000) / 1000
+    def violate(self, rule: str, text: str) -> None:
+        assert self.simulator is not None
+        seconds = (self.simulator.now - 1_700_000_000_000) / 1000
         self.violations.append(f"{rule}: {text} at {seconds:.1f} s")
 
     # -- what is seen -------------------------------------------------------------------------------------
@@ -73,7 +73,7 @@ class Rules(Observer):
             self.switches += 1
             self.record_down(node, words[0], False)
         elif kind == b"start":
-            for name in node.world.groups:
+            for name in node.simulator.groups:
                 self.record_down(node, name, False)
         elif kind == b"+odown":
             self.check_down(node, words[1])
@@ -89,49 +89,51 @@ class Rules(Observer):
         elif kind == b"+selected-slave":
             self.check_choice(node, words[5], words[1])
         elif kind == b"+promoted-slave":
-            server = node.world.server_at[words[2]]
+            server = node.simulator.server_at[words[2]]
             if not server.was_promoted:
-                self.broken("orders", f"{server.ip.decode()} is announced and was never promoted")
+                self.violate("orders", f"{server.ip.decode()} is announced and was never promoted")
             epoch = node.primaries[server.name].config_epoch
             self.promoted[server.name] = max(self.promoted.get(server.name, (0, b"")), (epoch, server.ip))
 
     def record_down(self, node: SentinelNode, name: bytes, is_down: bool) -> None:
         if is_down and self.is_stable:
-            self.broken("calm", f"sentinel {node.index} holds the primary for down")
+            self.violate("calm", f"sentinel {node.index} holds the primary for down")
         if is_down or self.down_until.get((name, node), (0, False))[1]:
-            self.down_until[name, node] = (node.world.now, is_down)
+            self.down_until[name, node] = (node.simulator.now, is_down)
 
     def check_down(self, node: SentinelNode, name: bytes) -> None:
-        world = node.world
+        simulator = node.simulator
         agree = 0
-        for each in world.sentinels:
+        for each in simulator.sentinels:
             since, still = self.down_until.get((name, each), (0, False))
-            if still or world.now - since <= DOWN_WINDOW_MS:
+            if still or simulator.now - since <= DOWN_WINDOW_MS:
                 agree += since > 0
-        if agree < world.quorum:
-            self.broken("down", f"{agree} of {world.quorum} hold the primary for down")
+        if agree < simulator.quorum:
+            self.violate("down", f"{agree} of {simulator.quorum} hold the primary for down")
 
     def record_vote(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None:
         given = self.votes.setdefault((name, epoch), {})
         if given.setdefault(node, leader) != leader:
-            self.broken("votes", f"sentinel {node.index} voted twice in epoch {epoch}")
+            self.violate("votes", f"sentinel {node.index} voted twice in epoch {epoch}")
 
     def on_vote_sent(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None:
         self.record_vote(node, name, leader, epoch)
         if node.durable.get(name, (0, 0))[1] < epoch or node.durable_epoch < epoch:
-            self.broken(
+            self.violate(
                 "votes", f"sentinel {node.index} told of a vote in epoch {epoch} that is not on its disk"
             )
 
     def on_question(self, node: SentinelNode, epoch: int) -> None:
         if node.durable_epoch < epoch:
-            self.broken("epochs", f"sentinel {node.index} asks for votes in epoch {epoch}, not on its disk")
+            self.violate("epochs", f"sentinel {node.index} asks for votes in epoch {epoch}, not on its disk")
 
     def check_new_epoch(self, node: SentinelNode, name: bytes) -> None:
         """Votes of an earlier try would count again for this one."""
         epoch = node.primaries[name].failover_epoch
         if epoch in self.tried.setdefault(node, set()) or node in self.votes.get((name, epoch), {}):
-            self.broken("epochs", f"sentinel {node.index} begins a failover in epoch {epoch}, which was used")
+            self.violate(
+                "epochs", f"sentinel {node.index} begins a failover in epoch {epoch}, which was used"
+            )
         self.tried[node].add(epoch)
 
     def check_leader(self, node: SentinelNode, name: bytes) -> None:
@@ -142,12 +144,12 @@ class Rules(Observer):
             return
         present = (node, node.life)
         if self.leaders.setdefault((name, epoch), present) != present:
-            self.broken("leaders", f"a second leader in epoch {epoch}")
+            self.violate("leaders", f"a second leader in epoch {epoch}")
         votes = sum(1 for leader in self.votes.get((name, epoch), {}).values() if leader == node.id)
-        world = node.world
-        needed = max(len(world.sentinels) // 2 + 1, world.quorum)
+        simulator = node.simulator
+        needed = max(len(simulator.sentinels) // 2 + 1, simulator.quorum)
         if votes < needed:
-            self.broken("leaders", f"a leader in epoch {epoch} with {votes} votes of {needed}")
+            self.violate("leaders", f"a leader in epoch {epoch} with {votes} votes of {needed}")
 
     def on_hello(self, node: SentinelNode, message: bytes) -> None:
         fields = message.split(b",")
@@ -155,35 +157,37 @@ class Rules(Observer):
         key = (name, epoch)
         known = self.addresses.setdefault(key, address)
         if known != address:
-            self.broken("agreement", f"two addresses in configuration epoch {epoch}")
+            self.violate("agreement", f"two addresses in configuration epoch {epoch}")
         if key in self.leaders and self.leaders[key][0] is node and node.durable[name][0] < epoch:
-            self.broken(
+            self.violate(
                 "agreement", f"configuration epoch {epoch} published and not on the disk of its leader"
             )
         if epoch and key not in self.leaders and not self.forced:
-            self.broken("agreement", f"configuration epoch {epoch} without a leader")
-        if self.told_epoch.get((name, node), 0) > epoch and not node.life:
-            self.broken("agreement", f"the configuration of sentinel {node.index} went back to epoch {epoch}")
-        self.told_epoch[name, node] = epoch
+            self.violate("agreement", f"configuration epoch {epoch} without a leader")
+        if self.announced_epoch.get((name, node), 0) > epoch and not node.life:
+            self.violate(
+                "agreement", f"the configuration of sentinel {node.index} went back to epoch {epoch}"
+            )
+        self.announced_epoch[name, node] = epoch
 
     def on_order(self, node: SentinelNode, server: ServerNode, argv: list[bytes]) -> None:
         if argv[1] == b"NO" and node not in self.leading:
-            self.broken("orders", f"sentinel {node.index} promotes without having been elected")
+            self.violate("orders", f"sentinel {node.index} promotes without having been elected")
         primary = node.primaries[server.name]
         epoch, ip = self.promoted.get(server.name, (0, b""))
         if argv[1] != b"NO" and ip == server.ip and primary.config_epoch < epoch:
             known = next((r for r in primary.replicas.values() if r.address.ip == ip), None)
             if known is None or node.now - known.role_reported_ms < NEWS_TRAVEL_MS:
-                self.broken("orders", f"sentinel {node.index} turns the primary of epoch {epoch} away")
+                self.violate("orders", f"sentinel {node.index} turns the primary of epoch {epoch} away")
         if argv[1] != b"NO" and primary.failover_state == FAILOVER_RECONF_SLAVES:
             turning = sum(
                 1 for each in primary.replicas.values() if each.flags & (RECONF_SENT | RECONF_IN_PROGRESS)
             )
             promoted = primary.promoted_replica
             if promoted is not None and argv[1] != promoted.address.ip:
-                self.broken("orders", f"sentinel {node.index} turns a replica to {argv[1].decode()}")
-            if turning >= node.world.parallel_syncs:
-                self.broken("orders", f"sentinel {node.index} turns {turning + 1} replicas at a time")
+                self.violate("orders", f"sentinel {node.index} turns a replica to {argv[1].decode()}")
+            if turning >= node.simulator.parallel_syncs:
+                self.violate("orders", f"sentinel {node.index} turns {turning + 1} replicas at a time")
 
     def check_choice(self, node: SentinelNode, of: bytes, name: bytes) -> None:
         primary = node.primaries[of]
@@ -196,39 +200,39 @@ class Rules(Observer):
                 -chosen.replica_offset,
             )
             if better and is_eligible(node.machine, primary, each):
-                self.broken(
+                self.violate(
                     "choice", f"sentinel {node.index} chose {name.decode()}, worse than {each.name.decode()}"
                 )
 
     # -- the end ------------------------------------------------------------------------------------------
 
-    def unsettled(self, world: World) -> str:
+    def unsettled(self, simulator: Simulator) -> str:
         """What is not yet as it must be in the end; empty: nothing."""
-        for name in world.groups:
-            problem = self.unsettled_group(world, name)
+        for name in simulator.groups:
+            problem = self.unsettled_group(simulator, name)
             if problem:
                 return problem
         return ""
 
-    def unsettled_group(self, world: World, name: bytes) -> str:
+    def unsettled_group(self, simulator: Simulator, name: bytes) -> str:
         named = []
-        servers = world.groups[name]
-        for node in world.sentinels:
+        servers = simulator.groups[name]
+        for node in simulator.sentinels:
             primary = node.primaries[name]
             if primary.flags & (FAILOVER_IN_PROGRESS | SUBJECTIVELY_DOWN) or node.machine.state.tilt:
                 return f"sentinel {node.index} is in a failover or in tilt, or holds the primary for down"
             address = current_address(primary)
             named.append((primary.config_epoch, address.ip))
-            if len(primary.sentinels) != len(world.sentinels) - 1:
+            if len(primary.sentinels) != len(simulator.sentinels) - 1:
                 return f"sentinel {node.index} knows {len(primary.sentinels)} others"
             if len(primary.replicas) != len(servers) - 1:
                 return f"sentinel {node.index} knows {len(primary.replicas)} replicas"
         if len(set(named)) != 1:
             return f"the Sentinels name {sorted(set(named))}"
-        return self.unsettled_servers(world, servers, named[0][1])
+        return self.unsettled_servers(simulator, servers, named[0][1])
 
-    def unsettled_servers(self, world: World, servers: list[ServerNode], ip: bytes) -> str:
-        world.settle_all()
+    def unsettled_servers(self, simulator: Simulator, servers: list[ServerNode], ip: bytes) -> str:
+        simulator.settle_all()
         for server in servers:
             if server.ip == ip:
                 if server.upstream is not None:

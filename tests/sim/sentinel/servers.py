@@ -2,7 +2,7 @@
 crash leaves.
 
 Owns the processes of the simulated machines and the connections between them. Must not know the network: the
-world (world.py) carries what they send.
+simulator (simulator.py) carries what they send.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel.instances import MESSAGES, Connection, Request
 
 if TYPE_CHECKING:
-    from sim.sentinel.world import SentinelNode, World
+    from sim.sentinel.simulator import SentinelNode, Simulator
 
 SERVER_PORT: Final = 6379
 WRITES_PER_MS: Final = 1
@@ -23,8 +23,8 @@ WRITES_PER_MS: Final = 1
 class Node:
     """A process on a machine of its own."""
 
-    def __init__(self, world: World, index: int, ip: bytes, port: int) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, index: int, ip: bytes, port: int) -> None:
+        self.simulator = simulator
         self.index = index
         self.ip = ip
         self.port = port
@@ -65,16 +65,16 @@ class Wire:
 class ServerNode(Node):
     """A redis-server, as a Sentinel sees it."""
 
-    def __init__(self, world: World, index: int, ip: bytes, name: bytes) -> None:
-        super().__init__(world, index, ip, SERVER_PORT)
+    def __init__(self, simulator: Simulator, index: int, ip: bytes, name: bytes) -> None:
+        super().__init__(simulator, index, ip, SERVER_PORT)
         self.name = name  # of the group that it belongs to
         self.run_id = b"%040x" % (index + 1)
         self.upstream: ServerNode | None = None  # as set by REPLICAOF
         self.priority = 100
         self.offset = 1
-        self.counted_ms = world.now
+        self.counted_ms = simulator.now
         self.link_up = False
-        self.link_down_since = world.now
+        self.link_down_since = simulator.now
         self.wires: list[Wire] = []
         self.subscribers: list[Wire] = []
         self.loading_until = 0
@@ -84,8 +84,8 @@ class ServerNode(Node):
 
     def settle(self, depth: int = 0) -> None:
         """Bring the offset and the link up to now, as nothing that matters for them changed since the last time."""
-        world = self.world
-        now = world.now
+        simulator = self.simulator
+        now = simulator.now
         upstream = self.upstream
         if not self.alive:
             self.counted_ms = now
@@ -100,8 +100,8 @@ class ServerNode(Node):
             upstream.alive
             and not upstream.paused
             and not self.paused
-            and world.is_open(self, upstream)
-            and world.is_open(upstream, self)
+            and simulator.is_open(self, upstream)
+            and simulator.is_open(upstream, self)
             and depth < 8
         )
         if reachable:
@@ -117,7 +117,7 @@ class ServerNode(Node):
         self.settle()
         if upstream is not self.upstream:
             self.link_up = False
-            self.link_down_since = self.world.now
+            self.link_down_since = self.simulator.now
         self.upstream = upstream if upstream is not self else None
 
     def info(self) -> bytes:
@@ -126,7 +126,7 @@ class ServerNode(Node):
         upstream = self.upstream
         if upstream is None:
             lines.append(b"role:master")
-            replicas = [s for s in self.world.servers if s.upstream is self and s.alive]
+            replicas = [s for s in self.simulator.servers if s.upstream is self and s.alive]
             for replica in replicas:
                 replica.settle()
             replicas = [s for s in replicas if s.link_up]
@@ -140,7 +140,7 @@ class ServerNode(Node):
             lines += [b"role:slave", b"master_host:" + upstream.ip, b"master_port:%d" % upstream.port]
             lines.append(b"master_link_status:" + (b"up" if self.link_up else b"down"))
             if not self.link_up:
-                down_s = (self.world.now - self.link_down_since) // 1000
+                down_s = (self.simulator.now - self.link_down_since) // 1000
                 lines.append(b"master_link_down_since_seconds:%d" % down_s)
             lines += [b"slave_repl_offset:%d" % self.offset, b"slave_priority:%d" % self.priority]
             lines += [b"replica_announced:1", b"connected_slaves:0"]
@@ -150,19 +150,19 @@ class ServerNode(Node):
 
     def handle(self, wire: Wire, argv: list[bytes], request: Request) -> None:
         if not self.alive or wire.target_life != self.life or wire.dead:
-            self.world.lose(wire)
+            self.simulator.lose(wire)
             return
-        self.world.respond(wire, request, self.answer(wire, argv))
+        self.simulator.respond(wire, request, self.answer(wire, argv))
 
     def answer(self, wire: Wire, argv: list[bytes]) -> object:
         command = argv[0]
         if command == b"PING":
-            return ErrorReply(b"LOADING loading") if self.world.now < self.loading_until else b"PONG"
+            return ErrorReply(b"LOADING loading") if self.simulator.now < self.loading_until else b"PONG"
         if command == b"INFO":
             return self.info()
         if command == b"PUBLISH":
             for subscriber in self.subscribers:
-                self.world.push(subscriber, [b"message", argv[1], argv[2]])
+                self.simulator.push(subscriber, [b"message", argv[1], argv[2]])
             return len(self.subscribers)
         if command == b"SUBSCRIBE":
             self.subscribers.append(wire)
@@ -181,37 +181,37 @@ class ServerNode(Node):
 
     def execute(self, wire: Wire, argv: list[bytes]) -> None:
         """A command of a transaction."""
-        world = self.world
+        simulator = self.simulator
         if argv[0] == b"SLAVEOF":
-            world.settle_all()
-            self.follow(None if argv[1] == b"NO" else world.server_at[argv[1]])
+            simulator.settle_all()
+            self.follow(None if argv[1] == b"NO" else simulator.server_at[argv[1]])
             self.was_promoted = self.was_promoted or self.upstream is None
-            world.settle_all()
+            simulator.settle_all()
         elif argv[0] == b"CLIENT":
             kind = MESSAGES if argv[3] == b"pubsub" else 0
             for other in list(self.wires):
                 if other is not wire and other.connection.purpose == kind:
-                    world.lose(other)
+                    simulator.lose(other)
 
     # -- faults -------------------------------------------------------------------------------------------
 
     def crash(self) -> None:
-        self.world.settle_all()
+        self.simulator.settle_all()
         self.alive = False
         self.paused = False
         self.inbox = []
         self.life += 1
         self.link_up = False
-        self.link_down_since = self.world.now
+        self.link_down_since = self.simulator.now
         self.subscribers = []
         wires, self.wires = self.wires, []
         for wire in wires:
-            self.world.lose(wire)
-        self.world.settle_all()
+            self.simulator.lose(wire)
+        self.simulator.settle_all()
 
     def start(self) -> None:
         self.alive = True
         self.run_id = b"%040x" % (self.index + 1 + 1000 * self.life)
-        self.counted_ms = self.world.now
-        self.loading_until = self.world.now + self.world.random.choice((0, 0, 300, 1500))
-        self.world.settle_all()
+        self.counted_ms = self.simulator.now
+        self.loading_until = self.simulator.now + self.simulator.random.choice((0, 0, 300, 1500))
+        self.simulator.settle_all()

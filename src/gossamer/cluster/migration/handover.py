@@ -14,7 +14,7 @@ Invariants: no timeout lifts a fence. A shard serves the slots again only under 
 shards have accepted. A copy of the keys is deleted only after another primary has reported that it serves
 them. The new epoch is won by a vote, so a primary that has been replaced cannot get one.
 
-The scenes that comments name are simulator tests in tests/sim/cluster/handover_scenes.py.
+The scenarios that comments name are simulator tests in tests/sim/cluster/handover_scenarios.py.
 """
 
 from __future__ import annotations
@@ -130,12 +130,12 @@ def decide(core: Core, record: Handover) -> None:
             end(core, record)
         elif is_agreed and not is_contested(core, record):
             # A majority and both shards accept the claim. Until then a crash can still return the slots to
-            # the other shard, and writes accepted here would be lost (scene the_target_loses_its_data).
+            # the other shard, and writes accepted here would be lost (scenario the_target_loses_its_data).
             enter(core, record, CONFIRMED)
     elif is_claimed_elsewhere(core, record, NO_RECORD):
         # The new owner has finished and serves the slots. Releasing on its bare claim would delete the last
-        # copy if it then restarted empty (scene the_target_loses_its_data). Lifting the fence on a timeout
-        # would accept writes that the new owner never gets (scene the_source_gets_the_claim_late).
+        # copy if it then restarted empty (scenario the_target_loses_its_data). Lifting the fence on a timeout
+        # would accept writes that the new owner never gets (scenario the_source_gets_the_claim_late).
         enter(core, record, RELEASED)
     elif (stage == ABORTED or stage == FENCED) and claimed_elsewhere(core, record, NO_RECORD):
         # The record is stale, and other nodes serve some of its slots. Reclaiming those would replace their
@@ -143,13 +143,13 @@ def decide(core: Core, record: Handover) -> None:
         release_part(core, record)
     elif has_nothing_to_restore(core, record):
         # Both sides have aborted, but only the target has the keys. Reclaiming the slots would make it delete
-        # the last copy (scene the_source_loses_its_data).
+        # the last copy (scenario the_source_loses_its_data).
         # After a restart, a replica with the keys may still replace this node.
         if not failure.must_wait(core):
             enter(core, record, RELEASED)
     elif stage == ELECTING:
         # Claim only with a majority of votes: an epoch chosen alone could outrank a replica that was elected
-        # meanwhile (scene a_handover_in_a_minority). The conditions are checked again, because the other
+        # meanwhile (scenario a_handover_in_a_minority). The conditions are checked again, because the other
         # shard may have started its own claim during the vote.
         if is_agreed and may_claim(core, record) and record.epoch > core.state.myself.config_epoch:
             claim(core, record)
@@ -169,7 +169,7 @@ def decide(core: Core, record: Handover) -> None:
         enter(core, record, ELECTING)
     elif stage == PREPARED:
         # The target cannot claim yet, for example because a replica that lacks the keys could be elected
-        # (scene the_targets_replica_lags). Abort if that will not change soon, so that the source can resume
+        # (scenario the_targets_replica_lags). Abort if that will not change soon, so that the source can resume
         # writes.
         is_late: bool = core.now_ms - record.since_ms > PREPARED_MS
         if is_late or ABORTED in primary_stages(record) or missing_replica(core) is not None:
@@ -216,7 +216,7 @@ def has_target_aborted(core: Core, record: Handover) -> bool:
     """Whether the slots' owner, or its successor, has aborted.
 
     Any other node's record may be stale: a replaced target aborts on restart, although its successor has
-    finished the handover (scene a_replaced_target_aborts).
+    finished the handover (scenario a_replaced_target_aborts).
     """
     aborted = [each.message for each in record.answers.values() if each.stage == ABORTED]
     primaries = {message.sender: message.config_epoch for message in aborted if message.primary == NO_ID}
@@ -259,7 +259,7 @@ def is_source_fenced(core: Core, record: Handover) -> bool:
 
 
 def have_replicas_caught_up(core: Core, record: Handover) -> bool:
-    """Whether every electable replica has reached the record's offset (scene the_targets_replica_lags).
+    """Whether every electable replica has reached the record's offset (scenario the_targets_replica_lags).
 
     A replica with offset 0 has no data yet, and cannot be elected.
     """

@@ -1,4 +1,4 @@
-"""A world for nodes of a cluster: virtual time, a network that can be cut, disks that can fail, replicated data.
+"""A simulation for nodes of a cluster: virtual time, a network that can be cut, disks that can fail, replicated data.
 
 Owns: processes, links, what survives a crash, writes and where they are. The machines in it are the real
 ones, and their disks hold real nodes.conf text. Must not know what ought to be true (rules.py listens through
@@ -33,12 +33,12 @@ BUS_PORT: Final = 17000
 TICK_MS: Final = 100
 FOLLOW_MS: Final = 50  # how often a replica receives data from its primary
 SLOTS: Final = 16384
-DOUBTS_MS: Final = 60_000
+GUARD_MS: Final = 60_000
 ASKS_WITHIN_MS: Final = 10_000
 
 
 class Observer:
-    """Observes the world. Nothing here may change anything."""
+    """Observes the simulator. Nothing here may change anything."""
 
     def on_vote(self, process: Process, message: Message) -> None: ...
 
@@ -53,7 +53,7 @@ class Wire:
     def __init__(self, source: Process, link: Link, target: Process) -> None:
         self.source, self.source_life, self.link = source, source.life, link
         self.target, self.target_life = target, target.life
-        self.answering = Link(None, True, source.world.now)
+        self.answering = Link(None, True, source.simulator.now)
         self.dead = False  # something was lost on it
         self.there_ms = 0
         self.back_ms = 0
@@ -62,15 +62,15 @@ class Wire:
 class Process:
     """A node as a process on a machine of its own, across restarts."""
 
-    def __init__(self, world: World, index: int) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, index: int) -> None:
+        self.simulator = simulator
         self.index = index
         self.ip = b"10.0.0.%d" % (index + 1)
         self.alive = False
         self.paused = False
         self.forgotten = False  # the others have forgotten it; it keeps running
         self.life = 0
-        self.last_heard: dict[int, int] = {}  # by process: packets in flight still arrive after a cut
+        self.last_packet_ms: dict[int, int] = {}  # by process: packets in flight still arrive after a cut
         self.inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # what arrives while it is stopped
         self.disk = b""
         self.disk_fails = False
@@ -89,7 +89,7 @@ class Process:
         self.last_received_ms = 0
         self.has_data = False  # of the primary that it follows
         self.loses_data = False  # with the next start
-        self.doubts_until_ms = 0  # it may have less than its replicas
+        self.guarded_until_ms = 0  # it may have less than its replicas
         self.asked_ms = 0  # when a replica with more last wanted to follow it
         self.asked: dict[bytes, int] = {}  # by whom, and where its data ends
         self.first_sync_ms = 0  # when its first full sync from a new primary completes
@@ -104,42 +104,42 @@ class Process:
     # -- life ---------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        world = self.world
+        simulator = self.simulator
         self.alive, self.paused = True, False
         self.life += 1
-        state = read_file(self.disk, world.now) if self.disk else None
+        state = read_file(self.disk, simulator.now) if self.disk else None
         if state is None:
-            state = State(new_myself(world.new_id(), world.now))
-            state.myself.shard_id = world.new_id()
+            state = State(new_myself(simulator.new_id(), simulator.now))
+            state.myself.shard_id = simulator.new_id()
         me = state.myself
         me.ip, me.port, me.bus_port = self.ip, PORT, BUS_PORT
         state.unix_offset_ms = UNIX_MS + self.clock_step_ms
-        world.configure(self, state)
-        self.doubts_until_ms = 0
+        simulator.configure(self, state)
+        self.guarded_until_ms = 0
         if self.loses_data:  # else it has an append only file with everything
             self.loses_data, self.synced = False, EMPTY
         if self.synced is EMPTY and me.slot_count:
-            self.doubts_until_ms = world.now + DOUBTS_MS
+            self.guarded_until_ms = simulator.now + GUARD_MS
         self.version = self.synced
         self.asked_ms = 0
         self.asked = {}
         self.has_data = False
         self.upstream = b""
-        self.last_received_ms = world.now
+        self.last_received_ms = simulator.now
         self.held_until_ms = 0
-        self.machine = Cluster(state, WorldBackend(self), WorldLog(self))
-        self.guard(self.machine.start, world.now)
+        self.machine = Cluster(state, SimulatedBackend(self), SimulatedLog(self))
+        self.guard(self.machine.start, simulator.now)
         if me.primary is not None and me.primary.ip:
             self.follow(me.primary.ip)
-        world.after(world.random.randrange(TICK_MS), self.tick, self.life)
+        simulator.after(simulator.random.randrange(TICK_MS), self.tick, self.life)
 
     def crash(self) -> None:
         """SIGKILL: the kernel closes the links."""
-        self.world.record(self, "crash")
+        self.simulator.record(self, "crash")
         self.alive, self.paused, self.inbox = False, False, []
         self.life += 1
-        for wire in self.world.wires_of(self):
-            self.world.lose(wire)
+        for wire in self.simulator.wires_of(self):
+            self.simulator.lose(wire)
 
     def guard(self, function: Callable[..., Any], *arguments: Any) -> None:
         """Call the machine; it may be made to end in the middle."""
@@ -160,7 +160,7 @@ class Process:
     def resume(self) -> None:
         """Resume after a pause: first a tick, then what has arrived meanwhile."""
         self.paused = False
-        self.guard(self.machine.tick, self.world.now)
+        self.guard(self.machine.tick, self.simulator.now)
         waiting, self.inbox = self.inbox, []
         for function, arguments in waiting:
             self.receive(self.life, function, *arguments)
@@ -170,55 +170,55 @@ class Process:
             return
         if not self.paused:
             self.state.unix_offset_ms = UNIX_MS + self.clock_step_ms
-            self.guard(self.machine.tick, self.world.now)
-        self.world.after(TICK_MS, self.tick, life)
+            self.guard(self.machine.tick, self.simulator.now)
+        self.simulator.after(TICK_MS, self.tick, life)
 
     # -- the machine's calls ------------------------------------------------------------------------------
 
     def connected(self, wire: Wire) -> None:
         wire.link.own_ip, wire.link.peer_ip = self.ip, wire.target.ip
-        self.machine.on_connected(wire.link, self.world.now)
-        self.machine.settle(self.world.now)
+        self.machine.on_connected(wire.link, self.simulator.now)
+        self.machine.settle(self.simulator.now)
 
     def lost(self, link: Link) -> None:
         if link.handle is None:
             return
         link.handle = None
-        self.machine.on_lost(link, self.world.now)
-        self.machine.settle(self.world.now)
+        self.machine.on_lost(link, self.simulator.now)
+        self.machine.settle(self.simulator.now)
 
     def on_packet(self, link: Link, message: Message) -> None:
         wire = link.handle
-        if not isinstance(wire, Wire) or self.world.now < self.filters_until_ms:
+        if not isinstance(wire, Wire) or self.simulator.now < self.filters_until_ms:
             return
         other = wire.target if link is wire.link else wire.source
-        self.last_heard[other.index] = self.world.now
-        self.machine.on_message(link, message, self.world.now)
-        self.machine.settle(self.world.now)
+        self.last_packet_ms[other.index] = self.simulator.now
+        self.machine.on_message(link, message, self.simulator.now)
+        self.machine.settle(self.simulator.now)
 
     def take_over(self, forced: bool) -> None:
         """CLUSTER FAILOVER, with FORCE or without."""
         if self.state.myself.primary is not None:
-            self.machine.core.now_ms = self.world.now
+            self.machine.core.now_ms = self.simulator.now
             manual_failover.begin(self.machine.core, forced)
-            self.machine.settle(self.world.now)
+            self.machine.settle(self.simulator.now)
 
     # -- data ---------------------------------------------------------------------------------------------
 
     def follow(self, ip: bytes) -> None:
-        self.doubts_until_ms = 0
+        self.guarded_until_ms = 0
         if ip != self.upstream:
             self.has_data = False
             self.upstream = ip
-            self.first_sync_ms = self.world.now + self.world.random.randrange(20, 400)
-            self.world.after(FOLLOW_MS, self.follow_on, self.life, ip)
+            self.first_sync_ms = self.simulator.now + self.simulator.random.randrange(20, 400)
+            self.simulator.after(FOLLOW_MS, self.replicate, self.life, ip)
 
-    def follow_on(self, life: int, ip: bytes) -> None:
+    def replicate(self, life: int, ip: bytes) -> None:
         """Copy the primary's current data, if it can be reached."""
-        world = self.world
+        simulator = self.simulator
         if life != self.life or ip != self.upstream or not self.alive:
             return
-        primary = world.at_ip.get(ip)
+        primary = simulator.at_ip.get(ip)
         if (
             primary is not None
             and primary is not self
@@ -227,31 +227,33 @@ class Process:
             and not self.paused
         ):
             if (
-                world.is_open(self, primary)
-                and world.is_open(primary, self)
-                and world.now >= self.first_sync_ms
+                simulator.is_open(self, primary)
+                and simulator.is_open(primary, self)
+                and simulator.now >= self.first_sync_ms
             ):
-                if primary.doubts_until_ms > world.now and not contains(primary.version, self.version):
-                    primary.asked_ms = world.now
+                if primary.guarded_until_ms > simulator.now and not contains(primary.version, self.version):
+                    primary.asked_ms = simulator.now
                     primary.asked[self.ip] = self.version.offset
                 elif not primary.upstream or primary.has_data:
-                    primary.doubts_until_ms = 0
+                    primary.guarded_until_ms = 0
                     self.data_due_ms = max(
-                        world.now + world.latency(), self.data_due_ms
+                        simulator.now + simulator.latency(), self.data_due_ms
                     )  # a stream keeps its order
-                    delay_ms = self.data_due_ms - world.now
-                    world.after(delay_ms, self.receive, self.life, self.take_version, ip, primary.version)
-        world.after(FOLLOW_MS, self.follow_on, life, ip)
+                    delay_ms = self.data_due_ms - simulator.now
+                    simulator.after(
+                        delay_ms, self.receive, self.life, self.apply_version, ip, primary.version
+                    )
+        simulator.after(FOLLOW_MS, self.replicate, life, ip)
 
-    def take_version(self, ip: bytes, version: Version) -> None:
+    def apply_version(self, ip: bytes, version: Version) -> None:
         if ip == self.upstream:
             self.version = self.synced = version
-            self.last_received_ms = self.world.now
+            self.last_received_ms = self.simulator.now
             self.has_data = True
 
     def replica_count(self) -> int:
         """How many copies of its data make it safe: all replicas of its shard, those that are out of reach included."""
-        return max(self.world.replicas, len(self.state.myself.replicas))
+        return max(self.simulator.replicas, len(self.state.myself.replicas))
 
     def serves(self, slot: int) -> bool:
         """Whether a client's write to a slot runs here."""
@@ -263,7 +265,7 @@ class Process:
             and state.owners[slot] is state.myself
             and slot not in state.migrating
             and state.handover_of(slot) is None
-            and self.world.now >= self.held_until_ms
+            and self.simulator.now >= self.held_until_ms
         )
 
     def write(self, slot: int, number: int) -> Version:
@@ -271,12 +273,12 @@ class Process:
         return self.version
 
 
-class WorldBackend(ClusterBackend):
+class SimulatedBackend(ClusterBackend):
     """The backend of one incarnation of a process."""
 
     def __init__(self, process: Process) -> None:
         self.process = process
-        self.world = process.world
+        self.simulator = process.simulator
 
     def step(self) -> None:
         """Something that can be seen from outside is about to be done: a crash may come just before it."""
@@ -287,37 +289,37 @@ class WorldBackend(ClusterBackend):
                 raise Crash
 
     def connect(self, link: Link) -> bool:
-        world, process = self.world, self.process
+        simulator, process = self.simulator, self.process
         assert link.node is not None
-        target = world.at_ip.get(link.node.ip)
+        target = simulator.at_ip.get(link.node.ip)
         if target is None:
             return False
         wire = Wire(process, link, target)
         link.handle = wire
-        world.wires.append(wire)
-        if not world.is_open(process, target) or not world.is_open(target, process):
+        simulator.wires.append(wire)
+        if not simulator.is_open(process, target) or not simulator.is_open(target, process):
             wire.dead = True
         elif not target.alive:
-            world.lose(wire)
+            simulator.lose(wire)
         else:
-            world.after(world.latency() + world.latency(), world.accept, wire)
+            simulator.after(simulator.latency() + simulator.latency(), simulator.accept, wire)
         return True
 
     def close(self, link: Link) -> None:
         wire = link.handle
         link.handle = None
         if isinstance(wire, Wire):
-            self.world.lose(wire)
+            self.simulator.lose(wire)
 
     def send(self, link: Link, message: Message) -> None:
         self.step()
         wire = link.handle
         if not isinstance(wire, Wire):
             return
-        self.world.observer.on_message(self.process, message)
+        self.simulator.observer.on_message(self.process, message)
         if message.kind == AUTH_ACK:
-            self.world.observer.on_vote(self.process, message)
-        self.world.transmit(wire, link is wire.link, message)
+            self.simulator.observer.on_vote(self.process, message)
+        self.simulator.transmit(wire, link is wire.link, message)
         if message.kind == AUTH_ACK and self.process.crashes_after_vote:
             self.process.crashes_after_vote = False
             raise Crash
@@ -340,7 +342,7 @@ class WorldBackend(ClusterBackend):
 
     def promote(self) -> None:
         self.process.upstream = b""
-        self.world.observer.on_promotion(self.process)
+        self.simulator.observer.on_promotion(self.process)
 
     def has_primary(self) -> bool:
         return self.process.upstream != b""
@@ -350,19 +352,21 @@ class WorldBackend(ClusterBackend):
         return 0 if process.upstream and not process.has_data else process.version.offset
 
     def data_age_ms(self) -> int:
-        return self.world.now - self.process.last_received_ms if self.process.has_data else 1 << 50
+        return self.simulator.now - self.process.last_received_ms if self.process.has_data else 1 << 50
 
     def ask_to_take_over(self, replica: Node, forced: bool) -> None:
-        world, process = self.world, self.process
-        target = world.at_ip.get(replica.ip)
-        if target is not None and world.is_open(process, target) and world.is_open(target, process):
-            delay_ms = 3 * world.latency()
-            world.after(delay_ms, target.receive, target.life, target.take_over, forced)
+        simulator, process = self.simulator, self.process
+        target = simulator.at_ip.get(replica.ip)
+        if target is not None and simulator.is_open(process, target) and simulator.is_open(target, process):
+            delay_ms = 3 * simulator.latency()
+            simulator.after(delay_ms, target.receive, target.life, target.take_over, forced)
 
     def lacks_data(self) -> bool:
         asked_ms = self.process.asked_ms
         return (
-            asked_ms > 0 and self.process.doubts_until_ms > 0 and self.world.now - asked_ms < ASKS_WITHIN_MS
+            asked_ms > 0
+            and self.process.guarded_until_ms > 0
+            and self.simulator.now - asked_ms < ASKS_WITHIN_MS
         )
 
     def offset_asked_by(self, replica: Node) -> int:
@@ -401,13 +405,13 @@ class WorldBackend(ClusterBackend):
         return text
 
     def random_below(self, limit: i64) -> int:
-        return int(self.world.random.random() * int(limit))
+        return int(self.simulator.random.random() * int(limit))
 
     def random_id(self) -> bytes:
-        return self.world.new_id()
+        return self.simulator.new_id()
 
 
-class WorldLog(EventLog):
+class SimulatedLog(EventLog):
     """A node's log, which is part of the trace."""
 
     def __init__(self, process: Process) -> None:
@@ -415,10 +419,10 @@ class WorldLog(EventLog):
 
     def write(self, level: i64, text: str) -> None:
         if level >= LOG_NOTICE:
-            self.process.world.record(self.process, text)
+            self.process.simulator.record(self.process, text)
 
 
-class World(Timeline):
+class Simulator(Timeline):
     """The processes, the network and the clock."""
 
     def __init__(
@@ -535,7 +539,7 @@ class World(Timeline):
             if index:
                 membership.meet(process.machine.core, self.processes[0].ip, PORT, BUS_PORT)
 
-    def start_whole(self, with_voters: bool = False) -> None:
+    def start_converged(self, with_voters: bool = False) -> None:
         """Start all nodes from the files of a converged cluster: much cheaper than letting them meet."""
         ids = [self.new_id() for _ in self.processes]
         if with_voters:

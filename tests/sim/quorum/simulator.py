@@ -1,6 +1,7 @@
 """The shipped quorum machine and message encoding, on a model of the log, the disk and the connections.
 
-Owns the model. `run.py` and `scenes.py` decide what goes wrong; `stack_world.py` runs what is only modelled here.
+Owns the model. `run.py` and `scenarios.py` decide what goes wrong; `stack_simulator.py` runs what is only
+modelled here.
 
 Invariants: a seed is a history. One direction of a connection delivers in order; across a cut, messages wait, and
 either arrive when it heals or are lost with their connection.
@@ -60,7 +61,7 @@ class Entry:
 EMPTY = Entry(None, None, ())
 
 
-class World(Network):
+class Simulator(Network):
     def __init__(self, seed: int, size: int) -> None:
         super().__init__(seed)
         self.sync_ms = 4
@@ -72,33 +73,33 @@ class World(Network):
 class Direction:
     def __init__(self, connection: Connection, sender: Process, receiver: Process) -> None:
         self.connection = connection
-        self.world = sender.world
+        self.simulator = sender.simulator
         self.pair = (sender.node.number, receiver.node.number)
         self.receiver = receiver
         self.free_at = 0
         self.waiting: list[tuple[Callable[..., None], Any]] = []
 
     def send(self, handler: Callable[..., None], message: Any = None) -> None:
-        world = self.world
-        self.free_at = max(world.now + world.up_to(world.latency_ms), self.free_at)
-        world.at(self.free_at, self.arrive, handler, message)
+        simulator = self.simulator
+        self.free_at = max(simulator.now + simulator.up_to(simulator.latency_ms), self.free_at)
+        simulator.at(self.free_at, self.arrive, handler, message)
 
     def arrive(self, handler: Callable[..., None], message: Any) -> None:
-        if self.waiting or self.pair in self.world.cuts:
+        if self.waiting or self.pair in self.simulator.cuts:
             if not self.waiting:
-                self.world.blocked.append(self)
+                self.simulator.blocked.append(self)
             self.waiting.append((handler, message))
         elif not self.connection.is_reset:
             self.receiver.run(handler, self.connection, message)
 
     def resume(self) -> None:
-        world = self.world
-        if self.pair in world.cuts:
-            world.blocked.append(self)
+        simulator = self.simulator
+        if self.pair in simulator.cuts:
+            simulator.blocked.append(self)
             return
         waiting, self.waiting = self.waiting, []
-        if world.random.random() < world.loss_at_healing:
-            world.counts["messages lost"] += len(waiting)
+        if simulator.random.random() < simulator.loss_at_healing:
+            simulator.counts["messages lost"] += len(waiting)
             self.connection.reset()
         for handler, message in waiting:
             self.arrive(handler, message)
@@ -127,8 +128,8 @@ class Connection:
 class Node:
     """A machine: what survives its processes."""
 
-    def __init__(self, world: World, number: int) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, number: int) -> None:
+        self.simulator = simulator
         self.number = number
         self.primary: Node | None = None  # `replicaof` in its configuration
         self.stored_vote = b""
@@ -144,7 +145,7 @@ class Node:
 
     def start(self) -> None:
         if self.process is None:
-            self.world.log(f"node {self.number} starts")
+            self.simulator.log(f"node {self.number} starts")
             self.process = Process(self)
             self.process.begin()
 
@@ -153,11 +154,11 @@ class Node:
         process, self.process = self.process, None
         if process is None:
             return
-        self.world.log(f"node {self.number} {'loses power' if is_power_failure else 'is killed'}")
+        self.simulator.log(f"node {self.number} {'loses power' if is_power_failure else 'is killed'}")
         if not is_power_failure:
             unsynced = process.log.since(self.stored_log) if not process.is_rewriting else None
             if unsynced:
-                self.stored_log = self.world.random.choice(unsynced)
+                self.stored_log = self.simulator.random.choice(unsynced)
             for connection in [*process.controls.values(), *process.replicas]:
                 connection.down.send(connection.client.on_closed)
             process.close_link()
@@ -171,7 +172,7 @@ class Node:
     def follow(self, primary: Node | None) -> None:
         """REPLICAOF"""
         if primary is not self.primary and primary is not self:
-            self.world.log(f"node {self.number} is to follow {primary.number if primary else 'no one'}")
+            self.simulator.log(f"node {self.number} is to follow {primary.number if primary else 'no one'}")
             self.primary = primary
             if self.process is not None:
                 self.process.run(self.process.change_role, primary)
@@ -182,8 +183,8 @@ class Process(QuorumBackend):
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.world = node.world
-        self.clock_origin_us = self.world.up_to(10**9)
+        self.simulator = node.simulator
+        self.clock_origin_us = self.simulator.up_to(10**9)
         self.machine = Quorum(self)
         self.log = node.stored_log
         self.is_loading = False
@@ -207,7 +208,7 @@ class Process(QuorumBackend):
         state = FOLLOWER if self.primary else CANDIDATE
         self.machine.enable(decode_vote(stored) if stored else None, self.log.membership, state)
         self.run(self.connect)
-        self.later(self.world.up_to(TICK_MS), self.tick)
+        self.later(self.simulator.up_to(TICK_MS), self.tick)
         self.start_sync()
 
     # -- the event loop -----------------------------------------------------------------------------------
@@ -227,17 +228,17 @@ class Process(QuorumBackend):
             self.release()
 
     def later(self, delay_ms: int, handler: Callable[..., None], *arguments: Any) -> None:
-        self.world.at(self.world.now + delay_ms, self.run, handler, *arguments)
+        self.simulator.at(self.simulator.now + delay_ms, self.run, handler, *arguments)
 
     def pause(self) -> None:
         if self.deferred is None:
-            self.world.log(f"node {self.node.number} is paused")
+            self.simulator.log(f"node {self.node.number} is paused")
             self.deferred = []
 
     def resume(self) -> None:
         deferred, self.deferred = self.deferred, None
         if deferred is not None:
-            self.world.log(f"node {self.node.number} continues")
+            self.simulator.log(f"node {self.node.number} continues")
             self.run(self.request, False)  # a client's request may be read before the other nodes' messages
             for handler, arguments in deferred:
                 self.run(handler, *arguments)
@@ -278,26 +279,26 @@ class Process(QuorumBackend):
         """It runs at once, and its reply is held."""
         if not self.machine.is_serving or not self.node.has_clients:
             return
-        world = self.world
+        simulator = self.simulator
         if is_write:
-            world.counts["writes"] += 1
-            self.add(self.log.membership, (*self.log.state, world.counts["writes"]))
-        self.held.append((self.log, self.now_us(), world.history.newest))
+            simulator.counts["writes"] += 1
+            self.add(self.log.membership, (*self.log.state, simulator.counts["writes"]))
+        self.held.append((self.log, self.now_us(), simulator.history.newest))
 
     def is_confirmed(self, offset: int, time_us: int) -> bool:
         """R8, as `ReplyHold.release` applies it."""
         return offset <= self.machine.committed and time_us < self.machine.lease_until_us
 
     def release(self) -> None:
-        history = self.world.history
+        history = self.simulator.history
         before = history.newest
         while self.held and self.is_confirmed(self.held[0][0].offset, self.held[0][1]):
             entry, _, at_request = self.held.popleft()
-            self.world.counts["replies"] += 1
+            self.simulator.counts["replies"] += 1
             history.reveal(entry.state, at_request, f"node {self.node.number}")
         if history.newest is not before:
-            self.world.on_event("confirmed", self.node)
-            for node in self.world.nodes:  # now a stale read is most likely
+            self.simulator.on_event("confirmed", self.node)
+            for node in self.simulator.nodes:  # now a stale read is most likely
                 other = node.process
                 if other is not None and other is not self and other.machine.is_serving:
                     other.later(0, other.request, False)
@@ -312,25 +313,25 @@ class Process(QuorumBackend):
     # -- the disk -----------------------------------------------------------------------------------------
 
     def save(self, vote: Vote) -> bool:
-        node, rng = self.node, self.world.random
+        node, rng = self.node, self.simulator.random
         is_saved = not node.save_failures or rng.random() >= node.save_failures
         if is_saved or rng.random() > node.save_failures:  # the rename may have happened all the same
             node.stored_vote = vote.encode()
         if is_saved and vote.voted_for:
             is_proposal = vote.proposal is not None and vote.proposal.term == vote.term
-            self.world.on_event("proposed" if is_proposal else "voted", node)
+            self.simulator.on_event("proposed" if is_proposal else "voted", node)
         return is_saved
 
     def add(self, membership: Membership | None, state: State) -> None:
         if not self.is_writing:
-            self.world.history.violations.append(f"two leaders: node {self.node.number} writes unelected")
+            self.simulator.history.violations.append(f"two leaders: node {self.node.number} writes unelected")
         self.log = Entry(self.log, membership, state)
         self.start_sync()
 
     def start_sync(self) -> None:
         if not self.has_sync_timer:
             self.has_sync_timer = True
-            self.later(self.world.up_to(self.world.sync_ms), self.sync)
+            self.later(self.simulator.up_to(self.simulator.sync_ms), self.sync)
 
     def sync(self) -> None:
         self.has_sync_timer = False
@@ -350,7 +351,7 @@ class Process(QuorumBackend):
     def start_rewrite(self) -> None:
         self.is_rewriting = True
         self.rewrites += 1
-        self.later(self.world.up_to(self.world.load_ms), self.end_rewrite, self.rewrites)
+        self.later(self.simulator.up_to(self.simulator.load_ms), self.end_rewrite, self.rewrites)
 
     def end_rewrite(self, number: int) -> None:
         if number == self.rewrites:
@@ -363,7 +364,7 @@ class Process(QuorumBackend):
         if node is None or node.process is None:
             return None
         here, there = self.node.number, node.number
-        if self.world.is_cut(here, there) or self.world.is_cut(there, here):
+        if self.simulator.is_cut(here, there) or self.simulator.is_cut(there, here):
             return None
         return Connection(self, node.process)
 
@@ -388,7 +389,7 @@ class Process(QuorumBackend):
         if link is not None:
             link.up.send(link.server.on_closed)
         if self.is_loading:
-            self.world.counts["full syncs that failed half way"] += 1
+            self.simulator.counts["full syncs that failed half way"] += 1
             self.is_loading = False
             self.log = self.node.stored_log
             self.machine.apply(self.log.membership)
@@ -405,7 +406,7 @@ class Process(QuorumBackend):
             self.replicas.remove(connection)
         elif self.controls.get(connection.member_id) is connection:
             del self.controls[connection.member_id]
-            self.later(self.world.up_to(TICK_MS), self.forget_peer, connection.member_id)
+            self.later(self.simulator.up_to(TICK_MS), self.forget_peer, connection.member_id)
 
     def forget_peer(self, member_id: bytes) -> None:
         if member_id not in self.controls:
@@ -458,7 +459,7 @@ class Process(QuorumBackend):
         missing = self.log.since(theirs)
         link.sent = self.log
         self.replicas.append(link)
-        if missing is not None and len(missing) <= self.world.backlog_entries:
+        if missing is not None and len(missing) <= self.simulator.backlog_entries:
             link.down.send(link.client.on_stream, self.log)
         else:
             link.down.send(link.client.on_snapshot, self.log)
@@ -479,22 +480,22 @@ class Process(QuorumBackend):
             if is_membership_entry:
                 self.machine.apply(entry.membership)
                 self.disconnect_replicas()  # the replication ID may have changed
-                self.world.on_event("entry received", self.node)
+                self.simulator.on_event("entry received", self.node)
         if entries:
             self.start_sync()
 
     def on_snapshot(self, link: Connection, snapshot: Entry) -> None:
         if link is not self.link:
             return
-        self.world.counts["full syncs"] += 1
+        self.simulator.counts["full syncs"] += 1
         if not self.is_rewriting:
             self.node.stored_log = self.log
         self.is_loading = self.is_rewriting = True
         self.rewrites += 1
         self.arrived = snapshot
         self.disconnect_replicas()
-        self.later(self.world.up_to(self.world.load_ms), self.end_loading, link, snapshot)
-        self.world.on_event("loading", self.node)
+        self.later(self.simulator.up_to(self.simulator.load_ms), self.end_loading, link, snapshot)
+        self.simulator.on_event("loading", self.node)
 
     def end_loading(self, link: Connection, snapshot: Entry) -> None:
         if link is self.link:
@@ -507,10 +508,10 @@ class Process(QuorumBackend):
     # -- the rest of the backend --------------------------------------------------------------------------
 
     def now_us(self) -> int:
-        return self.clock_origin_us + int(self.world.now * 1000 * self.node.clock_rate)
+        return self.clock_origin_us + int(self.simulator.now * 1000 * self.node.clock_rate)
 
     def new_id(self) -> bytes:
-        return b"%08x" % self.world.random.getrandbits(32)
+        return b"%08x" % self.simulator.random.getrandbits(32)
 
     def log_offset(self) -> int:
         return self.log.offset
@@ -527,19 +528,19 @@ class Process(QuorumBackend):
 
     def append(self, membership: Membership | None) -> None:
         assert membership is not None
-        history = self.world.history
+        history = self.simulator.history
         before = self.log.membership
         self.add(decode_membership(membership.encode()), self.log.state)
         if before is not None and before.term == membership.term:
-            self.world.counts["membership changes"] += 1
-            self.world.on_event("members changed", self.node)
+            self.simulator.counts["membership changes"] += 1
+            self.simulator.on_event("members changed", self.node)
             return
-        self.world.counts["elections"] += 1
+        self.simulator.counts["elections"] += 1
         is_latest = all(term < membership.term for _, term in history.leaders)
         history.lead(membership.group, membership.term, self)
         if is_latest and self.node.has_clients and not contains(self.log.state, history.newest):
             history.violations.append(f"lost write: node {self.node.number} is elected without it")
-        self.world.on_event("elected", self.node)
+        self.simulator.on_event("elected", self.node)
 
     def start_writing(self) -> None:
         self.is_writing = True
@@ -550,12 +551,12 @@ class Process(QuorumBackend):
 
     def fetch(self, source: Member | None) -> None:
         self.close_link()
-        self.source = source and self.world.nodes[int(source.address.partition(b":")[2])]
-        self.world.counts["fetches"] += source is not None
+        self.source = source and self.simulator.nodes[int(source.address.partition(b":")[2])]
+        self.simulator.counts["fetches"] += source is not None
         self.connect()
 
     def notice(self, text: str) -> None:
-        self.world.log(f"node {self.node.number}: {text}")
+        self.simulator.log(f"node {self.node.number}: {text}")
 
     def is_leader(self) -> bool:
         return self.machine.state == LEADER

@@ -1,4 +1,4 @@
-"""Scripted histories in the modelled world, for the rules whose counterexamples random faults rarely produce.
+"""Scripted histories in the modelled simulation, for the rules whose counterexamples random faults rarely produce.
 
 Each begins with a serving group whose leader is the first node, and must hold with the shipped code. The seed only
 varies latencies, clock origins and the phase of ticks.
@@ -15,7 +15,7 @@ from gossamer.replication.quorum.messages import Vote
 from sim.quorum.history import contains
 from sim.quorum.network import between
 from sim.quorum.run import form_group, member_id, recover
-from sim.quorum.world import EMPTY, Entry, Node, Process, World
+from sim.quorum.simulator import EMPTY, Entry, Node, Process, Simulator
 
 ELECTION_MS: Final = 2000  # the promise to the former leader, and a candidate's wait for absent members
 
@@ -25,7 +25,7 @@ def process(node: Node) -> Process:
     return node.process
 
 
-class Scene(World):
+class Scenario(Simulator):
     def __init__(self, seed: int) -> None:
         super().__init__(seed, 0)
 
@@ -80,7 +80,7 @@ def restart(node: Node) -> None:
 # -- votes ----------------------------------------------------------------------------------------------------
 
 
-def ask_twice(s: Scene, first_can_save: bool, voter_can_save: bool) -> None:
+def ask_twice(s: Scenario, first_can_save: bool, voter_can_save: bool) -> None:
     """Two candidates ask one voter in the same term. The first moves on to the next term only if it can save."""
     a, b, c = s.group()
     b.block_link()
@@ -99,15 +99,15 @@ def ask_twice(s: Scene, first_can_save: bool, voter_can_save: bool) -> None:
     s.promote(a, c)
 
 
-def two_candidates_in_one_term(s: Scene) -> None:
+def two_candidates_in_one_term(s: Scenario) -> None:
     ask_twice(s, False, True)
 
 
-def a_voter_cannot_save(s: Scene) -> None:
+def a_voter_cannot_save(s: Scenario) -> None:
     ask_twice(s, True, False)
 
 
-def a_voter_restarts_between_two_candidates(s: Scene) -> None:
+def a_voter_restarts_between_two_candidates(s: Scenario) -> None:
     a, b, c = s.group()
     b.block_link()
     c.block_link()
@@ -119,7 +119,7 @@ def a_voter_restarts_between_two_candidates(s: Scene) -> None:
     s.promote(a, c)
 
 
-def a_former_leader_meets_its_old_vote(s: Scene) -> None:
+def a_former_leader_meets_its_old_vote(s: Scenario) -> None:
     a, b, c = s.group()
     s.promote(b, a, c)
     a.follow(None)
@@ -133,7 +133,7 @@ def a_former_leader_meets_its_old_vote(s: Scene) -> None:
     s.wait(ELECTION_MS)
 
 
-def a_voter_has_lost_its_log(s: Scene) -> None:
+def a_voter_has_lost_its_log(s: Scenario) -> None:
     a, b, c = s.group()
     s.separate(b)
     s.write(a)
@@ -143,7 +143,7 @@ def a_voter_has_lost_its_log(s: Scene) -> None:
     s.promote(b, c)
 
 
-def a_candidate_cannot_fetch(s: Scene) -> None:
+def a_candidate_cannot_fetch(s: Scenario) -> None:
     a, b, c = s.group()
     b.block_link()
     s.write(a)
@@ -151,7 +151,7 @@ def a_candidate_cannot_fetch(s: Scene) -> None:
     s.promote(b, c)
 
 
-def a_candidate_has_diverged(s: Scene) -> None:
+def a_candidate_has_diverged(s: Scenario) -> None:
     a, b, c = s.group()
     s.write(a)
     b.block_link()
@@ -162,7 +162,7 @@ def a_candidate_has_diverged(s: Scene) -> None:
     s.promote(b, c)
 
 
-def a_new_replica_votes(s: Scene) -> None:
+def a_new_replica_votes(s: Scenario) -> None:
     a, b, _, d = s.group(spares=1)
     b.block_link()
     s.write(a)
@@ -170,7 +170,7 @@ def a_new_replica_votes(s: Scene) -> None:
     s.promote(b, d)
 
 
-def a_new_replica_is_promoted(s: Scene) -> None:
+def a_new_replica_is_promoted(s: Scenario) -> None:
     a, b, _, d = s.group(spares=1)
     b.block_link()
     s.write(a)
@@ -182,7 +182,7 @@ def a_new_replica_is_promoted(s: Scene) -> None:
 # -- commits --------------------------------------------------------------------------------------------------
 
 
-def a_leader_loses_its_unsynced_end(s: Scene) -> None:
+def a_leader_loses_its_unsynced_end(s: Scenario) -> None:
     a, _, _ = s.group()
     a.is_sync_stuck = True
     s.write(a)
@@ -191,7 +191,7 @@ def a_leader_loses_its_unsynced_end(s: Scene) -> None:
     s.wait(3 * ELECTION_MS)
 
 
-def lose_unsynced(s: Scene, slow: Node, other: Node, behind: Node) -> None:
+def lose_unsynced(s: Scenario, slow: Node, other: Node, behind: Node) -> None:
     behind.block_link()
     slow.is_sync_stuck = True
     s.write(s.nodes[0])
@@ -200,17 +200,17 @@ def lose_unsynced(s: Scene, slow: Node, other: Node, behind: Node) -> None:
     s.promote(behind, slow)
 
 
-def a_replica_syncs_late(s: Scene) -> None:
+def a_replica_syncs_late(s: Scenario) -> None:
     a, b, c = s.group()
     lose_unsynced(s, c, a, b)
 
 
-def the_leader_syncs_late(s: Scene) -> None:
+def the_leader_syncs_late(s: Scenario) -> None:
     a, b, c = s.group()
     lose_unsynced(s, a, c, b)
 
 
-def depose_with_long_log(s: Scene) -> list[Node]:
+def depose_with_long_log(s: Scenario) -> list[Node]:
     a, b, c = s.group()
     s.separate(a)
     s.write(a, 20)
@@ -218,7 +218,7 @@ def depose_with_long_log(s: Scene) -> list[Node]:
     return [a, b, c]
 
 
-def attach_long_log(s: Scene, can_save: bool) -> None:
+def attach_long_log(s: Scenario, can_save: bool) -> None:
     """The deposed leader's offset is beyond the new leader's, but it has other writes there."""
     a, b, c = depose_with_long_log(s)
     a.block_link()
@@ -231,21 +231,21 @@ def attach_long_log(s: Scene, can_save: bool) -> None:
     s.promote(c, a)
 
 
-def a_long_log_of_an_earlier_term_attaches(s: Scene) -> None:
+def a_long_log_of_an_earlier_term_attaches(s: Scenario) -> None:
     attach_long_log(s, True)
 
 
-def a_member_stays_in_an_earlier_term(s: Scene) -> None:
+def a_member_stays_in_an_earlier_term(s: Scenario) -> None:
     attach_long_log(s, False)
 
 
-def a_long_log_of_an_earlier_term_is_promoted(s: Scene) -> None:
+def a_long_log_of_an_earlier_term_is_promoted(s: Scenario) -> None:
     a, b, c = depose_with_long_log(s)
     s.separate(b)
     s.promote(a, c)
 
 
-def a_deposed_leader_is_elected_again(s: Scene) -> None:
+def a_deposed_leader_is_elected_again(s: Scenario) -> None:
     a, b, c = depose_with_long_log(s)
     s.write(b, 30)
     s.heal()
@@ -256,7 +256,7 @@ def a_deposed_leader_is_elected_again(s: Scene) -> None:
 # -- leases ---------------------------------------------------------------------------------------------------
 
 
-def the_leader_is_cut_off_with_a_slow_clock(s: Scene) -> None:
+def the_leader_is_cut_off_with_a_slow_clock(s: Scenario) -> None:
     a, b, c = s.group()
     for node, rate in ((a, 0.91), (b, 1.09), (c, 1.09)):
         process(node).clock_origin_us += int(s.now * 1000 * (1 - rate))
@@ -267,7 +267,7 @@ def the_leader_is_cut_off_with_a_slow_clock(s: Scene) -> None:
     s.promote(b, c)
 
 
-def a_voter_restarts(s: Scene) -> None:
+def a_voter_restarts(s: Scenario) -> None:
     a, b, c = s.group()
     s.promote(b)
     s.separate(a)
@@ -275,7 +275,7 @@ def a_voter_restarts(s: Scene) -> None:
     s.promote(b, c)
 
 
-def echoes_arrive_late(s: Scene) -> None:
+def echoes_arrive_late(s: Scenario) -> None:
     a, b, c = s.group()
     s.cut([(b.number, a.number), (c.number, a.number)])
     s.wait(150)
@@ -284,7 +284,7 @@ def echoes_arrive_late(s: Scene) -> None:
     s.read(a)
 
 
-def the_next_leader_has_another_clock(s: Scene) -> None:
+def the_next_leader_has_another_clock(s: Scenario) -> None:
     a, b, c = s.group()
     s.separate(a)
     s.promote(b, c)
@@ -292,7 +292,7 @@ def the_next_leader_has_another_clock(s: Scene) -> None:
     s.promote(c, a)
 
 
-def members_join_during_a_lease(s: Scene) -> None:
+def members_join_during_a_lease(s: Scenario) -> None:
     """The lease comes from two of three members. Three of five, whose promises are over, elect another."""
     a, b, _, d, e = s.group(spares=2)
     for node in (d, e):
@@ -313,7 +313,7 @@ def members_join_during_a_lease(s: Scene) -> None:
 # -- membership -----------------------------------------------------------------------------------------------
 
 
-def a_leader_is_cut_off_with_new_replicas(s: Scene) -> None:
+def a_leader_is_cut_off_with_new_replicas(s: Scenario) -> None:
     a, b, c, d, e = s.group(spares=2)
     s.separate(a, d, e)
     s.promote(a, d, e, wait_ms=600)
@@ -321,7 +321,7 @@ def a_leader_is_cut_off_with_new_replicas(s: Scene) -> None:
     s.promote(b, c)
 
 
-def two_terms_add_different_members(s: Scene) -> None:
+def two_terms_add_different_members(s: Scenario) -> None:
     """The known fault of Raft's single-server changes: the two new memberships have disjoint majorities."""
     a, b, c, d, e, f = s.group(4, spares=2)
     s.separate(a, e)
@@ -332,7 +332,7 @@ def two_terms_add_different_members(s: Scene) -> None:
     s.promote(a, d, e)
 
 
-def a_new_replica_has_the_address_of_a_living_member(s: Scene) -> None:
+def a_new_replica_has_the_address_of_a_living_member(s: Scenario) -> None:
     a, b, c, d = s.group(spares=1)
     d.address = c.address
     c.stop(False)
@@ -343,7 +343,7 @@ def a_new_replica_has_the_address_of_a_living_member(s: Scene) -> None:
     s.promote(b, c)
 
 
-def lose_disk_twice(s: Scene, is_power_failure: bool) -> None:
+def lose_disk_twice(s: Scenario, is_power_failure: bool) -> None:
     """The second time it is lost just as the leader makes it a member."""
     a, _, c = s.group()
 
@@ -364,15 +364,15 @@ def lose_disk_twice(s: Scene, is_power_failure: bool) -> None:
     s.wait(5000)
 
 
-def a_replacement_loses_its_disk_too(s: Scene) -> None:
+def a_replacement_loses_its_disk_too(s: Scenario) -> None:
     lose_disk_twice(s, False)
 
 
-def a_replacement_arrives_before_the_member_times_out(s: Scene) -> None:
+def a_replacement_arrives_before_the_member_times_out(s: Scenario) -> None:
     lose_disk_twice(s, True)
 
 
-def the_operator_removes_a_member_that_is_needed(s: Scene) -> None:
+def the_operator_removes_a_member_that_is_needed(s: Scenario) -> None:
     a, _, c, d, e = s.group(5)
     for node in (c, d, e):
         node.stop(False)
@@ -387,7 +387,7 @@ def the_operator_removes_a_member_that_is_needed(s: Scene) -> None:
 # -- other groups ---------------------------------------------------------------------------------------------
 
 
-def the_primary_changes_during_the_founding(s: Scene) -> None:
+def the_primary_changes_during_the_founding(s: Scenario) -> None:
     """The second primary still has reports from the time before the first one founded a group."""
     s.nodes = a, b, c = [Node(s, number) for number in range(3)]
     a.primary, b.primary, c.primary = b, a, a
@@ -401,7 +401,7 @@ def the_primary_changes_during_the_founding(s: Scene) -> None:
     s.promote(a, wait_ms=300)
 
 
-def start_founding(s: Scene, size: int, founders: int) -> list[Node]:
+def start_founding(s: Scenario, size: int, founders: int) -> list[Node]:
     """The first nodes begin to found a group, and the others are not started."""
     s.nodes = [Node(s, number) for number in range(size)]
     for node in s.nodes[:founders]:
@@ -410,7 +410,7 @@ def start_founding(s: Scene, size: int, founders: int) -> list[Node]:
     return s.nodes
 
 
-def a_founder_misses_the_first_entry(s: Scene) -> None:
+def a_founder_misses_the_first_entry(s: Scenario) -> None:
     """The group serves without it. Then it restarts, and is one of three nodes without a log."""
     a, b, c, d, e = start_founding(s, 5, 3)
     s.when("elected", a, lambda: s.separate(a, b))
@@ -422,7 +422,7 @@ def a_founder_misses_the_first_entry(s: Scene) -> None:
     s.write(c)
 
 
-def a_founder_misses_the_proposal(s: Scene) -> None:
+def a_founder_misses_the_proposal(s: Scenario) -> None:
     a, b, c, d, e = start_founding(s, 5, 3)
     s.when("proposed", a, lambda: s.separate(a, b))
     s.wait(ELECTION_MS)
@@ -430,7 +430,7 @@ def a_founder_misses_the_proposal(s: Scene) -> None:
     s.write(c)
 
 
-def a_founder_has_left_an_old_report(s: Scene) -> None:
+def a_founder_has_left_an_old_report(s: Scenario) -> None:
     """The second primary has a report of c from before c accepted the first one's proposal."""
     s.nodes = a, b, c, d, e = [Node(s, number) for number in range(5)]
     b.primary, c.primary, e.primary = a, d, d
@@ -449,7 +449,7 @@ def a_founder_has_left_an_old_report(s: Scene) -> None:
     s.write(d)
 
 
-def three_of_seven_founders_miss_the_proposal(s: Scene) -> None:
+def three_of_seven_founders_miss_the_proposal(s: Scenario) -> None:
     a, *_, e, f, g = start_founding(s, 7, 7)
     s.when("proposed", a, lambda: s.separate(e, f, g))
     s.wait(ELECTION_MS)
@@ -457,7 +457,7 @@ def three_of_seven_founders_miss_the_proposal(s: Scene) -> None:
     s.write(e)
 
 
-def a_primary_comes_back_empty(s: Scene) -> None:
+def a_primary_comes_back_empty(s: Scenario) -> None:
     a, _, _ = s.group()
     s.write(a)
     a.stop(False)
@@ -468,7 +468,7 @@ def a_primary_comes_back_empty(s: Scene) -> None:
     s.expect_kept(s.nodes[1])
 
 
-def a_member_is_pointed_at_another_group(s: Scene) -> None:
+def a_member_is_pointed_at_another_group(s: Scenario) -> None:
     a, b, _, *others = s.group(spares=3)
     for node in others:
         node.has_clients = False
@@ -479,7 +479,7 @@ def a_member_is_pointed_at_another_group(s: Scene) -> None:
     s.nodes = s.nodes[:3]
 
 
-def a_survivor_that_is_behind_is_forced(s: Scene) -> None:
+def a_survivor_that_is_behind_is_forced(s: Scenario) -> None:
     a, b, c = s.group()
     b.block_link()
     s.write(a)
@@ -492,9 +492,9 @@ def a_survivor_that_is_behind_is_forced(s: Scene) -> None:
     b.stored_log, b.stored_vote, b.has_clients = EMPTY, b"", True
 
 
-SCENES: Final = {
-    scene.__name__: scene
-    for scene in (
+SCENARIOS: Final = {
+    scenario.__name__: scenario
+    for scenario in (
         two_candidates_in_one_term,
         a_voter_cannot_save,
         a_voter_restarts_between_two_candidates,
@@ -534,9 +534,9 @@ SCENES: Final = {
 }
 
 
-def play(name: str, seed: int) -> World:
-    scene = Scene(seed)
-    SCENES[name](scene)
-    if not scene.history.violations:
-        recover(scene, scene.nodes[0])
-    return scene
+def play(name: str, seed: int) -> Simulator:
+    scenario = Scenario(seed)
+    SCENARIOS[name](scenario)
+    if not scenario.history.violations:
+        recover(scenario, scenario.nodes[0])
+    return scenario

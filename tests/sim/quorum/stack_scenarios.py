@@ -8,7 +8,7 @@ from typing import Final
 from gossamer.replication.quorum.messages import no_position
 from sim.quorum.network import between
 from sim.quorum.stack_run import Shard
-from sim.quorum.stack_world import Node, Server, Session, command
+from sim.quorum.stack_simulator import Node, Server, Session, command
 
 ELECTION_MS: Final = 2000
 
@@ -18,7 +18,7 @@ def server(node: Node) -> Server:
     return node.server
 
 
-class Scene(Shard):
+class Scenario(Shard):
     def group(self, settings: dict[str, object] | None = None) -> list[Node]:
         for node in self.members:
             node.settings.update(settings or {})
@@ -68,13 +68,13 @@ class Scene(Shard):
 # -- the log on the disk --------------------------------------------------------------------------------------
 
 
-def all_lose_power(s: Scene) -> None:
+def all_lose_power(s: Scenario) -> None:
     a, _, _ = s.group({"appendfsync": b"no"})
     s.written(a)
     s.lose_power()
 
 
-def a_batch_is_torn(s: Scene) -> None:
+def a_batch_is_torn(s: Scenario) -> None:
     """The header of the last batch is on the disk, and its transaction is not."""
     a, b, _ = s.group()
 
@@ -87,7 +87,7 @@ def a_batch_is_torn(s: Scene) -> None:
     s.written(a)
 
 
-def all_rewrite_and_lose_power(s: Scene) -> None:
+def all_rewrite_and_lose_power(s: Scenario) -> None:
     a, _, _ = s.group()
     for node in s.members:
         node.call("BGREWRITEAOF")
@@ -96,7 +96,7 @@ def all_rewrite_and_lose_power(s: Scene) -> None:
     s.lose_power()
 
 
-def the_power_fails_while_starting(s: Scene) -> None:
+def the_power_fails_while_starting(s: Scenario) -> None:
     """A rewrite is due at the start, and the power fails just before the first batch after it."""
     _, b, _ = s.group()
     b.stop(False)
@@ -106,7 +106,7 @@ def the_power_fails_while_starting(s: Scene) -> None:
     s.wait(1000)
 
 
-def a_kill_precedes_a_power_failure(s: Scene) -> None:
+def a_kill_precedes_a_power_failure(s: Scenario) -> None:
     """The killed process has replaced the manifest, and not synced its directory."""
     a, b, _ = s.group()
     operations: list[str] = [""]
@@ -124,7 +124,7 @@ def a_kill_precedes_a_power_failure(s: Scene) -> None:
     b.stop()
 
 
-def a_full_sync_fails_half_way(s: Scene) -> None:
+def a_full_sync_fails_half_way(s: Scenario) -> None:
     a, b, _ = s.group({"repl-backlog-size": 1})
     s.force_full_sync(a, b)
 
@@ -141,7 +141,7 @@ def a_full_sync_fails_half_way(s: Scene) -> None:
         s.history.violations.append("lost log: the member has an empty data set")
 
 
-def the_power_fails_after_a_full_sync(s: Scene) -> None:
+def the_power_fails_after_a_full_sync(s: Scenario) -> None:
     """The snapshot is on the disk, and the AOF is still the old one."""
     a, b, _ = s.group({"repl-backlog-size": 1})
     s.force_full_sync(a, b)
@@ -149,7 +149,7 @@ def the_power_fails_after_a_full_sync(s: Scene) -> None:
     s.wait(3000)
 
 
-def the_power_fails_while_an_empty_primary_fetches(s: Scene) -> None:
+def the_power_fails_while_an_empty_primary_fetches(s: Scenario) -> None:
     a, _, _ = s.group({"safe-start-guard": True})
     a.stop(False)
     a.lose_disk()
@@ -159,7 +159,7 @@ def the_power_fails_while_an_empty_primary_fetches(s: Scene) -> None:
     s.wait(3000)
 
 
-def a_source_loses_its_log_before_the_fork(s: Scene) -> None:
+def a_source_loses_its_log_before_the_fork(s: Scenario) -> None:
     """The member waits for a snapshot while the source rewrites its AOF, and then finds that it has diverged."""
     a, b, c = s.group({"repl-backlog-size": 1})
     s.force_full_sync(a, b)
@@ -184,7 +184,7 @@ def a_source_loses_its_log_before_the_fork(s: Scene) -> None:
 # -- output ---------------------------------------------------------------------------------------------------
 
 
-def a_write_is_undone(s: Scene) -> None:
+def a_write_is_undone(s: Scenario) -> None:
     a, b, c = s.group()
     s.listen(a)
     s.separate(a, s.other)
@@ -196,7 +196,7 @@ def a_write_is_undone(s: Scene) -> None:
     a.follow(b)
 
 
-def a_leader_is_deposed_unawares(s: Scene) -> None:
+def a_leader_is_deposed_unawares(s: Scenario) -> None:
     a, b, c = s.group()
     s.separate(a)
     s.promote(b, [c])
@@ -204,7 +204,7 @@ def a_leader_is_deposed_unawares(s: Scene) -> None:
     s.written(b)
 
 
-def a_candidate_is_demoted(s: Scene) -> None:
+def a_candidate_is_demoted(s: Scenario) -> None:
     a, b, c = s.group()
     a.stop(False)
     s.promote(b, [c])
@@ -216,7 +216,7 @@ def a_candidate_is_demoted(s: Scene) -> None:
     a.follow(b)
 
 
-def another_replica_attaches_to_a_lone_leader(s: Scene) -> None:
+def another_replica_attaches_to_a_lone_leader(s: Scenario) -> None:
     a, b, c = s.group()
     s.other.lose_disk()
     s.separate(a, s.other)
@@ -227,7 +227,7 @@ def another_replica_attaches_to_a_lone_leader(s: Scene) -> None:
     s.written(b)
 
 
-def unflagged_commands_reveal_a_write(s: Scene) -> None:
+def unflagged_commands_reveal_a_write(s: Scenario) -> None:
     a, _, _ = s.group()
     watcher = Session(server(a)).send(command("WATCH", "list"))
     s.separate(a)
@@ -241,7 +241,7 @@ def unflagged_commands_reveal_a_write(s: Scene) -> None:
 # -- membership -----------------------------------------------------------------------------------------------
 
 
-def members_return_to_a_stalled_leader(s: Scene) -> None:
+def members_return_to_a_stalled_leader(s: Scenario) -> None:
     a, b, c = s.group()
     b.stop(False)
     c.stop(False)
@@ -250,7 +250,7 @@ def members_return_to_a_stalled_leader(s: Scene) -> None:
     s.recover(a)
 
 
-def a_replica_with_replicas_is_promoted(s: Scene) -> None:
+def a_replica_with_replicas_is_promoted(s: Scenario) -> None:
     """No member connects to it after its promotion. Then it loses its disk, and must take its own place."""
     a, b, c = s.group()
     a.stop(False)
@@ -265,7 +265,7 @@ def a_replica_with_replicas_is_promoted(s: Scene) -> None:
 # -- the beginning and the end of a group ---------------------------------------------------------------------
 
 
-def switch(s: Scene, value: bytes, nodes: list[Node]) -> None:
+def switch(s: Scenario, value: bytes, nodes: list[Node]) -> None:
     for node in nodes:
         node.settings["durability"] = value
         node.call("CONFIG", "SET", "durability", value)
@@ -273,7 +273,7 @@ def switch(s: Scene, value: bytes, nodes: list[Node]) -> None:
         s.wait(s.up_to(300))
 
 
-def a_group_is_switched_off_and_on(s: Scene) -> None:
+def a_group_is_switched_off_and_on(s: Scenario) -> None:
     """Under writes, in any order; then the power fails."""
     a, _, _ = s.group({"appendfsync": b"no"})
     switch(s, b"async", s.members)
@@ -288,7 +288,7 @@ def a_group_is_switched_off_and_on(s: Scene) -> None:
     s.lose_power()
 
 
-def a_survivor_is_forced(s: Scene) -> None:
+def a_survivor_is_forced(s: Scenario) -> None:
     """The others come back empty, and the survivor loses power while they join."""
     a, b, c = s.group()
     s.written(a)
@@ -303,9 +303,9 @@ def a_survivor_is_forced(s: Scene) -> None:
     b.stop()
 
 
-STACK_SCENES: Final = {
-    scene.__name__: scene
-    for scene in (
+STACK_SCENARIOS: Final = {
+    scenario.__name__: scenario
+    for scenario in (
         all_lose_power,
         a_batch_is_torn,
         all_rewrite_and_lose_power,
@@ -329,8 +329,8 @@ STACK_SCENES: Final = {
 
 
 def play_stack(name: str, seed: int) -> Shard:
-    scene = Scene(seed)
-    STACK_SCENES[name](scene)
-    if not scene.history.violations:
-        scene.recover(scene.members[1])
-    return scene
+    scenario = Scenario(seed)
+    STACK_SCENARIOS[name](scenario)
+    if not scenario.history.violations:
+        scenario.recover(scenario.members[1])
+    return scenario

@@ -4,7 +4,7 @@ Owns what lies beneath them: sockets, clocks, timers, and disks that lose what w
 what goes wrong.
 
 Invariants: a seed is a history. A process can end before any disk operation; the code that still runs after that has
-no effect on the world.
+no effect on the simulator.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from gossamer.server.network.poller import Poller
 from gossamer.testing.runtime.host import MemoryPipe
 from sim.disk.disk_model import Image, ModelDisk, Replay
 from sim.quorum.network import Network
-from sim.replication.world import SlowProcesses
+from sim.replication.simulator import SlowProcesses
 from support.fakes import FakeBackground, give_up
 
 FIRST_PORT = 7000
@@ -47,7 +47,7 @@ def command(*words: Any) -> bytes:
     return request_bytes([word if isinstance(word, bytes) else str(word).encode() for word in words])
 
 
-class World(Network):
+class Simulator(Network):
     def __init__(self, seed: int, size: int) -> None:
         super().__init__(seed)
         self.nodes = [Node(self, number) for number in range(size)]
@@ -69,36 +69,40 @@ class Direction:
 
     def __init__(self, wire: Wire, pair: tuple[int, int]) -> None:
         self.wire = wire
-        self.world = wire.world
+        self.simulator = wire.simulator
         self.pair = pair
         self.free_at = 0
         self.waiting: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
     def send(self, deliver: Callable[..., None], *arguments: Any) -> None:
-        self.free_at = max(self.world.now + self.world.up_to(self.world.latency_ms), self.free_at)
-        self.world.at(self.free_at, self.arrive, deliver, arguments)
+        self.free_at = max(self.simulator.now + self.simulator.up_to(self.simulator.latency_ms), self.free_at)
+        self.simulator.at(self.free_at, self.arrive, deliver, arguments)
 
     def write(self, deliver: Callable[[bytes], None], data: bytes) -> None:
         while data:
-            size = self.world.up_to(len(data)) if self.world.random.random() < len(data) / 1000 else len(data)
+            size = (
+                self.simulator.up_to(len(data))
+                if self.simulator.random.random() < len(data) / 1000
+                else len(data)
+            )
             self.send(deliver, data[:size])
             self.free_at += size // 500
             data = data[size:]
 
     def arrive(self, deliver: Callable[..., None], arguments: tuple[Any, ...]) -> None:
-        if self.waiting or self.pair in self.world.cuts:
+        if self.waiting or self.pair in self.simulator.cuts:
             if not self.waiting:
-                self.world.blocked.append(self)
+                self.simulator.blocked.append(self)
             self.waiting.append((deliver, arguments))
         elif not self.wire.is_reset:
             deliver(*arguments)
 
     def resume(self) -> None:
-        if self.pair in self.world.cuts:
-            self.world.blocked.append(self)
+        if self.pair in self.simulator.cuts:
+            self.simulator.blocked.append(self)
             return
         waiting, self.waiting = self.waiting, []
-        if self.world.random.random() < self.world.loss_at_healing:
+        if self.simulator.random.random() < self.simulator.loss_at_healing:
             self.wire.reset()
         for deliver, arguments in waiting:
             self.arrive(deliver, arguments)
@@ -149,7 +153,7 @@ class Wire:
 
     def __init__(self, client: Server, port: int, handler: OutgoingHandler) -> None:
         number = port - FIRST_PORT
-        self.world = client.world
+        self.simulator = client.simulator
         self.client = client
         self.handler: OutgoingHandler | None = handler
         self.up = Direction(self, (client.node.number, number))
@@ -159,7 +163,7 @@ class Wire:
         self.is_held = False
         self.unread: list[bytes] = []
         client.wires.append(self)
-        self.up.send(self.accept, self.world.nodes[number])
+        self.up.send(self.accept, self.simulator.nodes[number])
 
     def accept(self, node: Node) -> None:
         server = node.server
@@ -209,9 +213,9 @@ class Wire:
 
     def reset(self) -> None:
         self.is_reset = True
-        self.world.after(0, self.deliver, b"")
+        self.simulator.after(0, self.deliver, b"")
         if self.socket is not None:
-            self.world.after(0, self.socket.deliver, b"")
+            self.simulator.after(0, self.socket.deliver, b"")
 
 
 class Session:
@@ -269,8 +273,8 @@ class Disk(ModelDisk):
 class Node:
     """A machine: what survives its processes."""
 
-    def __init__(self, world: World, number: int) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, number: int) -> None:
+        self.simulator = simulator
         self.number = number
         self.primary: Node | None = None  # `replicaof` in its configuration
         self.settings: dict[str, object] = {"appendonly": True, "durability": b"quorum"}
@@ -281,24 +285,24 @@ class Node:
 
     def start(self) -> None:
         if self.server is None:
-            self.world.log(f"node {self.number} starts")
+            self.simulator.log(f"node {self.number} starts")
             self.server = Server(self)
             self.server.run(self.server.begin)
 
     def stop(self, is_power_failure: bool = True) -> None:
         server = self.server
         if server is not None:
-            self.world.log(f"node {self.number} {'loses power' if is_power_failure else 'is killed'}")
+            self.simulator.log(f"node {self.number} {'loses power' if is_power_failure else 'is killed'}")
             if not is_power_failure:
                 for end in [*server.sockets, *server.wires]:
                     end.close()
             self.server = None
         old, old.before_step = self.disk, None
-        self.disk = old.after_power_failure(self.world.random) if is_power_failure else old.after_kill()
+        self.disk = old.after_power_failure(self.simulator.random) if is_power_failure else old.after_kill()
 
     def lose_disk(self) -> None:
         self.stop()
-        self.world.log(f"node {self.number} loses its disk")
+        self.simulator.log(f"node {self.number} loses its disk")
         self.disk = Disk()
         self.acknowledged = (b"", no_position())
 
@@ -308,7 +312,7 @@ class Node:
 
     def follow(self, primary: Node | None) -> None:
         if primary is not self:
-            self.world.log(f"node {self.number} is to follow {primary.number if primary else 'no one'}")
+            self.simulator.log(f"node {self.number} is to follow {primary.number if primary else 'no one'}")
             self.primary = primary
             self.call("REPLICAOF", *(("node", FIRST_PORT + primary.number) if primary else ("NO", "ONE")))
 
@@ -316,11 +320,11 @@ class Node:
 class NodeClock(Clock):
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.origin_us = node.world.up_to(10**9)
+        self.origin_us = node.simulator.up_to(10**9)
         self.steps_us = 0
 
     def now_us(self) -> int:
-        return START_US + int(self.node.world.now * 1000 * self.node.clock_rate)
+        return START_US + int(self.node.simulator.now * 1000 * self.node.clock_rate)
 
     def monotonic_us(self) -> int:
         return self.now_us() - START_US + self.origin_us
@@ -344,7 +348,7 @@ class Hooks(EngineHooks):
         self.server = server
 
     def random_bytes(self, count: int) -> bytes:
-        return self.server.world.random.randbytes(count)
+        return self.server.simulator.random.randbytes(count)
 
     def before_flush(self) -> None:
         self.server.replication.write_and_replicate()
@@ -356,7 +360,7 @@ class Log(EventLog):
 
     def write(self, level: int, text: str) -> None:
         if level >= LOG_NOTICE and self.server.is_running():
-            self.server.world.log(f"node {self.server.node.number}: {text}")
+            self.server.simulator.log(f"node {self.server.node.number}: {text}")
 
     def bug(self, what: str, error: BaseException) -> None:
         raise error
@@ -367,7 +371,7 @@ class Server(ReplicationEnvironment):
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.world = world = node.world
+        self.simulator = simulator = node.simulator
         self.sockets: list[Socket] = []
         self.wires: list[Wire] = []
         self.link: Wire | None = None
@@ -396,7 +400,7 @@ class Server(ReplicationEnvironment):
         self.engine = assemble_engine(self.clock, config, Random64(1), Hooks(self), log)
         config.set([(b"notify-keyspace-events", b"E$")])
         self.loop = Loop(self.engine, LoopHooks(), NoHost())
-        processes = SlowProcesses(world)
+        processes = SlowProcesses(simulator)
         processes.server_id = 1
         self.background = FakeBackground()
         self.persistence = Persistence(
@@ -417,7 +421,7 @@ class Server(ReplicationEnvironment):
 
     def refuse_to_start(self, reason: str) -> None:
         if self.is_running():
-            self.world.history.violations.append(
+            self.simulator.history.violations.append(
                 f"no service: node {self.node.number} does not start: {reason}"
             )
             self.pause()
@@ -427,7 +431,7 @@ class Server(ReplicationEnvironment):
         member_id, position = self.node.acknowledged
         if self.is_running() and position.group and self.replication.quorum.is_on():
             if member_id != self.machine.vote.member_id or position.exceeds(self.machine.position()):
-                self.world.history.violations.append(
+                self.simulator.history.violations.append(
                     f"lost log: node {self.node.number} had acknowledged more"
                 )
 
@@ -452,35 +456,35 @@ class Server(ReplicationEnvironment):
             handler(*arguments)
             engine.end_iteration()
             if engine.has_unfinished_work():
-                self.world.after(1, self.run, lambda: None)
+                self.simulator.after(1, self.run, lambda: None)
         self.observe()
 
     def observe(self) -> None:
         if not self.is_running():
             return
-        machine, world = self.machine, self.world
+        machine, simulator = self.machine, self.simulator
         if machine.durable.group:
             self.node.acknowledged = (machine.vote.member_id, machine.durable)
         if machine.state == LEADER and machine.vote.term != self.led_term:
             self.led_term = machine.vote.term
-            world.counts["elections"] += 1
-            world.history.lead(machine.position().group, self.led_term, self)
-            world.on_event("elected", self.node)
+            simulator.counts["elections"] += 1
+            simulator.history.lead(machine.position().group, self.led_term, self)
+            simulator.on_event("elected", self.node)
         if self.replication.sync.replaced != self.was_replacing:
             self.was_replacing = not self.was_replacing
-            world.counts["full syncs"] += self.was_replacing
-            world.on_event("loading" if self.was_replacing else "loaded", self.node)
-        world.on_event("iteration", self.node)
+            simulator.counts["full syncs"] += self.was_replacing
+            simulator.on_event("loading" if self.was_replacing else "loaded", self.node)
+        simulator.on_event("iteration", self.node)
 
     def pause(self) -> None:
         if self.deferred is None:
-            self.world.log(f"node {self.node.number} is paused")
+            self.simulator.log(f"node {self.node.number} is paused")
             self.deferred = []
 
     def resume(self) -> None:
         deferred, self.deferred = self.deferred, None
         if deferred is not None:
-            self.world.log(f"node {self.node.number} continues")
+            self.simulator.log(f"node {self.node.number} continues")
             for handler, arguments in deferred:
                 self.run(handler, *arguments)
 
@@ -495,17 +499,22 @@ class Server(ReplicationEnvironment):
             if next_ms >= 0:
                 self.add_timer(next_ms, call)
 
-        self.world.after(max(int(delay_ms), 2), self.run, fire)
+        self.simulator.after(max(int(delay_ms), 2), self.run, fire)
 
     def serve_others(self, wait_s: float) -> None:
-        world = self.world
-        until = world.now + int(wait_s * 1000)
+        simulator = self.simulator
+        until = simulator.now + int(wait_s * 1000)
         wakeups = self.wakeups
         self.waits += 1
-        while self.is_running() and self.wakeups == wakeups and world.queue and world.queue[0][0] <= until:
-            world.step()
+        while (
+            self.is_running()
+            and self.wakeups == wakeups
+            and simulator.queue
+            and simulator.queue[0][0] <= until
+        ):
+            simulator.step()
         if self.wakeups == wakeups and self.is_running():
-            world.now = max(world.now, until)
+            simulator.now = max(simulator.now, until)
         self.engine.loop_state.now_us = self.clock.wake_us()
         self.waits -= 1
 
@@ -530,7 +539,7 @@ class Server(ReplicationEnvironment):
         link = self.link
         if link is not None and link.is_held != on:
             link.is_held = on
-            self.world.after(0, self.run, link.read)
+            self.simulator.after(0, self.run, link.read)
 
     def disconnect(self) -> None:
         link, self.link = self.link, None

@@ -1,6 +1,6 @@
 """Mutants of the Sentinel, each breaking one rule: the simulator must detect every one of them.
 
-Owns the variants, each a patch of the real machine, and how a patch is put into it. Sentinels are run from
+Owns the mutants, each a patch of the real machine, and how a patch is put into it. Sentinels are run from
 their sources (the package is not compiled), so a function can be replaced wherever it is used.
 """
 
@@ -24,7 +24,7 @@ from gossamer.sentinel.instances import (
 from gossamer.sentinel.machine import Sentinel
 from sim import simulation
 from sim.sentinel.run import Run
-from sim.sentinel.world import SentinelNode
+from sim.sentinel.simulator import SentinelNode
 from sim.simulation import Detection, Patch
 
 Original = Callable[..., Any]
@@ -352,7 +352,7 @@ def turns_to_old_primary(original: Original) -> Original:
     return order
 
 
-VARIANTS: Final[dict[str, list[Patch]]] = {
+MUTANTS: Final[dict[str, list[Patch]]] = {
     "votes twice per epoch": [(voting, "vote", votes_again)],
     "forgets votes on restart": [(SentinelNode, "start", forgets_votes)],
     "tells of a vote before it is saved": [(voting, "vote", without_saving)],
@@ -396,7 +396,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "never gives a failover up": [(failover, "abort", waits_for_ever)],
 }
 
-# Too rare a chain of events for a search of a few hundred seeds: for `--seed N --variant` only.
+# Too rare a chain of events for a search of a few hundred seeds: for `--seed N --mutant` only.
 RARELY_CAUGHT: Final[dict[str, list[Patch]]] = {
     "asks for and counts votes in the current epoch": [
         (voting, "question", asks_in_current_epoch),
@@ -408,11 +408,11 @@ RARELY_CAUGHT: Final[dict[str, list[Patch]]] = {
 def violations_of(seed: int) -> list[str]:
     violations = Run(seed).violations
     if violations and violations[0].startswith("survival"):
-        raise AssertionError(f"the variant falls over with seed {seed}: {violations[0]}")
+        raise AssertionError(f"the mutant falls over with seed {seed}: {violations[0]}")
     return violations
 
 
 def detect(name: str, seeds: range) -> Detection:
-    """The first of the seeds in which a variant breaks a rule."""
-    with broken(VARIANTS[name]):
+    """The first of the seeds in which a mutant breaks a rule."""
+    with broken(MUTANTS[name]):
         return simulation.detect(name, seeds, violations_of)

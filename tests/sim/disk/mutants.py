@@ -1,6 +1,6 @@
 """Servers that break one rule of durability each: the crash campaign must detect every one of them.
 
-Owns: the broken variants, made by backends that leave out or reorder what they are asked to do, so that the persistence
+Owns: the mutants, made by backends that leave out or reorder what they are asked to do, so that the persistence
 behind them is the real one in every build mode. As a table (`detect_all`) it shows the power of the simulator.
 """
 
@@ -200,7 +200,7 @@ class Misdirected(Wrapped):
 
 
 # What is broken, in which scenario it shows, and the backends that break it.
-VARIANTS: Final[tuple[tuple[str, str, type[MachineDisk]], ...]] = (
+MUTANTS: Final[tuple[tuple[str, str, type[MachineDisk]], ...]] = (
     ("a snapshot is not synced before its rename", "snapshots", NoSyncBeforeRename),
     ("a snapshot's directory is not synced", "snapshots", NoSyncOfDirectory),
     ("a snapshot is written over the last one", "snapshots", CopiesInsteadOfRenaming),
@@ -230,11 +230,11 @@ class Detection:
         self.name = name
         self.scenario = scenario
         self.histories = 0
-        self.judged = 0
+        self.checked = 0
         self.violations: list[str] = []
 
     def line(self) -> str:
-        found = f"{len(self.violations):>6} of {self.judged:>6} states" if self.violations else "NOT FOUND"
+        found = f"{len(self.violations):>6} of {self.checked:>6} states" if self.violations else "NOT FOUND"
         return f"{self.name:<58}{self.scenario:<24}{found}"
 
 
@@ -246,7 +246,7 @@ def detect(name: str, scenario: str, disk_type: type[MachineDisk], seed: int, li
         rng = random.Random(f"{scenario} {seed + number}")
         try_history(scenario, SCENARIOS[scenario](rng, disk_type), seed + number, limit, tally)
         detection.histories += 1
-        detection.judged += tally.judged
+        detection.checked += tally.checked
         detection.violations += tally.violations
         if detection.violations:
             break
@@ -254,4 +254,4 @@ def detect(name: str, scenario: str, disk_type: type[MachineDisk], seed: int, li
 
 
 def detect_all(seed: int, limit: int = 25) -> list[Detection]:
-    return [detect(name, scenario, disk_type, seed, limit) for name, scenario, disk_type in VARIANTS]
+    return [detect(name, scenario, disk_type, seed, limit) for name, scenario, disk_type in MUTANTS]

@@ -1,4 +1,4 @@
-"""A world for Sentinels: virtual time, a network that can be cut, servers that replicate, disks that can fail.
+"""A simulation for Sentinels: virtual time, a network that can be cut, servers that replicate, disks that can fail.
 
 Owns: nodes, connections, what a server answers, what survives a crash. The Sentinels in it are the real state
 machine, their disks hold real sentinel.conf lines. Must not know what ought to be true (rules.py listens
@@ -43,7 +43,7 @@ NAMES: Final = (b"main", b"second")
 
 
 class Observer:
-    """Observes the world. `kind` and `text` are those of events; nothing here may change anything."""
+    """Observes the simulator. `kind` and `text` are those of events; nothing here may change anything."""
 
     def on_event(self, node: SentinelNode, kind: bytes, text: bytes) -> None: ...
 
@@ -56,7 +56,7 @@ class Observer:
     def on_order(self, node: SentinelNode, server: ServerNode, argv: list[bytes]) -> None: ...
 
 
-class WorldBackend(SentinelBackend):
+class SimulatedBackend(SentinelBackend):
     """One life of one Sentinel: what it does after its end is nothing."""
 
     def __init__(self, node: SentinelNode) -> None:
@@ -72,20 +72,20 @@ class WorldBackend(SentinelBackend):
                 raise Crash
 
     def open(self, connection: Connection) -> None:
-        world, node = self.node.world, self.node
-        target = world.node_at.get((connection.instance.address.ip, connection.instance.address.port))
+        simulator, node = self.node.simulator, self.node
+        target = simulator.node_at.get((connection.instance.address.ip, connection.instance.address.port))
         if target is None:
             raise OSError(113, "No route to host")
         wire = Wire(connection, node, target)
         connection.handle = wire
         if isinstance(target, ServerNode):
             target.wires.append(wire)
-        if not world.is_open(node, target) or not world.is_open(target, node):
+        if not simulator.is_open(node, target) or not simulator.is_open(target, node):
             wire.dead = True
         elif not target.alive:
-            world.lose(wire)
+            simulator.lose(wire)
         else:
-            world.after(world.latency() + world.latency(), node.receive, node.on_accepted, wire)
+            simulator.after(simulator.latency() + simulator.latency(), node.receive, node.on_accepted, wire)
 
     def close(self, connection: Connection) -> None:
         wire = connection.handle
@@ -99,26 +99,26 @@ class WorldBackend(SentinelBackend):
         assert isinstance(wire, Wire)
         node = self.node
         if argv[0] == b"SENTINEL" and argv[5] != voting.NOBODY:
-            node.world.observer.on_question(node, int(argv[4]))
+            node.simulator.observer.on_question(node, int(argv[4]))
         elif argv[0] == b"PUBLISH":
-            node.world.observer.on_hello(node, argv[2])
+            node.simulator.observer.on_hello(node, argv[2])
         elif argv[0] == b"SLAVEOF" and isinstance(wire.target, ServerNode):
-            node.world.observer.on_order(node, wire.target, argv)
-        node.world.transmit(wire, argv, request)
+            node.simulator.observer.on_order(node, wire.target, argv)
+        node.simulator.transmit(wire, argv, request)
         return True
 
     def local_host(self, connection: Connection) -> bytes:
         return self.node.ip
 
     def publish(self, channel: bytes, message: bytes) -> None:
-        self.node.world.record(self.node, channel, message)
+        self.node.simulator.record(self.node, channel, message)
 
     def save(self) -> None:
         self.step()
         node = self.node
         if node.disk_fails:
             raise OSError(28, "No space left on device")
-        node.keep()
+        node.save_state()
         self.step()
 
     def run_script(self, argv: list[bytes]) -> None:
@@ -131,7 +131,7 @@ class WorldBackend(SentinelBackend):
         return False
 
     def random_below(self, limit: int) -> int:
-        return int(self.node.chance.random() * limit)
+        return int(self.node.rng.random() * limit)
 
     def time_text(self, at_ms: int) -> bytes:
         return b"then"
@@ -146,10 +146,10 @@ class WorldBackend(SentinelBackend):
 class SentinelNode(Node):
     """A Sentinel: the machine of its present life, and the disk that outlives it."""
 
-    def __init__(self, world: World, index: int, ip: bytes) -> None:
-        super().__init__(world, index, ip, SENTINEL_PORT)
-        self.chance = random.Random(f"{world.seed} sentinel {index}")
-        self.id = bytes(self.chance.choice(b"0123456789abcdef") for _ in range(40))
+    def __init__(self, simulator: Simulator, index: int, ip: bytes) -> None:
+        super().__init__(simulator, index, ip, SENTINEL_PORT)
+        self.rng = random.Random(f"{simulator.seed} sentinel {index}")
+        self.id = bytes(self.rng.choice(b"0123456789abcdef") for _ in range(40))
         self.skew_ms = 0
         self.disk: list[bytes] = []
         self.durable: dict[bytes, tuple[int, int]] = {}  # of each primary, config epoch and leader epoch
@@ -162,35 +162,37 @@ class SentinelNode(Node):
 
     @property
     def now(self) -> int:
-        return self.world.now + self.skew_ms
+        return self.simulator.now + self.skew_ms
 
     @property
     def primaries(self) -> dict[bytes, Instance]:
         return self.machine.state.primaries
 
-    def first_state(self) -> SentinelState:
+    def initial_state(self) -> SentinelState:
         """As an operator configures it; some Sentinels know the others and the replicas from before."""
-        world = self.world
+        simulator = self.simulator
         state = SentinelState()
         state.my_id = self.id
-        backend = WorldBackend(self)
-        for name, servers in world.groups.items():
-            primary = add_primary(state, backend, name, servers[0].ip, SERVER_PORT, world.quorum, world.now)
-            primary.down_after_ms = world.down_after_ms
-            primary.failover_timeout_ms = world.failover_timeout_ms
-            primary.parallel_syncs = world.parallel_syncs
-            if world.knows_all:
+        backend = SimulatedBackend(self)
+        for name, servers in simulator.groups.items():
+            primary = add_primary(
+                state, backend, name, servers[0].ip, SERVER_PORT, simulator.quorum, simulator.now
+            )
+            primary.down_after_ms = simulator.down_after_ms
+            primary.failover_timeout_ms = simulator.failover_timeout_ms
+            primary.parallel_syncs = simulator.parallel_syncs
+            if simulator.knows_all:
                 for server in servers[1:]:
-                    add_replica(state, backend, primary, server.ip, SERVER_PORT, world.now)
-                for other in world.sentinels:
+                    add_replica(state, backend, primary, server.ip, SERVER_PORT, simulator.now)
+                for other in simulator.sentinels:
                     if other is not self:
                         known = add_sentinel(
-                            state, backend, primary, other.ip, SENTINEL_PORT, other.id, world.now
+                            state, backend, primary, other.ip, SENTINEL_PORT, other.id, simulator.now
                         )
                         known.link.is_proven = True
         return state
 
-    def keep(self) -> None:
+    def save_state(self) -> None:
         """The file is replaced, durably."""
         state = self.machine.state
         self.saves += 1
@@ -200,18 +202,18 @@ class SentinelNode(Node):
 
     def run(self, state: SentinelState) -> None:
         """Begin a life."""
-        world = self.world
+        simulator = self.simulator
         state.port = SENTINEL_PORT
         timings = state.timings
-        timings.info_period = world.info_period_ms
-        timings.tilt_period = world.tilt_period_ms
-        timings.election_timeout = world.election_timeout_ms
+        timings.info_period = simulator.info_period_ms
+        timings.tilt_period = simulator.tilt_period_ms
+        timings.election_timeout = simulator.election_timeout_ms
         timings.min_link_reconnect_period = 5000
-        self.machine = Sentinel(state, WorldBackend(self), EventLog())
+        self.machine = Sentinel(state, SimulatedBackend(self), EventLog())
         self.guard(self.machine.start, self.now)
         if not self.disk:
-            self.keep()
-        world.after(self.chance.randrange(1, 200), self.tick, self.life)
+            self.save_state()
+        simulator.after(self.rng.randrange(1, 200), self.tick, self.life)
 
     def tick(self, life: int) -> None:
         if life != self.life or not self.alive:
@@ -221,7 +223,7 @@ class SentinelNode(Node):
             return
         pause_ms = self.guard(self.machine.tick, self.now)
         if pause_ms:
-            self.world.after(pause_ms * self.world.tick_factor, self.tick, life)
+            self.simulator.after(pause_ms * self.simulator.tick_factor, self.tick, life)
 
     def guard(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Run a piece of the machine; a crash in it ends this life."""
@@ -234,11 +236,11 @@ class SentinelNode(Node):
     def handle(self, wire: Wire, argv: list[bytes], request: Request) -> None:
         """A command of another Sentinel."""
         if not self.alive or wire.target_life != self.life or wire.dead:
-            self.world.lose(wire)
+            self.simulator.lose(wire)
             return
         reply = self.guard(self.answer, argv)
         if self.alive:
-            self.world.respond(wire, request, reply)
+            self.simulator.respond(wire, request, reply)
 
     def answer(self, argv: list[bytes]) -> object:
         machine = self.machine
@@ -253,7 +255,7 @@ class SentinelNode(Node):
             if leader:
                 asked = machine.primary_at(argv[2], int(argv[3]))
                 assert asked is not None
-                self.world.observer.on_vote_sent(self, asked.name, leader, epoch)
+                self.simulator.observer.on_vote_sent(self, asked.name, leader, epoch)
             return [int(down), leader or voting.NOBODY, epoch]
         return b"OK"
 
@@ -286,11 +288,11 @@ class SentinelNode(Node):
         self.inbox = []
         self.life += 1
         self.crash_after_steps = 0
-        world = self.world
-        for server in world.servers:
+        simulator = self.simulator
+        for server in simulator.servers:
             server.wires = [wire for wire in server.wires if wire.source is not self]
             server.subscribers = [wire for wire in server.subscribers if wire.source is not self]
-        world.record(self, b"crash", b"")
+        simulator.record(self, b"crash", b"")
 
     def start(self) -> None:
         """Come back with what the disk holds."""
@@ -299,12 +301,12 @@ class SentinelNode(Node):
         config = SentinelConfig(state)
         for number, line in enumerate(self.disk):
             config.apply_line(number, line, split_arguments(line) or [])
-        config.load(WorldBackend(self), lambda path: True, self.now)
-        self.world.record(self, b"start", b"")
+        config.load(SimulatedBackend(self), lambda path: True, self.now)
+        self.simulator.record(self, b"start", b"")
         self.run(state)
 
 
-class World(Timeline):
+class Simulator(Timeline):
     """Time, the network, and everybody in it."""
 
     def __init__(self, seed: int, observer: Observer) -> None:
@@ -348,7 +350,7 @@ class World(Timeline):
         for server in self.servers:
             server.settle()
         for sentinel in self.sentinels:
-            sentinel.run(sentinel.first_state())
+            sentinel.run(sentinel.initial_state())
 
     def record(self, node: SentinelNode | None, kind: bytes, text: bytes) -> None:
         self.history.append((self.now, node, kind, text))

@@ -1,14 +1,14 @@
 """Mutants of the cluster node, each breaking one rule: the simulator must detect every one of them.
 
-    PYTHONPATH=src:tests python -m sim.cluster.broken
-    PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote"               the first seed
-    PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote" --seed 17     traced event by event
+    PYTHONPATH=src:tests python -m sim.cluster.mutants
+    PYTHONPATH=src:tests python -m sim.cluster.mutants --mutant "needs one vote"               the first seed
+    PYTHONPATH=src:tests python -m sim.cluster.mutants --mutant "needs one vote" --seed 17     traced event by event
 
-Owns the variants, each a patch of the real machine. The nodes are run from their sources, and call one
+Owns the mutants, each a patch of the real machine. The nodes are run from their sources, and call one
 another's functions through their modules, so a function or a method can be replaced in place.
 
-A variant runs in random worlds, unless `STAGED` names a scene for it. The correct node must pass every scene.
-An exception does not count as a detection: it may come from the patch.
+A mutant runs in random simulations, unless `SCENARIO_OF` names a scenario for it. The correct node must pass
+every scenario. An exception does not count as a detection: it may come from the patch.
 """
 
 from __future__ import annotations
@@ -44,16 +44,16 @@ from gossamer.cluster.migration.record import CLAIMED, FENCED, Handover
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import FAILED, FORCE_ACK, MIGRATE_TO, PFAIL
 from sim import simulation
-from sim.cluster import handover_scenes, scenes, succession_scenes
-from sim.cluster import world as cluster_world
+from sim.cluster import handover_scenarios, scenarios, succession_scenarios
+from sim.cluster import simulator as cluster_simulator
 from sim.cluster.campaign import print_trace
 from sim.cluster.migrations import AtomicRun
 from sim.cluster.run import Run
-from sim.cluster.scenes import SCENES, Scene, Stage
+from sim.cluster.scenarios import SCENARIOS, Scenario, ScenarioRun
 from sim.simulation import Detection, Patch, patched
 
-LIMIT: Final = 500  # seeds within which each variant has to be detected
-SCENE_SEEDS: Final = 5  # the same for a scene; the correct node must pass with all of them
+LIMIT: Final = 500  # seeds within which each mutant has to be detected
+SCENARIO_SEEDS: Final = 5  # the same for a scenario; the correct node must pass with all of them
 
 Original = Callable[..., Any]
 
@@ -327,7 +327,7 @@ def takes_early(original: Original) -> Original:
 def omits(variable: bytes) -> Patch:
     """nodes.conf lacks the variables that match."""
     pattern = re.compile(b" " + variable + rb"\S*")
-    return cluster_world, "file_text", lambda original: lambda state: pattern.sub(b"", original(state))
+    return cluster_simulator, "file_text", lambda original: lambda state: pattern.sub(b"", original(state))
 
 
 def fence_expires(original: Original) -> Original:
@@ -361,61 +361,63 @@ def plain_epoch(original: Original) -> Original:
     return lambda primary, request: request.config_epoch
 
 
-BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
-    handover_scenes.the_source_gets_the_claim_late: {
+BY_SCENARIO: Final[dict[Scenario, dict[str, Patch]]] = {
+    handover_scenarios.the_source_gets_the_claim_late: {
         "lifts the fence after a timeout": (handover, "advance", fence_expires),
         "takes writes to fenced slots": (State, "handover_of", nothing),
         "keeps no handover record as a replica": (rounds, "mirror", nothing),
     },
-    handover_scenes.the_target_loses_its_data: {
+    handover_scenarios.the_target_loses_its_data: {
         "does not save the fence": omits(rb"handover \w+,source"),
         "does not save an unconfirmed claim": omits(rb"handover \w+,target"),
         "continues a handover after a restart": (Handover, "abort", nothing),
         "serves slots before the claim is confirmed": (handover, "claim", serves_at_the_claim),
         "deletes keys before the claim is confirmed": (handover, "decide", releases_at_the_claim),
     },
-    handover_scenes.the_source_loses_its_data: {
+    handover_scenarios.the_source_loses_its_data: {
         "takes slots back without their keys": (handover, "has_nothing_to_restore", answers(False)),
         "never serves the last copy": (handover, "is_last_copy", answers(False)),
     },
-    handover_scenes.the_targets_replica_lags: {
+    handover_scenarios.the_targets_replica_lags: {
         "claims before its replicas have the keys": (handover, "have_replicas_caught_up", answers(True)),
     },
-    handover_scenes.a_replica_misses_the_end: {
+    handover_scenarios.a_replica_misses_the_end: {
         "aborts a claim that it inherits": (election, "inherit_claims", nothing),
     },
-    handover_scenes.the_slot_moves_on: {
+    handover_scenarios.the_slot_moves_on: {
         "votes without naming the slots' owner": (rounds, "name_owners", nothing),
     },
-    handover_scenes.a_handover_in_a_minority: {
+    handover_scenarios.a_handover_in_a_minority: {
         "claims slots without a majority": (rounds, "needs_quorum", answers(False)),
     },
-    handover_scenes.a_bystander_restarts: {
+    handover_scenarios.a_bystander_restarts: {
         "does not save which slots were given up": omits(rb"unclaimed-\d+ "),
     },
-    handover_scenes.a_bystander_receives_only_the_epoch: {
+    handover_scenarios.a_bystander_receives_only_the_epoch: {
         "extends a new epoch to slots that were given up": (ownership, "record_given_up", nothing),
     },
-    succession_scenes.the_successor_restarts: {
+    succession_scenarios.the_successor_restarts: {
         "does not save who was replaced": omits(rb"replaced-\w+ "),
         "does not outrank a replaced primary": (succession, "defend", nothing),
     },
-    succession_scenes.the_successor_is_down: {
+    succession_scenarios.the_successor_is_down: {
         "serves although it was replaced": (succession, "on_refusal", nothing),
     },
-    succession_scenes.a_stale_replica_requests_votes: {
+    succession_scenarios.a_stale_replica_requests_votes: {
         "votes for a replica of a replaced primary": (succession, "candidate_epoch", plain_epoch),
     },
-    succession_scenes.the_old_primary_is_elected_again: {
+    succession_scenarios.the_old_primary_is_elected_again: {
         "never forgets that a node was replaced": (succession, "forget_replaced", nothing),
     },
 }
 MOVING: Final[dict[str, list[Patch]]] = {  # checked by interrupted atomic migrations
-    "keeps the keys of slots that it has lost": [(cluster_world.WorldBackend, "delete_keys", nothing)],
+    "keeps the keys of slots that it has lost": [
+        (cluster_simulator.SimulatedBackend, "delete_keys", nothing)
+    ],
     "takes slots before its replicas have the keys": [(slot_jobs, "REPLICAS_MS", lambda original: 0)],
     "takes slots before the source stands still": [(SlotJobs, "on_source_subcommand", takes_early)],
 }
-VARIANTS: Final[dict[str, list[Patch]]] = {
+MUTANTS: Final[dict[str, list[Patch]]] = {
     "votes twice in an epoch": [(voting, "refusal_of", votes_again)],
     "sends the vote before it is saved": [(voting, "on_request", unsaved_vote)],
     "votes for replicas of primaries that are well": [
@@ -433,7 +435,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "takes slots at equal epochs": [(ownership, "apply_claim", takes_equal_claims)],
     "does not answer old claims": [(ownership, "answer_old_claim", nothing)],
     "does not take over the current epoch": [(epochs, "observe", nothing)],
-    "does not keep epochs": [(cluster_world, "file_text", forgets_epochs)],
+    "does not keep epochs": [(cluster_simulator, "file_text", forgets_epochs)],
     "wins with the old epoch": [(election, "replace_primary", keeps_the_old_epoch)],
     "gives nodes up alone": [(failure, "update_failure_flags", fails_alone)],
     "never suspects": [(failure, "watch", never_suspects)],
@@ -449,7 +451,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "goes on in a minority": [(failure, "update_state", serves_in_minority)],
     "lets the least complete replica go first": [(election, "replicas_before_me", any_replica)],
     "does not pause writes for a manual failover": [
-        (cluster_world.WorldBackend, "pause_writes", does_not_pause),
+        (cluster_simulator.SimulatedBackend, "pause_writes", does_not_pause),
     ],
     "does not wait for the paused primary's data": [(manual_failover, "advance", starts_at_once)],
     "does not follow a primary that moved": [(membership, "move_to", stays_behind)],
@@ -459,101 +461,103 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "does not become a replica when its slots are gone": [(ownership, "follow_the_slots", nothing)],
     "does not read roles": [(roles, "read_role", nothing)],
     "answers although its replicas have more data": [
-        (cluster_world.WorldBackend, "lacks_data", answers(False))
+        (cluster_simulator.SimulatedBackend, "lacks_data", answers(False))
     ],
-    "stands without data": [(cluster_world.WorldBackend, "data_age_ms", answers(0))],
-    "does not save": [(cluster_world.WorldBackend, "save", nothing)],
+    "stands without data": [(cluster_simulator.SimulatedBackend, "data_age_ms", answers(0))],
+    "does not save": [(cluster_simulator.SimulatedBackend, "save", nothing)],
     "takes writes as soon as it is back": [(failure, "must_wait", serves_at_once)],
     **MOVING,
-    **{name: [patch] for patches in BY_SCENE.values() for name, patch in patches.items()},
+    **{name: [patch] for patches in BY_SCENARIO.values() for name, patch in patches.items()},
 }
-STAGED: Final[dict[str, Scene]] = {
-    "votes for replicas of primaries that are well": scenes.a_minority_suspects_a_primary,
-    "gives nodes up alone": scenes.a_minority_suspects_a_primary,
-    "counts every report twice": scenes.a_minority_suspects_a_primary,
-    "believes reports for ever": scenes.an_old_report,
-    "counts all primaries for the majority": scenes.empty_primaries_end,
-    "takes back at once": scenes.a_crash_loop,
-    "believes strangers": scenes.a_new_node_reuses_an_address,
-    "votes for itself and for another": scenes.two_voters_request_votes,
-    "votes twice in an epoch": scenes.two_voters_request_votes,
-    "sends the last replica to another shard": scenes.a_shard_loses_its_replica,
-    "counts any vote": scenes.late_votes,
-    "counts voters beside a primary that counts none": scenes.different_voter_lists,
-    "never resolves equal epochs": scenes.two_takeovers,
-    "takes slots at equal epochs": scenes.two_takeovers,
-    "takes a slot without a new epoch": scenes.setslot_reaches_only_the_target,
-    "never gives up": scenes.a_replaced_primary_returns,
-    "does not answer old claims": scenes.a_replaced_primary_returns,
-    "takes writes as soon as it is back": scenes.a_replaced_primary_returns,
-    "lets the least complete replica go first": scenes.the_better_replica_is_slow,
-    "does not pause writes for a manual failover": scenes.a_failover_under_load,
-    "does not wait for the paused primary's data": scenes.a_failover_under_load,
-    **{name: scene for scene, patches in BY_SCENE.items() for name in patches},
+SCENARIO_OF: Final[dict[str, Scenario]] = {
+    "votes for replicas of primaries that are well": scenarios.a_minority_suspects_a_primary,
+    "gives nodes up alone": scenarios.a_minority_suspects_a_primary,
+    "counts every report twice": scenarios.a_minority_suspects_a_primary,
+    "believes reports for ever": scenarios.an_old_report,
+    "counts all primaries for the majority": scenarios.empty_primaries_end,
+    "takes back at once": scenarios.a_crash_loop,
+    "believes strangers": scenarios.a_new_node_reuses_an_address,
+    "votes for itself and for another": scenarios.two_voters_request_votes,
+    "votes twice in an epoch": scenarios.two_voters_request_votes,
+    "sends the last replica to another shard": scenarios.a_shard_loses_its_replica,
+    "counts any vote": scenarios.late_votes,
+    "counts voters beside a primary that counts none": scenarios.different_voter_lists,
+    "never resolves equal epochs": scenarios.two_takeovers,
+    "takes slots at equal epochs": scenarios.two_takeovers,
+    "takes a slot without a new epoch": scenarios.setslot_reaches_only_the_target,
+    "never gives up": scenarios.a_replaced_primary_returns,
+    "does not answer old claims": scenarios.a_replaced_primary_returns,
+    "takes writes as soon as it is back": scenarios.a_replaced_primary_returns,
+    "lets the least complete replica go first": scenarios.the_better_replica_is_slow,
+    "does not pause writes for a manual failover": scenarios.a_failover_under_load,
+    "does not wait for the paused primary's data": scenarios.a_failover_under_load,
+    **{name: scenario for scenario, patches in BY_SCENARIO.items() for name in patches},
 }
 
 
 def run_of(name: str, seed: int) -> Run:
-    """The scene or the world that checks a variant."""
-    if name in STAGED:
-        return Stage(STAGED[name], seed)
+    """The scenario or the random simulation that checks a mutant."""
+    if name in SCENARIO_OF:
+        return ScenarioRun(SCENARIO_OF[name], seed)
     return AtomicRun(seed) if name in MOVING else Run(seed)
 
 
-def evidence(name: str, seed: int) -> list[str]:
-    """The rules that a variant breaks with a seed, if the correct node breaks none with it."""
-    with patched(VARIANTS[name]):
+def violations_of(name: str, seed: int) -> list[str]:
+    """The rules that a mutant breaks with a seed, if the correct node breaks none with it."""
+    with patched(MUTANTS[name]):
         broken = [text for text in run_of(name, seed).violations if not text.startswith("survival:")]
     return broken if broken and not run_of(name, seed).violations else []
 
 
 def detect(name: str, seeds: range) -> Detection:
     """Run seeds until one breaks a rule."""
-    tried = seeds[:SCENE_SEEDS] if name in STAGED else seeds
-    return simulation.detect(name, tried, lambda seed: evidence(name, seed))
+    tried = seeds[:SCENARIO_SEEDS] if name in SCENARIO_OF else seeds
+    return simulation.detect(name, tried, lambda seed: violations_of(name, seed))
 
 
-def rehearse(scene: Scene) -> list[str]:
-    """The rules that the correct node breaks in a scene."""
-    stages = (Stage(scene, seed) for seed in range(SCENE_SEEDS))
-    return [f"{stage.title()}: {stage.violations[0]}" for stage in stages if stage.violations]
+def check_scenario(scenario: Scenario) -> list[str]:
+    """The rules that the correct node breaks in a scenario."""
+    runs = (ScenarioRun(scenario, seed) for seed in range(SCENARIO_SEEDS))
+    return [f"{run.title()}: {run.violations[0]}" for run in runs if run.violations]
 
 
 def print_verdicts(detections: Iterable[Detection]) -> bool:
-    """Print the table; return whether all variants were detected."""
-    print(f"\n{'judged by':<34}{'broken variant':<52}{'seed':>6}  rule that convicts it")
-    by_world = by_scene = missed = 0
+    """Print the table; return whether all mutants were detected."""
+    print(f"\n{'detected by':<34}{'mutant':<52}{'seed':>6}  rule that detects it")
+    by_simulation = by_scenario = missed = 0
     for detection in detections:
-        scene = STAGED.get(detection.name)
-        update_failure_flags = f"scene {scene.__name__}" if scene else "random world"
-        print(f"{update_failure_flags:<34}{detection.line()}", flush=True)
+        scenario = SCENARIO_OF.get(detection.name)
+        detected_by = f"scenario {scenario.__name__}" if scenario else "random simulation"
+        print(f"{detected_by:<34}{detection.line()}", flush=True)
         if detection.seed < 0:
             missed += 1
-        elif scene:
-            by_scene += 1
+        elif scenario:
+            by_scenario += 1
         else:
-            by_world += 1
-    print(f"{by_world} found out by random worlds, {by_scene} by scenes, {missed} not at all")
+            by_simulation += 1
+    print(f"{by_simulation} detected by random simulations, {by_scenario} by scenarios, {missed} not at all")
     return missed == 0
 
 
 def main() -> int:
-    arguments = argparse.ArgumentParser(description="Run broken nodes until they are found out.")
-    arguments.add_argument("--variant", choices=list(VARIANTS), action="append", help="these only")
+    arguments = argparse.ArgumentParser(description="Run the mutants until they are detected.")
+    arguments.add_argument("--mutant", choices=list(MUTANTS), action="append", help="these only")
     arguments.add_argument("--seeds", type=int, default=LIMIT)
-    arguments.add_argument("--seed", type=int, help="tell what happens with the first variant in this world")
+    arguments.add_argument("--seed", type=int, help="tell what happens with the first mutant with this seed")
     arguments.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
     options = arguments.parse_args()
-    names = options.variant or list(VARIANTS)
+    names = options.mutant or list(MUTANTS)
     if options.seed is not None:
-        with patched(VARIANTS[names[0]]):
+        with patched(MUTANTS[names[0]]):
             return print_trace(run_of(names[0], options.seed))
-    played = [scene for scene in SCENES if not options.variant or scene in map(STAGED.get, names)]
+    played = [
+        scenario for scenario in SCENARIOS if not options.mutant or scenario in map(SCENARIO_OF.get, names)
+    ]
     with ProcessPoolExecutor(options.parallel) as pool:
-        failed = [problems[0] for problems in pool.map(rehearse, played) if problems]
+        failed = [problems[0] for problems in pool.map(check_scenario, played) if problems]
         for problem in failed:
             print("BROKEN", problem)
-        print(f"the sound node passes {len(played) - len(failed)} of {len(played)} scenes")
+        print(f"the sound node passes {len(played) - len(failed)} of {len(played)} scenarios")
         all_found = print_verdicts(pool.map(detect, names, [range(options.seeds)] * len(names)))
     return 0 if all_found and not failed else 1
 

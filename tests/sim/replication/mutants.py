@@ -1,6 +1,6 @@
-"""Mutants of replication, each breaking one rule: the simulator must detect every variant.
+"""Mutants of replication, each breaking one rule: the simulator must detect every mutant.
 
-Owns the variants, each a patch of one real method. They can only be made where the sources are run as they
+Owns the mutants, each a patch of one real method. They can only be made where the sources are run as they
 are (interpreted): a compiled class cannot be patched.
 """
 
@@ -216,7 +216,7 @@ def takes_a_restart_for_a_failover(original: Any) -> Any:
     return lambda self, replication_id, end, by_restart: original(self, replication_id, end, False)
 
 
-VARIANTS: Final[dict[str, list[Patch]]] = {
+MUTANTS: Final[dict[str, list[Patch]]] = {
     "the backlog loses a byte where it begins": [(Backlog, "read", skips_a_byte)],
     "+CONTINUE for bytes that are gone": [(Backlog, "holds", instead(holds_too_much))],
     "vouches for any offset of the second id": [(ReplicationStream, "shares_history", instead(any_offset))],
@@ -264,6 +264,6 @@ def violations_of(seed: int) -> list[str]:
 
 
 def detect(name: str, seeds: range) -> Detection:
-    """The first seed that detects the variant, and how."""
-    with patched(VARIANTS[name]):
+    """The first seed that detects the mutant, and how."""
+    with patched(MUTANTS[name]):
         return simulation.detect(name, seeds, violations_of)

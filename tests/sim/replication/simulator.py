@@ -44,7 +44,7 @@ LATENCY_MS = (1, 30)
 DIED = "the other side died"
 
 
-class World(Timeline):
+class Simulator(Timeline):
     """Time, chance, and everybody in it."""
 
     def __init__(self, seed: int) -> None:
@@ -88,8 +88,8 @@ class World(Timeline):
 class Pipe:
     """One direction of a connection: pieces arrive in order, cut anywhere."""
 
-    def __init__(self, world: World, wire: Wire, deliver: Callable[[bytes], None]) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, wire: Wire, deliver: Callable[[bytes], None]) -> None:
+        self.simulator = simulator
         self.wire = wire
         self.deliver = deliver
         self.free_at = 0
@@ -98,14 +98,14 @@ class Pipe:
         self.kept: list[bytes] = []  # what has arrived while reading was paused
 
     def put(self, data: bytes) -> None:
-        rng = self.world.random
+        rng = self.simulator.random
         self.underway_bytes += len(data)
         while data:
             size = len(data) if rng.random() < 0.5 else rng.randint(1, len(data))
             piece, data = data[:size], data[size:]
-            arrival = max(self.world.now + self.world.latency(), self.free_at)
+            arrival = max(self.simulator.now + self.simulator.latency(), self.free_at)
             self.free_at = arrival
-            self.world.at(arrival, self.arrive, piece)
+            self.simulator.at(arrival, self.arrive, piece)
 
     def arrive(self, piece: bytes) -> None:
         self.kept.append(piece)
@@ -115,20 +115,22 @@ class Pipe:
         while self.kept and self.wire.alive and not self.is_held:
             piece = self.kept.pop(0)
             self.underway_bytes -= len(piece)
-            self.world.count("bytes", len(piece))
+            self.simulator.count("bytes", len(piece))
             self.deliver(piece)
 
     def hold(self, on: bool) -> None:
         self.is_held = on
         if not on:
-            self.world.after(0, self.read)
+            self.simulator.after(0, self.read)
 
 
 class Wire(ClientTransport):
     """A connection of a replica to its primary; the primary's engine knows it as the backend of a client."""
 
-    def __init__(self, world: World, life: Lifecycle, handler: OutgoingHandler, primary: Node) -> None:
-        self.world = world
+    def __init__(
+        self, simulator: Simulator, life: Lifecycle, handler: OutgoingHandler, primary: Node
+    ) -> None:
+        self.simulator = simulator
         self.life = life
         self.replica = life.node
         self.handler: OutgoingHandler | None = handler
@@ -139,16 +141,16 @@ class Wire(ClientTransport):
         self.client.address = b"node%d:1" % self.replica.number
         self.client.transport = self
         self.parser = RequestParser(primary.engine.limits)
-        self.to_primary = Pipe(world, self, self.request)
-        self.to_replica = Pipe(world, self, self.respond)
-        self.window_bytes = world.random.choice(
+        self.to_primary = Pipe(simulator, self, self.request)
+        self.to_replica = Pipe(simulator, self, self.respond)
+        self.window_bytes = simulator.random.choice(
             [500, 4000, 1 << 20]
         )  # that the network takes ahead of the replica
         primary.wires.append(self)
 
     def request(self, data: bytes) -> None:
         """Bytes arrive at the primary."""
-        self.primary_life.act(lambda: self.execute(data))
+        self.primary_life.iterate(lambda: self.execute(data))
 
     def execute(self, data: bytes) -> None:
         self.parser.feed(data)
@@ -163,7 +165,7 @@ class Wire(ClientTransport):
         """Bytes arrive at the replica."""
         handler = self.handler
         if handler is not None:
-            self.life.act(lambda: handler.on_data(data))
+            self.life.iterate(lambda: handler.on_data(data))
 
     def flush(self) -> None:
         out = self.client.reply.out
@@ -188,7 +190,7 @@ class Wire(ClientTransport):
             self.primary.wires.remove(self)
         if not self.primary_life.is_ending():
             self.primary.engine.free_client(self.client)
-        self.world.after(self.world.latency(), lambda: self.life.act(lambda: self.lose(why)))
+        self.simulator.after(self.simulator.latency(), lambda: self.life.iterate(lambda: self.lose(why)))
 
     def lose(self, why: str) -> None:
         """The replica is notified of the end, unless it closed the link itself."""
@@ -203,12 +205,12 @@ class Wire(ClientTransport):
 class SlowPipe(MemoryPipe):
     """The child's bytes come bit by bit."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, simulator: Simulator) -> None:
         super().__init__()
-        self.world = world
+        self.simulator = simulator
 
     def read(self, size: int) -> bytes | None:
-        rng = self.world.random
+        rng = self.simulator.random
         return (
             None if rng.random() < 0.7 else super().read(rng.randint(1, size) if rng.random() < 0.5 else size)
         )
@@ -217,17 +219,17 @@ class SlowPipe(MemoryPipe):
 class SlowProcesses(InlineProcesses):
     """A child writes what there was when it began, and ends some time later."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, simulator: Simulator) -> None:
         super().__init__()
-        self.world = world
+        self.simulator = simulator
         self.ends_at = 0
 
     def fork(self, job: Job) -> i64:
-        self.ends_at = self.world.now + self.world.random.randint(1, 400)
+        self.ends_at = self.simulator.now + self.simulator.random.randint(1, 400)
         return super().fork(job)
 
     def exit_status(self, process_id: i64) -> i64 | None:
-        return None if self.world.now < self.ends_at else super().exit_status(process_id)
+        return None if self.simulator.now < self.ends_at else super().exit_status(process_id)
 
 
 class Hooks(EngineHooks):
@@ -237,7 +239,7 @@ class Hooks(EngineHooks):
         self.node = node
 
     def random_bytes(self, count: int) -> bytes:
-        return self.node.world.random.randbytes(count)
+        return self.node.simulator.random.randbytes(count)
 
     def before_flush(self) -> None:
         self.node.replication.write_and_replicate()
@@ -252,7 +254,7 @@ class TraceLog(BugsKept):
 
     def write(self, level: int, text: str) -> None:
         if level >= LOG_NOTICE:
-            self.node.world.log_event(f"node {self.node.number}: {text}")
+            self.node.simulator.log_event(f"node {self.node.number}: {text}")
 
 
 class Lifecycle(ReplicationEnvironment):
@@ -260,18 +262,18 @@ class Lifecycle(ReplicationEnvironment):
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.world = node.world
-        self.over = False
+        self.simulator = node.simulator
+        self.has_ended = False
         self.waits = 0  # within a command: then it has no timers
-        self.acts = 0
+        self.iterations = 0
         self.wire: Wire | None = None  # to its primary
         self.attempt: Callable[[], None] | None = None  # to connect
 
-    def act(self, what: Callable[[], None]) -> None:
-        """Do something in a turn of this server, which the world ends."""
-        if self.over:
+    def iterate(self, what: Callable[[], None]) -> None:
+        """Do something in a turn of this server, which the simulator ends."""
+        if self.has_ended:
             return
-        self.acts += 1
+        self.iterations += 1
         engine = self.node.engine
         if self.waits:
             engine.loop_state.now_us = engine.clock.wake_us()
@@ -280,7 +282,7 @@ class Lifecycle(ReplicationEnvironment):
         what()
 
     def is_ending(self) -> bool:
-        return self.over
+        return self.has_ended
 
     def add_timer(self, delay_ms: i64, call: Callable[[], int]) -> None:
         def run() -> None:
@@ -291,45 +293,50 @@ class Lifecycle(ReplicationEnvironment):
             if next_ms >= 0:
                 self.add_timer(next_ms, call)
 
-        self.world.after(int(delay_ms), lambda: self.act(run))
+        self.simulator.after(int(delay_ms), lambda: self.iterate(run))
 
     def serve_others(self, wait_s: float) -> None:
-        """The world runs until this server has had something to do, or the time is over."""
-        world = self.world
-        until = world.now + int(wait_s * 1000)
-        acts = self.acts
+        """The simulator runs until this server has had something to do, or the time is over."""
+        simulator = self.simulator
+        until = simulator.now + int(wait_s * 1000)
+        iterations = self.iterations
         self.waits += 1
-        while not self.over and self.acts == acts and world.queue and world.queue[0][0] <= until:
-            world.step()
-        if self.acts == acts:
-            world.advance(until)
+        while (
+            not self.has_ended
+            and self.iterations == iterations
+            and simulator.queue
+            and simulator.queue[0][0] <= until
+        ):
+            simulator.step()
+        if self.iterations == iterations:
+            simulator.advance(until)
             self.node.engine.loop_state.now_us = self.node.engine.clock.wake_us()
         self.waits -= 1
 
     def open_pipe(self) -> ChildPipe:
-        return SlowPipe(self.world)
+        return SlowPipe(self.simulator)
 
     def role_changed(self) -> None:
         role = "a replica" if self.node.engine.is_replica else "a primary"
-        self.world.log_event(f"node {self.node.number} is {role}")
+        self.simulator.log_event(f"node {self.node.number} is {role}")
 
     # -- the connection to the primary --------------------------------------------------------------------
 
     def connect(self, host: bytes, port: i64, handler: OutgoingHandler) -> None:
-        other = self.world.nodes[int(port)]
+        other = self.simulator.nodes[int(port)]
 
         def outcome() -> None:
             if self.attempt is not outcome:
                 return
             self.attempt = None
-            if not other.alive or self.world.is_cut(self.node.number, other.number):
+            if not other.alive or self.simulator.is_cut(self.node.number, other.number):
                 handler.on_lost("unreachable")
                 return
-            self.wire = Wire(self.world, self, handler, other)
+            self.wire = Wire(self.simulator, self, handler, other)
             handler.on_connected()
 
         self.attempt = outcome
-        self.world.after(self.world.latency(), lambda: self.act(outcome))
+        self.simulator.after(self.simulator.latency(), lambda: self.iterate(outcome))
 
     def has_connection(self) -> bool:
         return self.wire is not None or self.attempt is not None
@@ -354,8 +361,8 @@ class Lifecycle(ReplicationEnvironment):
 class Node:
     """One server: what survives a crash is `disk`."""
 
-    def __init__(self, world: World, number: int, backlog_bytes: int) -> None:
-        self.world = world
+    def __init__(self, simulator: Simulator, number: int, backlog_bytes: int) -> None:
+        self.simulator = simulator
         self.number = number
         self.backlog_bytes = backlog_bytes
         self.settings: dict[str, object] = {}
@@ -386,18 +393,18 @@ class Node:
 
     def start(self) -> None:
         """From its disk, as a replica where it was configured to be one."""
-        world = self.world
+        simulator = self.simulator
         self.lives += 1
         self.life = Lifecycle(self)
         self.hooks = Hooks(self)
         self.log = TraceLog(self)
-        self.engine = assemble_engine(world.clock, self.new_config(), Random64(1), self.hooks, self.log)
+        self.engine = assemble_engine(simulator.clock, self.new_config(), Random64(1), self.hooks, self.log)
         self.persistence = Persistence(
             self.engine,
             self.engine.config,
             self.log,
             self.disk,
-            SlowProcesses(world),
+            SlowProcesses(simulator),
             FakeBackground(),
             give_up,
         )
@@ -428,10 +435,10 @@ class Node:
         return config
 
     def crash(self) -> None:
-        self.world.log_event(f"node {self.number} crashes")
-        self.world.count("crashes")
+        self.simulator.log_event(f"node {self.number} crashes")
+        self.simulator.count("crashes")
         self.alive = False
-        self.life.over = True
+        self.life.has_ended = True
         for wire in [*self.wires, *([self.life.wire] if self.life.wire else [])]:
             wire.cut(DIED)
 
@@ -441,10 +448,10 @@ class Node:
             self.persistence.snapshots.save()
 
     def start_cron(self) -> None:
-        """What happens by itself; each server begins at another moment of the world's time."""
+        """What happens by itself; each server begins at another moment of the simulator's time."""
         cron = Cron(self.engine, self.engine.config, MemoryAccount(self.engine))
         cron.tasks += [self.persistence.on_cron, self.replication.on_cron]
-        delay_ms = self.world.random.randint(0, 99)
+        delay_ms = self.simulator.random.randint(0, 99)
         cron.start(lambda after_ms, call: self.life.add_timer(after_ms + delay_ms, call))
 
     def finish_iteration(self) -> None:
@@ -467,7 +474,7 @@ class Node:
         finally:
             state.expires_now, state.hides_expired = before
 
-    def knows(self) -> bool:
+    def has_history(self) -> bool:
         """Whether its data set is that of a history at an offset."""
         if not self.alive or self.engine.server_flags.bits & SERVER_LOADING:
             return False
@@ -475,7 +482,7 @@ class Node:
             return self.link.knows_history
         return self.replicas.stream.backlog is not None
 
-    def place(self) -> tuple[bytes, int]:
+    def position(self) -> tuple[bytes, int]:
         return self.replicas.stream.replication_id, int(self.replicas.stream.offset())
 
     def call(self, *words: bytes | str | int) -> bytes:
@@ -491,7 +498,7 @@ class Node:
         """Whom it follows now, or will when it is started."""
         if not self.alive:
             return self.configured
-        return self.world.nodes[int(self.link.port)] if self.engine.is_replica else None
+        return self.simulator.nodes[int(self.link.port)] if self.engine.is_replica else None
 
     def follow(self, other: Node | None) -> None:
         self.configured = other
@@ -501,9 +508,9 @@ class Node:
 
 def is_settled(nodes: list[Node], primary: Node) -> bool:
     """Whether all hold what the primary holds, and know it."""
-    wanted = primary.place()
+    wanted = primary.position()
     for node in nodes:
-        if not node.knows() or node.place() != wanted:
+        if not node.has_history() or node.position() != wanted:
             return False
         if node is not primary and node.link.state != CONNECTED:
             return False
