@@ -9,7 +9,7 @@ from pathlib import Path
 
 from mypyc.build import include_dir
 
-from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, source_of
+from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SIMD, source_of
 from buildtools.toolchain import compiler_command, reason_not_to_compile, run
 
 # Some warnings need the optimizer. An inline function that nothing calls would never reach it.
@@ -29,7 +29,9 @@ def main() -> None:
         print(f"gossamer: the C sources are not checked: {reason}")
         return
     # always_inline would keep -fkeep-inline-functions from emitting the intrinsics.
-    check(source_of(INTRINSICS).with_suffix(".h"), "-include", "CPy.h", "-Dalways_inline=unused")
+    intrinsics = source_of(INTRINSICS).with_suffix(".h")
+    check(intrinsics, "-include", "CPy.h", "-Dalways_inline=unused")
+    check(source_of(SIMD).with_suffix(".h"), "-include", "CPy.h", "-include", str(intrinsics))
     check(source_of(LUA_BRIDGE).with_suffix(".c"))
     check(ROOT / "tools" / "asan_python.c", '-DREPORTS=""')
 

@@ -1,6 +1,6 @@
 """Makes mypyc call the C function in base/intrinsics.h wherever a function of base/intrinsics.py is called.
 
-This uses internals of mypyc: see docs/design/internals.md.
+The same holds for base/simd.h and base/simd.py. This uses internals of mypyc: see docs/design/internals.md.
 """
 
 import ast
@@ -11,7 +11,7 @@ from mypyc.ir import ops, rtypes
 from mypyc.irbuild.builder import IRBuilder
 from mypyc.irbuild.specialize import specialize_function
 
-from buildtools.sources import INTRINSICS, source_of
+from buildtools.sources import INTRINSICS, SIMD, source_of
 
 TYPES = {
     "None": rtypes.none_rprimitive,
@@ -54,6 +54,7 @@ def translate_call(
 
 
 def register_intrinsics() -> None:
-    for node in ast.parse(source_of(INTRINSICS).read_text(encoding="utf-8")).body:
-        if isinstance(node, ast.FunctionDef):
-            specialize_function(f"{INTRINSICS}.{node.name}")(partial(translate_call, node))
+    for module in (INTRINSICS, SIMD):
+        for node in ast.parse(source_of(module).read_text(encoding="utf-8")).body:
+            if isinstance(node, ast.FunctionDef):
+                specialize_function(f"{module}.{node.name}")(partial(translate_call, node))

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from buildtools.cache import build_if_stale, digest
 from buildtools.inputs import collect_inputs
-from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SOURCES, modules_named, source_of
+from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SIMD, SOURCES, modules_named, source_of
 from buildtools.toolchain import CORES, compiler_command, compiler_error, linker_command, python_flags, run
 from buildtools.translation import GROUP, LIBRARY, Translation, translate, translation_key
 from buildtools.units import make_units
@@ -54,6 +54,7 @@ class CompiledModules:
         self.object_dir = CACHE / "objects"
         self.output_dir = CACHE / "modules"
         self.intrinsics = source_of(INTRINSICS).with_suffix(".h").read_text(encoding="utf-8")
+        self.simd = source_of(SIMD).with_suffix(".h").read_text(encoding="utf-8")
         self.added_flags = shlex.split(os.environ.get("GOSSAMER_CFLAGS", ""))
         # The analyses behind warnings take time even when -w hides the warnings.
         self.python_flags = [flag for flag in python_flags() if flag != "-Wall"]
@@ -87,7 +88,7 @@ class CompiledModules:
         ]
         settings = [self.toolchain, *self.python_flags, *FAST_FLAGS, *sorted(fast)]
         if not build_if_stale(
-            self.output_dir, digest(translated, self.intrinsics, *files, *settings), run_steps
+            self.output_dir, digest(translated, self.intrinsics, self.simd, *files, *settings), run_steps
         ):
             print_line(f"{len(self.modules)} hot modules unchanged, taken from the build cache")
         return self.output_dir
@@ -104,7 +105,7 @@ class CompiledModules:
         with ThreadPoolExecutor(CORES) as pool:
             fast_jobs = [pool.submit(self.compile, "runtime", read_all(runtime), fast_flags, headers)]
             other_units = []
-            for unit in make_units(c_dir, GROUP, self.modules, fast, self.intrinsics):
+            for unit in make_units(c_dir, GROUP, self.modules, fast, self.intrinsics, self.simd):
                 if unit.fast:
                     fast_jobs.append(pool.submit(self.compile, unit.name, unit.text, fast_flags, headers))
                 else:

@@ -7,6 +7,7 @@ ROOT = Path(__file__).resolve().parents[1]
 SOURCES = ROOT / "src"
 HOT_MODULES_FILE = SOURCES / "gossamer" / "base" / "build.py"
 INTRINSICS = "gossamer.base.intrinsics"
+SIMD = "gossamer.base.simd"
 LUA_BRIDGE = "gossamer.engine.scripts.lua_bridge"
 
 

@@ -108,9 +108,9 @@ def group_by_size(sources: dict[str, str]) -> Iterator[list[str]]:
 
 
 def make_units(
-    c_dir: Path, group: str, modules: list[str], fast: Set[str], intrinsics: str
+    c_dir: Path, group: str, modules: list[str], fast: Set[str], intrinsics: str, simd: str = ""
 ) -> Iterator[Unit]:
-    """The fast units first; the last one is the library's main file."""
+    """The fast units first; the last one is the library's main file. Only callers of `simd` get that header."""
 
     def read(name: str) -> str:
         return HEADER_INCLUDE.sub("", (c_dir / name).read_text(encoding="utf-8"))
@@ -118,6 +118,7 @@ def make_units(
     declarations = Declarations("".join(read(name.format(group=group)) for name in HEADERS))
     sources = {module: read(f"__native_{module.replace('.', '___')}.c") for module in modules}
     looked_up = {name for source in sources.values() for name in rewriting.names_looked_up(source)}
+    simd_functions = set(re.findall(r"\bintrinsic_\w+\(", simd))
     tables: dict[str, list[str]] = {}
     for is_fast in (True, False):
         for members in group_by_size({name: sources[name] for name in modules if (name in fast) == is_fast}):
@@ -128,7 +129,8 @@ def make_units(
                 source = rewriting.mark_wrappers(source, looked_up)
             table = f"literals_{members[0].replace('.', '___')}"
             source, tables[table] = renumber_literals(source, table)
-            text = declarations.used_by(source) + intrinsics + rewriting.PRELUDE + source
+            headers = intrinsics + simd if any(name in source for name in simd_functions) else intrinsics
+            text = declarations.used_by(source) + headers + rewriting.PRELUDE + source
             yield Unit(members[0], text, is_fast)
     source = fill_literal_tables(read(f"__native_{group}.c"), tables)
     yield Unit(group, declarations.used_by(source) + source, False)

@@ -8,6 +8,7 @@ from gossamer.base import build
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import compat_for
 from gossamer.base.crc16 import key_slot, pattern_slot
+from gossamer.commands.zset_combine import Source
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.sets import Set
 from support.engines import EngineClient, new_client, new_engine
@@ -44,6 +45,19 @@ def test_sintercard_stops_at_its_limit(monkeypatch):
     forbid(monkeypatch, Set, "members")
     counts = [client.answer("SINTERCARD", 2, "a", "b", "LIMIT", limit) for limit in (1, 5, 500, 501)]
     assert counts == [1, 5, 500, 500]
+
+
+@pytest.mark.parametrize("kind", ["sorted set", "set"])
+def test_zintercard_stops_at_its_limit(monkeypatch, kind):
+    client = new_client()
+    if kind == "set":
+        client.call("SADD", "a", *[f"m{n}" for n in range(2000)])
+    else:
+        client.call("ZADD", "a", *[word for n in range(2000) for word in (n, f"m{n}")])
+    client.call("ZADD", "b", *[word for n in range(1500, 4000) for word in (n, f"m{n}")])
+    forbid(monkeypatch, Source, "collect")
+    counts = [client.answer("ZINTERCARD", 2, "a", "b", "LIMIT", limit) for limit in (1, 5, 500, 501, 0)]
+    assert counts == [1, 5, 500, 500, 500]
 
 
 @pytest.mark.parametrize("pattern", [b"*{a}", b"?{a}*", b"{a*}", b"{}{a}*", b"\\{a}*", b"{[ab]}", b"{a*"])

@@ -4,23 +4,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossamer.datatypes.bitmaps import (
-    BITOP_AND,
-    BITOP_AND_NOT,
-    BITOP_OR,
-    BITOP_XOR,
-    NOT_FOUND,
-    combine,
-    count_bits,
-    field_in,
-    find_bit,
-    fitted,
-    invert,
-    piece_with_field,
-)
+from gossamer.base import simd
+from gossamer.base.simd import combine_bits, count_set_bits
+from gossamer.datatypes.bitmaps import NOT_FOUND, field_in, find_bit, fitted, piece_with_field
 
 LONG = bytes(range(256)) * 300  # more than is taken at a time
 data = st.one_of(st.binary(max_size=300), st.sampled_from([bytes(200), b"\xff" * 200, LONG]))
+
+
+def invert(value: bytes) -> bytes:
+    return combine_bits(simd.BITS_NOT, [value])
 
 
 def text_of(value: bytes) -> str:
@@ -31,7 +24,7 @@ def text_of(value: bytes) -> str:
 def test_bits_are_counted_within_any_bytes(value: bytes, start: int, length: int) -> None:
     start = min(start, len(value))
     stop = min(start + length, len(value))
-    assert count_bits(value, start, stop) == text_of(value[start:stop]).count("1")
+    assert count_set_bits(value, start, stop) == text_of(value[start:stop]).count("1")
 
 
 @given(data, st.sampled_from([0, 1]), st.integers(0, 300))
@@ -41,19 +34,23 @@ def test_the_first_bit_of_a_value_is_found(value: bytes, bit: int, start: int) -
     assert find_bit(value, start, len(value), bit) == (8 * start + at if at >= 0 else NOT_FOUND)
 
 
-@pytest.mark.parametrize("operation", [BITOP_AND, BITOP_OR, BITOP_XOR, BITOP_AND_NOT])
+@pytest.mark.parametrize("operation", [simd.BITS_AND, simd.BITS_OR, simd.BITS_XOR, simd.BITS_DIFF])
 @given(left=data, right=data)
 def test_the_shorter_string_is_padded_with_zeros(operation: int, left: bytes, right: bytes) -> None:
     size = max(len(left), len(right))
     a, b = (int.from_bytes(value.ljust(size, b"\0"), "big") for value in (left, right))
-    expected = {BITOP_AND: a & b, BITOP_OR: a | b, BITOP_XOR: a ^ b, BITOP_AND_NOT: a & ~b}[operation]
-    assert combine(operation, left, right) == expected.to_bytes(size, "big")
+    expected = {simd.BITS_AND: a & b, simd.BITS_OR: a | b, simd.BITS_XOR: a ^ b, simd.BITS_DIFF: a & ~b}[
+        operation
+    ]
+    assert combine_bits(operation, [left, right]) == expected.to_bytes(size, "big")
 
 
 @given(data)
 def test_inverting_twice_changes_nothing_and_once_every_bit(value: bytes) -> None:
     assert invert(invert(value)) == value
-    assert count_bits(value, 0, len(value)) + count_bits(invert(value), 0, len(value)) == 8 * len(value)
+    assert count_set_bits(value, 0, len(value)) + count_set_bits(invert(value), 0, len(value)) == 8 * len(
+        value
+    )
 
 
 @given(st.binary(min_size=9, max_size=9), st.integers(0, 7), st.integers(1, 64), st.booleans(), st.integers())

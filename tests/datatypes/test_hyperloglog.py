@@ -1,19 +1,19 @@
 """HyperLogLogs: hash, both forms, the estimate, and hostile strings."""
 
 import random
+import struct
 from collections import Counter
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossamer.base.simd import count_registers
 from gossamer.datatypes.hyperloglog import (
     DENSE_BYTES,
     EMPTY,
     REGISTERS,
     CorruptedHyperLogLog,
-    Union,
-    dense_histogram,
     dense_of,
     dense_raise,
     describe_runs,
@@ -21,14 +21,14 @@ from gossamer.datatypes.hyperloglog import (
     hash64,
     is_dense,
     is_hyperloglog,
-    larger_group,
-    larger_registers,
+    no_registers,
     opened,
     place_of,
     registers_of,
     sparse_histogram,
     sparse_raise,
     sparse_raised_to,
+    unite,
 )
 
 ZEROS = bytes(REGISTERS)
@@ -55,6 +55,7 @@ def test_the_hash_is_murmur_hash_64a(element: bytes) -> None:
     assert hash64(element) & (1 << 64) - 1 == hash_in_plain_integers(element)
     place = place_of(element)
     assert 0 <= place >> 6 < REGISTERS and 1 <= place & 63 <= 51
+    assert place & 63 == f"{hash_in_plain_integers(element) >> 14 | 1 << 50:b}"[::-1].index("1") + 1
 
 
 changes = st.lists(
@@ -110,19 +111,19 @@ def test_the_estimate_is_near_the_truth(count: int) -> None:
 
 def test_a_union_counts_the_elements_of_both() -> None:
     left, right = (dense_of(EMPTY, bytes(ranks) + ZEROS[3:]) for ranks in ([1, 5, 0], [2, 3, 0]))
-    assert registers_of(larger_registers(left, right))[:3] == bytes([2, 5, 0])
+    union = registers_of(left)
+    unite(union, right)
+    assert union[:3] == bytes([2, 5, 0])
 
 
 def test_the_union_keeps_the_larger_rank_whatever_the_neighbours_are() -> None:
     rng = random.Random(1)
-    for pair in range(64 * 64):
-        ranks = [(rng.randrange(64), rng.randrange(64)) for _ in range(8)]
-        ranks[rng.randrange(8)] = divmod(pair, 64)
-        left, right, larger = (
-            sum(column[i] << 6 * i for i in range(8))
-            for column in (*zip(*ranks, strict=True), [*map(max, ranks)])
-        )
-        assert larger_group(left, right) == larger
+    pairs = [divmod(pair // 4, 64) for pair in range(REGISTERS)]
+    for _ in range(4):
+        rng.shuffle(pairs)
+        left, right = map(bytearray, zip(*pairs, strict=True))
+        unite(left, dense_of(EMPTY, right))
+        assert list(left) == [*map(max, pairs)]
 
 
 @pytest.mark.parametrize(("count", "highest"), [(0, 1), (40, 32), (600, 2), (30_000, 63)])
@@ -133,17 +134,37 @@ def test_histograms_count_the_registers_of_both_forms(count: int, highest: int) 
         registers[rng.randrange(-count // 3, count // 3)] = rng.randint(1, highest)
     dense = dense_of(EMPTY, bytes(registers))
     counts = Counter(registers)
-    histograms = [dense_histogram(dense)]
+    histograms = [count_registers(registers_of(dense))]
     if highest <= 32:
-        sparse = sparse_raised_to(EMPTY, dense, 3000)
+        sparse = sparse_raised_to(EMPTY, registers, 3000)
         assert not is_dense(sparse) and registers_of(sparse) == registers
         histograms.append(sparse_histogram(sparse))
     for histogram in histograms:
-        assert [histogram[rank] for rank in range(64)] == [counts[rank] for rank in range(64)]
+        assert list(struct.unpack("<64q", histogram)) == [counts[rank] for rank in range(64)]
+
+
+@pytest.mark.parametrize("limit_bytes", [60, 3000])
+def test_a_sparse_merge_gives_the_bytes_of_raising_each_register_in_turn(limit_bytes: int) -> None:
+    rng = random.Random(limit_bytes)
+    for _ in range(150):
+        data = EMPTY
+        for _ in range(rng.randrange(60)):
+            data = sparse_raise(data, rng.randrange(-10, 40) % REGISTERS, rng.randint(1, 3), 3000)
+        union = registers_of(data)
+        for _ in range(rng.randrange(60)):
+            register = rng.randrange(-10, 40) % REGISTERS
+            union[register] = max(union[register], rng.randint(1, 3))
+        expected = data
+        for register in (*range(40), *range(REGISTERS - 10, REGISTERS)):
+            if union[register] and not is_dense(expected):
+                expected = sparse_raise(expected, register, union[register], limit_bytes)
+        assert sparse_raised_to(data, union, limit_bytes) == (
+            dense_of(expected, union) if is_dense(expected) else expected
+        )
 
 
 def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
-    union, expected = Union(), ZEROS
+    union, expected = no_registers(), ZEROS
     for part in range(6):
         data = EMPTY
         for number in range(part * 60):
@@ -151,11 +172,11 @@ def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
             data = sparse_raise(data, place >> 6, place & 63, 3000)
         if part % 3 == 2:
             data = dense_of(data, registers_of(data))
-        union.add(data)
+        unite(union, data)
         expected = bytes(map(max, expected, registers_of(data)))
-    assert registers_of(union.value()) == expected
+    assert union == expected
     with pytest.raises(CorruptedHyperLogLog):
-        union.add(EMPTY[:-1] + b"\xfe")
+        unite(union, EMPTY[:-1] + b"\xfe")
 
 
 @pytest.mark.parametrize(
@@ -169,7 +190,7 @@ def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
     ],
 )
 def test_a_lookalike_string_is_not_a_hyperloglog(head: bytes, size: int) -> None:
-    assert not is_hyperloglog(head, size)
+    assert not is_hyperloglog(int.from_bytes(head[:5], "little"), size)
 
 
 @pytest.mark.parametrize(
@@ -193,14 +214,14 @@ def test_cve_2025_32023_runs_that_do_not_cover_all_registers_are_refused(runs: b
     with pytest.raises(CorruptedHyperLogLog):
         estimate(STALE_HEAD + runs)
     with pytest.raises(CorruptedHyperLogLog):
-        Union().add(STALE_HEAD + runs)
+        unite(no_registers(), STALE_HEAD + runs)
 
 
 @given(st.binary(max_size=200), st.integers(0, REGISTERS - 1), st.integers(1, 51))
 def test_damaged_runs_are_refused_or_give_a_valid_string(runs: bytes, register: int, rank: int) -> None:
     try:
         data = sparse_raise(STALE_HEAD + runs, register, rank, 3000)
-        assert is_hyperloglog(data, len(data))
+        assert is_hyperloglog(int.from_bytes(data[:5], "little"), len(data))
         assert registers_of(data)[register] >= rank
     except CorruptedHyperLogLog:
         pass

@@ -111,8 +111,6 @@ def test_removing_never_converts_the_encoding_back() -> None:
     value = filled(limits_of(), [b"1", b"a"])
     value.remove(b"a")
     assert value.encoding() == b"listpack"
-    value.become_intset()
-    assert value.encoding() == b"intset"
     assert value.members() == [b"1"]
 
 

@@ -225,12 +225,12 @@ def test_the_listpack_alternates_members_and_scores() -> None:
 
 def test_members_are_put_in_order_by_score_then_bytes_and_zeros_keep_their_signs() -> None:
     score_of = {b"d": 2.0, b"b": 0.0, b"c": -0.0, b"a": 0.0, b"z": -1.0, b"e": 2.0, b"f": math.inf}
-    members, scores = in_order(score_of)
+    members, scores = in_order(list(score_of), list(score_of.values()))
     assert members == [b"z", b"a", b"b", b"c", b"d", b"e", b"f"]
     assert [(score, math.copysign(1.0, score)) for score in scores] == [
         (score_of[member], math.copysign(1.0, score_of[member])) for member in members
     ]
-    assert in_order({}) == ([], [])
+    assert in_order([], []) == ([], [])
 
 
 @pytest.mark.parametrize("size", [100, 127, 128, 700])
@@ -239,7 +239,7 @@ def test_few_and_many_members_are_put_in_one_order(size: int) -> None:
     numbers = [0.0, -0.0, math.inf, -math.inf, *[chance.uniform(-9, 9) for _ in range(size // 3)]]
     score_of = {b"m%d" % number: chance.choice(numbers) for number in range(size)}
     expected = sorted(score_of, key=lambda member: (score_of[member], member))
-    members, scores = in_order(score_of)
+    members, scores = in_order(list(score_of), list(score_of.values()))
     assert members == expected
     assert [repr(score) for score in scores] == [repr(score_of[member]) for member in expected]
 
@@ -250,7 +250,7 @@ def test_every_range_bound_of_a_listpack_counts_the_scores_before_it(length: int
     choices = [-INFINITY, -19.99, 0.0, 1e-9, 3.0, 1e300, *[1.7e9 + rng.random() for _ in range(length // 2)]]
     entries = {b"%d" % rng.getrandbits(30): rng.choice(choices) for _ in range(length)}
     value = zset_of("listpack", entries)
-    assert listpack.entries(value.pairs)[::2] == in_order(entries)[0]
+    assert listpack.entries(value.pairs)[::2] == in_order(list(entries), list(entries.values()))[0]
     for score in [*choices, *[math.nextafter(choice, INFINITY) for choice in choices], INFINITY]:
         assert value.cut(BEFORE_SCORE, score, b"") == sum(other < score for other in entries.values())
         assert value.cut(AFTER_SCORE, score, b"") == sum(other <= score for other in entries.values())

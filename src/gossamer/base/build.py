@@ -77,6 +77,7 @@ HOT_MODULES: Final = (
 # interpreted import of each costs a dlopen().
 COLD_MODULES: Final = (
     "gossamer.base.intrinsics",  # compiled callers use intrinsics.h
+    "gossamer.base.simd",  # compiled callers use simd.h
     "gossamer.config.checks",
     "gossamer.config.directives",
     "gossamer.config.file",

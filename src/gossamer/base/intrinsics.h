@@ -5,6 +5,7 @@
 #ifndef GOSSAMER_INTRINSICS_H
 #define GOSSAMER_INTRINSICS_H
 
+#include <math.h>
 #include <sys/socket.h>
 #include <sys/uio.h>
 
@@ -100,25 +101,6 @@ static inline PyObject *intrinsic_upper(PyObject *word) {
     PyObject *result = PyBytes_FromStringAndSize(NULL, size);
     for (at = 0; result != NULL && at < size; at++) PyBytes_AS_STRING(result)[at] = Py_TOUPPER(text[at]);
     return result;
-}
-
-#ifdef __x86_64__
-__attribute__((target("popcnt"))) /* part of x86-64-v2 */
-#endif
-static inline int64_t intrinsic_count_ones(PyObject *data, int64_t start, int64_t end) {
-    ByteView v = view_of(data);
-    uint64_t word, total = 0;
-    if (is_outside(v.size, start, end - start)) return CPY_LL_INT_ERROR;
-#ifdef __x86_64__
-    if (__builtin_cpu_supports("popcnt"))
-#endif
-    {
-        CPY_UNROLL_LOOP(8)
-        for (; start + 8 <= end; start += 8) memcpy(&word, v.at + start, 8), total += __builtin_popcountll(word);
-    }
-    for (; start < end; start++)
-        for (word = (unsigned char)v.at[start]; word; word >>= 1) total += word & 1;
-    return total;
 }
 
 INTRINSIC char intrinsic_write_span(PyObject *out, PyObject *data, int64_t start, int64_t end) {
@@ -234,6 +216,8 @@ INTRINSIC int64_t intrinsic_truncated(double value) {
     PyErr_SetString(PyExc_OverflowError, "float out of the range of i64");
     return CPY_LL_INT_ERROR;
 }
+
+INTRINSIC double intrinsic_arcsine(double value) { return asin(value); }
 
 typedef union { double value; int64_t bits; } DoubleBits;
 

@@ -8,6 +8,7 @@ read from (compiled code borrows arguments, so that reading `items[i]` writes no
 be in bounds: compiled code raises IndexError otherwise. Numbers are unsigned, little-endian and 1 to 8 bytes wide.
 """
 
+import math
 import struct
 from typing import Any
 
@@ -63,11 +64,6 @@ def hash_of(data: bytes) -> i64:
 def upper(word: bytes) -> bytes:
     """bytes.upper(); compiled code avoids the call and the copy if the word is already upper case."""
     return word.upper()
-
-
-def count_ones(data: bytes | bytearray, start: i64, end: i64) -> i64:
-    """The number of set bits in a range."""
-    return int.from_bytes(data[start:end], "little").bit_count()
 
 
 # -- writing ----------------------------------------------------------------------------------------------
@@ -142,6 +138,11 @@ def push(items: list[bytes], item: bytes) -> None:
 def truncated(value: float) -> i64:
     """The integer part of a number that is within 64 bits."""
     return int(value)
+
+
+def arcsine(value: float) -> float:
+    """math.asin() of a number from -1 to 1, which compiled code would call as a Python function."""
+    return math.asin(value)
 
 
 def double_bits(value: float) -> i64:

@@ -25,7 +25,7 @@ from gossamer.base.decimals import (
 from gossamer.base.errors import GossamerError
 from gossamer.base.fixed_point import is_plain_long_double, plain_sum
 from gossamer.base.intrinsics import double_bits, truncated
-from gossamer.base.shortest import shortest_digits
+from gossamer.base.shortest import few_places, shortest_digits
 
 __all__: Final = [
     "INT64_MAX",
@@ -51,6 +51,7 @@ __all__: Final = [
     "sum_long_double",
     "to_int64",
     "write_decimal",
+    "write_shortest",
 ]
 
 INT64_MAX: Final = 9223372036854775807
@@ -346,6 +347,8 @@ def is_integral_double(value: float) -> bool:
 
 def format_double_17(value: float) -> bytes:
     """Seventeen significant digits, trailing zeros dropped (C's "%.17g"): Redis 7.0's format for doubles."""
+    if value != 0.0 and -1e17 < value < 1e17 and value == float(truncated(value)):
+        return format_int(truncated(value))
     return b"%.17g" % value
 
 
@@ -354,9 +357,7 @@ def format_double(value: float, compat: Compat) -> bytes:
     if value == 0.0:
         return b"-0" if double_bits(value) < 0 else b"0"
     if not compat.since_72:
-        if -_SMALL_INTS < value < _SMALL_INTS and value == float(truncated(value)):
-            return format_int(truncated(value))
-        return b"%.17g" % value
+        return format_double_17(value)
     if -_INTEGRAL_LIMIT <= value <= _INTEGRAL_LIMIT and value == float(truncated(value)):
         return format_int(truncated(value))
     return format_double_shortest(value)
@@ -370,10 +371,20 @@ def format_double_shortest(value: float) -> bytes:
         return b"inf" if value > 0.0 else b"-inf"
     if value == 0.0:
         return b"-0" if double_bits(value) < 0 else b"0"
+    out = BytesWriter()
+    digits, places = few_places(abs(value))
+    if places > 0:
+        _write_with_point(out, value < 0.0, digits, places)
+    else:
+        write_shortest(out, value)
+    return out.getvalue()
+
+
+def write_shortest(out: BytesWriter, value: float) -> None:
+    """Append the shortest form of a finite number other than zero."""
     digits, exponent = shortest_digits(abs(value))
     count = digit_count(digits)
     first_exponent = exponent + count - 1  # exponent of the first digit
-    out = BytesWriter()
     if exponent >= 0 and first_exponent < count + 7:
         write_parts(out, value < 0.0, digits, 0, 0)
         out.write(b"0" * exponent)
@@ -383,7 +394,6 @@ def format_double_shortest(value: float) -> bytes:
         _write_with_point(out, value < 0.0, digits, count - 1)
         out.write(b"e+" if first_exponent > 0 else b"e")
         write_decimal(out, first_exponent)
-    return out.getvalue()
 
 
 def _write_with_point(out: BytesWriter, negative: bool, digits: i64, places: i64) -> None:

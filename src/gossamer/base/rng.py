@@ -11,6 +11,7 @@ from mypy_extensions import i64
 __all__: Final = ["Random64"]
 
 _MASK32: Final = 0xFFFFFFFF
+_FEW_DRAWS: Final = 16  # so many are compared with each other faster than a set is made
 _HEX: Final = b"0123456789abcdef"
 
 
@@ -79,6 +80,15 @@ class Random64:
         """`count` distinct numbers from 0 to limit - 1, with every choice and order equally likely."""
         assert count <= limit
         drawn: list[int] = []
+        if count * 3 < limit and count <= _FEW_DRAWS:
+            while len(drawn) < count:
+                candidate = self.below(limit)
+                for earlier in drawn:
+                    if i64(earlier) == candidate:
+                        break
+                else:
+                    drawn.append(candidate)
+            return drawn
         if count * 3 < limit:
             seen: set[int] = set()
             while len(drawn) < count:

@@ -23,7 +23,7 @@ from gossamer.base.decimals import FRACTION_MASK, HIDDEN_BIT
 from gossamer.base.intrinsics import double_bits, truncated
 from gossamer.base.murmur import wrapped
 
-__all__: Final = ["shortest_digits"]
+__all__: Final = ["few_places", "shortest_digits"]
 
 _MASK32: Final = 0xFFFFFFFF
 _FIRST_POWER: Final = -348
@@ -71,6 +71,35 @@ def _multiply(left: i64, right: i64) -> i64:
     other: i64 = left * right_high
     carry: i64 = (left * right >> 32 & _MASK32) + (one & _MASK32) + (other & _MASK32) + 0x80000000
     return wrapped(left_high * right_high + (one >> 32 & _MASK32) + (other >> 32 & _MASK32) + (carry >> 32))
+
+
+def few_places(value: float) -> tuple[i64, i64]:
+    """shortest_digits() of a number such as 19.99, as digits and places; no places if the number is not of that kind.
+
+    At most one decimal of 15 digits rounds to a double, and Grisu2 finds it unless it is within a few thousandths of
+    the rounding interval's end. So a guess is right if its exact distance from `value` is under 0.49 of the spacing.
+    """
+    if not 0.001 <= value < 1e12:
+        return 0, 0
+    is_small: bool = value < 1e9
+    places: i64 = 6 if is_small else 3
+    fives: i64 = 15625 if is_small else 125
+    digits = truncated(value * float(fives << places) + 0.5)
+    bits = double_bits(value)
+    shift: i64 = 1075 - (bits >> 52) - places
+    distance = wrapped(
+        (bits & FRACTION_MASK | HIDDEN_BIT) * fives - (digits << shift)
+    )  # small, unlike its terms
+    reach: i64 = fives * 49 // 100
+    if distance > reach or distance < -reach:
+        return 0, 0
+    if digits % 1000 == 0:
+        digits //= 1000
+        places -= 3
+    while places > 0 and digits % 10 == 0:
+        digits //= 10
+        places -= 1
+    return digits, places
 
 
 def shortest_digits(value: float) -> tuple[i64, i64]:

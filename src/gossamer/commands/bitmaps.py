@@ -9,34 +9,33 @@ their result as SET, which every version understands.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import upper
-from gossamer.base.numbers import INT64_MAX, NotANumber, to_int64
+from gossamer.base.numbers import INT64_MAX, parse_int64_within
+from gossamer.base.simd import (
+    BITS_AND,
+    BITS_ANDOR,
+    BITS_DIFF,
+    BITS_DIFF1,
+    BITS_NOT,
+    BITS_ONE,
+    BITS_OR,
+    BITS_XOR,
+    combine_bits,
+    count_set_bits,
+)
 from gossamer.commands.arguments import integer_argument, integer_argument_or
 from gossamer.commands.key_positions import bitfield_keys
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.bitmaps import (
-    BITOP_AND,
-    BITOP_AND_NOT,
-    BITOP_OR,
-    BITOP_XOR,
-    NOT_FOUND,
-    combine,
-    count_bits,
-    field_in,
-    find_bit,
-    fitted,
-    invert,
-    piece_with_field,
-)
-from gossamer.datatypes.value import KIND_STRING_RAW, Value
+from gossamer.datatypes.bitmaps import NOT_FOUND, field_in, find_bit, fitted, piece_with_field
+from gossamer.datatypes.value import KIND_STRING_RAW
 from gossamer.keyspace.database import NO_EXPIRE, Database
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_STRING
-from gossamer.resp.errors import SYNTAX, WRONGTYPE
+from gossamer.resp.errors import SYNTAX
 
 _NO_BIT_OFFSET: Final = b"ERR bit offset is not an integer or out of range"
 _NO_BIT: Final = b"ERR bit is not an integer or out of range"
@@ -48,22 +47,28 @@ _NO_FIELD_TYPE: Final = (
 _NO_OVERFLOW_TYPE: Final = b"ERR Invalid OVERFLOW type specified"
 _ONLY_GET: Final = b"ERR BITFIELD_RO only supports the GET subcommand"
 _SURE_FIELDS: Final = 1 << 56  # up to this field index, index * width cannot overflow an i64
-_CHUNK_BYTES: Final = 1 << 16  # a long string is searched in pieces of this size
 _ZEROS: Final = bytes(256)  # a new string up to this length is made in one step
 _BYTE: Final = [bytes([byte]) for byte in range(256)]
+_OPERATIONS: Final = {
+    b"AND": BITS_AND,
+    b"OR": BITS_OR,
+    b"XOR": BITS_XOR,
+    b"NOT": BITS_NOT,
+    b"DIFF": BITS_DIFF,
+    b"DIFF1": BITS_DIFF1,
+    b"ANDOR": BITS_ANDOR,
+    b"ONE": BITS_ONE,
+}
 
 
 def bit_offset(session: Session, argument: bytes, bits: i64) -> i64:
     """The position of a bit; `#n` means the n-th field of `bits` bits. Raises CommandError."""
-    text = argument
-    if bits > 0 and len(text) > 0 and text[0] == 35:
-        text = text[1:]
-    else:
+    counts_fields: bool = bits > 0 and len(argument) > 0 and argument[0] == 35
+    if not counts_fields:
         bits = 1
-    try:
-        offset: i64 = to_int64(text)
-    except NotANumber:
-        raise CommandError(_NO_BIT_OFFSET) from None
+    is_integer, offset = parse_int64_within(argument, 1 if counts_fields else 0, len(argument))
+    if not is_integer:
+        raise CommandError(_NO_BIT_OFFSET)
     if offset > _SURE_FIELDS:
         offset = wrapped_product(offset, bits)
     else:
@@ -131,6 +136,7 @@ def getbit(session: Session, argv: list[bytes]) -> None:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class BitRange:
     """The arguments `[start [end [BYTE | BIT]]]` of BITCOUNT and BITPOS.
 
@@ -214,11 +220,12 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
     if wanted.start > wanted.end:
         session.reply.integer(0)
         return
-    total: i64 = db.found_string_ones(key, wanted.start, wanted.end + 1)
+    data, offset = db.found_string_view(key)
+    total: i64 = count_set_bits(data, offset + wanted.start, offset + wanted.end + 1)
     if wanted.first_mask:
-        total -= count_bits(_BYTE[byte_found(db, key, wanted.start) & wanted.first_mask], 0, 1)
+        total -= count_set_bits(_BYTE[byte_found(db, key, wanted.start) & wanted.first_mask], 0, 1)
     if wanted.last_mask:
-        total -= count_bits(_BYTE[byte_found(db, key, wanted.end) & wanted.last_mask], 0, 1)
+        total -= count_set_bits(_BYTE[byte_found(db, key, wanted.end) & wanted.last_mask], 0, 1)
     session.reply.integer(total)
 
 
@@ -229,16 +236,9 @@ def byte_found(db: Database, key: bytes, at: i64) -> i64:
 
 def find_found(db: Database, key: bytes, start: i64, stop: i64, bit: i64) -> i64:
     """The position of the first bit equal to `bit` in a part of the string found last."""
-    plain = db.found_plain_string(key)
-    if plain is not None:
-        return find_bit(plain, start, stop, bit)
-    while start < stop:
-        until: i64 = start + _CHUNK_BYTES if start + _CHUNK_BYTES < stop else stop
-        at: i64 = find_bit(db.found_string_cut(key, start, until), 0, until - start, bit)
-        if at != NOT_FOUND:
-            return 8 * start + at
-        start = until
-    return NOT_FOUND
+    data, offset = db.found_string_view(key)
+    at: i64 = find_bit(data, offset + start, offset + stop, bit)
+    return at if at == NOT_FOUND else at - 8 * offset
 
 
 def bitpos(session: Session, argv: list[bytes]) -> None:
@@ -309,21 +309,20 @@ def masked(byte: i64, outside: i64, bit: i64) -> i64:
 
 def bitop(session: Session, argv: list[bytes]) -> None:
     """BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destkey key [key ...]"""
-    operation = upper(argv[1])
-    newer: bool = operation in (b"DIFF", b"DIFF1", b"ANDOR", b"ONE")
-    if not newer and operation not in (b"AND", b"OR", b"XOR", b"NOT"):
+    name = upper(argv[1])
+    operation: i64 = _OPERATIONS.get(name, -1)
+    if operation < 0:
         raise CommandError(SYNTAX)
-    if operation == b"NOT" and len(argv) != 4:
+    newer: bool = operation > BITS_NOT
+    if operation == BITS_NOT and len(argv) != 4:
         raise CommandError(_NOT_OF_ONE_KEY)
-    if newer and operation != b"ONE" and len(argv) < 5:
-        raise CommandError(b"ERR BITOP " + operation + b" must be called with at least two source keys.")
-    sources: list[bytes] = []
-    for key in argv[3:]:
-        value = session.db.lookup_read(key)
-        if isinstance(value, Value):
-            raise CommandError(WRONGTYPE)
-        sources.append(value if value is not None else b"")
-    result = combined(operation, sources)
+    if newer and operation != BITS_ONE and len(argv) < 5:
+        raise CommandError(b"ERR BITOP " + name + b" must be called with at least two source keys.")
+    db = session.db
+    sources: list[bytes | bytearray] = []
+    for i in range(3, len(argv)):
+        sources.append(db.found_string_buffer(argv[i]) if db.find_read(argv[i]) else b"")
+    result = combine_bits(operation, sources)
     target = argv[2]
     if len(result) > 0:
         session.replacing(target, b"string")
@@ -338,40 +337,6 @@ def bitop(session: Session, argv: list[bytes]) -> None:
     session.reply.integer(len(result))
 
 
-def combined(operation: bytes, sources: list[bytes]) -> bytes:
-    """The result of a BITOP, as long as its longest source."""
-    first = sources[0]
-    if operation == b"NOT":
-        return invert(first)
-    if operation == b"AND":
-        return folded(BITOP_AND, sources)
-    if operation == b"OR":
-        return folded(BITOP_OR, sources)
-    if operation == b"XOR":
-        return folded(BITOP_XOR, sources)
-    if operation == b"DIFF":
-        return combine(BITOP_AND_NOT, first, folded(BITOP_OR, sources[1:]))
-    if operation == b"DIFF1":
-        return combine(BITOP_AND_NOT, folded(BITOP_OR, sources[1:]), first)
-    if operation == b"ANDOR":
-        return combine(BITOP_AND, first, folded(BITOP_OR, sources[1:]))
-    some = first
-    several = b""
-    for source in sources[1:]:
-        several = combine(BITOP_OR, several, combine(BITOP_AND, some, source))
-        some = combine(BITOP_OR, some, source)
-    return combine(BITOP_AND_NOT, some, several)
-
-
-def folded(operation: i64, sources: list[bytes]) -> bytes:
-    result = sources[0]
-    i: i64 = 1
-    while i < len(sources):
-        result = combine(operation, result, sources[i])
-        i += 1
-    return result
-
-
 # -- fields ---------------------------------------------------------------------------------------------------
 
 _GET: Final = 0
@@ -384,6 +349,7 @@ _FAIL: Final = 2
 
 
 @final
+@mypyc_attr(acyclic=True)
 class FieldOperation:
     """One GET, SET or INCRBY of a BITFIELD."""
 
@@ -404,14 +370,10 @@ class FieldOperation:
 
 def field_bits(argument: bytes) -> i64:
     """The width in a type such as i16 or u8; raises CommandError."""
-    is_signed: bool = argument.startswith(b"i")
-    if not is_signed and not argument.startswith(b"u"):
+    if len(argument) < 2 or (argument[0] != 105 and argument[0] != 117):
         raise CommandError(_NO_FIELD_TYPE)
-    try:
-        bits: i64 = to_int64(argument[1:])
-    except NotANumber:
-        raise CommandError(_NO_FIELD_TYPE) from None
-    if bits < 1 or bits > (64 if is_signed else 63):
+    is_integer, bits = parse_int64_within(argument, 1, len(argument))
+    if not is_integer or bits < 1 or bits > (64 if argument[0] == 105 else 63):
         raise CommandError(_NO_FIELD_TYPE)
     return bits
 

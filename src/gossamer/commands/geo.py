@@ -6,19 +6,21 @@ GEOSEARCH under older names.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from librt.vecs import append, vec
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.decimals import decimal_text
 from gossamer.base.errors import CommandError
 from gossamer.base.fixed_point import seventeen_places
 from gossamer.base.intrinsics import truncated, upper
-from gossamer.base.numbers import format_double, format_int, parse_int64
+from gossamer.base.numbers import format_int, parse_int64
 from gossamer.commands.arguments import double_argument, integer_argument
 from gossamer.commands.key_positions import georadius_keys, georadiusbymember_keys
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.zsets import zadd
+from gossamer.datatypes import listpack
 from gossamer.datatypes.geo import (
     LATITUDE_MAX,
     LONGITUDE_MAX,
@@ -31,9 +33,10 @@ from gossamer.datatypes.geo import (
     latitude_of,
     longitude_of,
 )
-from gossamer.datatypes.partial_sort import sort_first
+from gossamer.datatypes.partial_sort import sort_all, sort_first
+from gossamer.datatypes.radix_order import first_positions
 from gossamer.datatypes.score_cursor import ScoreCursor
-from gossamer.datatypes.zsets import BEFORE_SCORE, ZSet
+from gossamer.datatypes.zsets import ZSet, cut_packed, next_pair, score_of_pair
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_ZSET
 from gossamer.resp.errors import NOT_FLOAT, SYNTAX, quoted
 from gossamer.resp.writer import ReplyWriter
@@ -94,18 +97,19 @@ def distance_text(value: float, compat: Compat) -> bytes:
     return decimal_text(False, whole // 10000, whole % 10000, 4)
 
 
-def coordinate_text(value: float, compat: Compat) -> bytes:
-    """Format a coordinate as the release does: in the shortest form, or with up to 17 decimals."""
-    if compat.geo_shortest_coordinates:
-        return format_double(value, compat)
+def reply_coordinate(reply: ReplyWriter, value: float) -> None:
+    """A coordinate as the release formats it: in the shortest form, or with up to 17 decimals."""
+    if reply.compat.geo_shortest_coordinates:
+        reply.double(value)
+        return
     text = seventeen_places(value)
-    return text if text is not None else (b"%.17f" % value).rstrip(b"0").rstrip(b".")
+    reply.double_text(text if text is not None else (b"%.17f" % value).rstrip(b"0").rstrip(b"."))
 
 
 def reply_place(reply: ReplyWriter, bits: i64) -> None:
     reply.array(2)
-    reply.double_text(coordinate_text(longitude_of(bits), reply.compat))
-    reply.double_text(coordinate_text(latitude_of(bits), reply.compat))
+    reply_coordinate(reply, longitude_of(bits))
+    reply_coordinate(reply, latitude_of(bits))
 
 
 # -- members --------------------------------------------------------------------------------------------------
@@ -118,6 +122,8 @@ def geoadd(session: Session, argv: list[bytes]) -> None:
     nx = False
     xx = False
     while first < size:
+        if len(argv[first]) != 2:
+            break
         word = upper(argv[first])
         if word == b"NX":
             nx = True
@@ -195,13 +201,19 @@ def geodist(session: Session, argv: list[bytes]) -> None:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Found:
     """The members inside a shape, in the order in which they were found."""
 
     def __init__(self) -> None:
         self.members: list[bytes] = []
-        self.scores: list[float] = []
-        self.distances_m: list[float] = []
+        self.scores: vec[float] = vec[float]()
+        self.distances_m: vec[float] = vec[float]()
+
+    def add(self, member: bytes, score: float, distance_m: float) -> None:
+        self.members.append(member)
+        self.scores = append(self.scores, score)
+        self.distances_m = append(self.distances_m, distance_m)
 
     def search(self, zset: ZSet, shape: Shape, limit: i64) -> None:
         """Collect the members of a sorted set inside the shape, at most `limit` if that is above 0."""
@@ -223,38 +235,34 @@ class Found:
         """Search the members of a large sorted set, from the cursor up to the score `high`."""
         while cursor.next_near(shape, high):
             if shape.holds(cursor.score):
-                self.members.append(cursor.member())
-                self.scores.append(cursor.score)
-                self.distances_m.append(shape.distance_m)
+                self.add(cursor.member(), cursor.score, shape.distance_m)
                 if limit > 0 and len(self.members) >= limit:
                     return
 
     def search_packed(self, zset: ZSet, low: float, high: float, shape: Shape, limit: i64) -> None:
         """Search the members of a small sorted set between two scores."""
-        start: i64 = zset.cut(BEFORE_SCORE, low, b"")
-        members: list[bytes] = []
-        scores: list[float] = []
-        zset.collect(start, zset.cut(BEFORE_SCORE, high, b"") - start, members, scores)
-        i: i64 = 0
-        while i < len(members):
-            if shape.is_near(scores[i]) and shape.holds(scores[i]):
-                self.members.append(members[i])
-                self.scores.append(scores[i])
-                self.distances_m.append(shape.distance_m)
+        pairs = zset.pairs
+        position = cut_packed(pairs, low, False)[1]
+        while position >= 0:
+            score = score_of_pair(pairs, position)
+            if score >= high:
+                return
+            if shape.is_near(score) and shape.holds(score):
+                self.add(listpack.element_at(pairs, position), score, shape.distance_m)
                 if limit > 0 and len(self.members) >= limit:
                     return
-            i += 1
+            position = next_pair(pairs, position)
 
-    def in_order(self, sort: i64, count: i64) -> list[i64]:
+    def in_order(self, sort: i64, count: i64) -> vec[i64]:
         """The positions of up to `count` results by distance (sort -1: farthest first; 0: as found)."""
         size: i64 = len(self.members)
-        order: list[i64] = [i for i in range(size)]
+        order = first_positions(size)
         if sort != 0:
-            keys = self.distances_m if sort > 0 else [-metres for metres in self.distances_m]
+            keys = self.distances_m if sort > 0 else vec[float]([-metres for metres in self.distances_m])
             if 0 < count < size:
                 sort_first(keys, order, count)
             else:
-                order = sorted(order, key=keys.__getitem__)  # equal distances stay as found
+                sort_all(keys, order, first_positions(size), 0, size)
         return order[:count] if 0 < count < size else order
 
 
@@ -264,6 +272,7 @@ _SEARCH: Final = 2  # GEOSEARCH, GEOSEARCHSTORE
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Search:
     """The arguments of a search. As in the real servers, the source key is looked up before parsing."""
 
@@ -466,7 +475,7 @@ def geosearchstore(session: Session, argv: list[bytes]) -> None:
 
 def answer_search(session: Session, search: Search, event: bytes) -> None:
     found = Found()
-    order: list[i64] = []
+    order = vec[i64]()
     if search.zset is not None:
         found.search(search.zset, search.shape, search.count if search.any else 0)
         sort: i64 = search.sort
@@ -479,7 +488,7 @@ def answer_search(session: Session, search: Search, event: bytes) -> None:
         store_found(session, search, found, order, search.store_key, event)
 
 
-def reply_found(session: Session, search: Search, found: Found, order: list[i64]) -> None:
+def reply_found(session: Session, search: Search, found: Found, order: vec[i64]) -> None:
     reply = session.reply
     compat: Compat = session.limits.compat
     width: i64 = 1
@@ -490,7 +499,9 @@ def reply_found(session: Session, search: Search, found: Found, order: list[i64]
     if search.with_place:
         width += 1
     if width == 1:
-        reply.bulk_array([found.members[at] for at in order])
+        reply.array(len(order))
+        for at in order:
+            reply.bulk(found.members[at])
         return
     reply.array(len(order))
     for at in order:
@@ -506,7 +517,7 @@ def reply_found(session: Session, search: Search, found: Found, order: list[i64]
 
 
 def store_found(
-    session: Session, search: Search, found: Found, order: list[i64], key: bytes, event: bytes
+    session: Session, search: Search, found: Found, order: vec[i64], key: bytes, event: bytes
 ) -> None:
     """Replace `key` by the results, or delete it where there are none; reply their number."""
     members: list[bytes] = []

@@ -6,15 +6,19 @@ servers, AOF and replicas get the PFCOUNT itself.
 
 from typing import Final
 
-from librt.strings import BytesWriter, read_i64_le
+from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import load
+from gossamer.base.murmur import wrapped
+from gossamer.base.simd import count_registers, raise_registers
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.hyperloglog import (
     CARDINALITY_AT,
     DENSE_BYTES,
+    DENSE_HEAD,
     EMPTY,
     EMPTY_DENSE,
     HEADER_BYTES,
@@ -22,14 +26,15 @@ from gossamer.datatypes.hyperloglog import (
     STALE,
     STALE_AT,
     CorruptedHyperLogLog,
-    Union,
     dense_of,
     dense_raise,
     describe_runs,
     estimate,
+    estimate_from,
     is_dense,
     is_hyperloglog,
     marked_stale,
+    no_registers,
     number_bytes,
     opened,
     place_of,
@@ -37,7 +42,7 @@ from gossamer.datatypes.hyperloglog import (
     registers_of,
     sparse_raise,
     sparse_raised_to,
-    with_header,
+    unite,
     word_position,
 )
 from gossamer.datatypes.value import KIND_STRING_RAW
@@ -48,22 +53,16 @@ _NOT_ONE: Final = b"WRONGTYPE Key is not a valid HyperLogLog string value."
 _CORRUPTED: Final = b"INVALIDOBJ Corrupted HLL object detected"
 _NO_SUCH_KEY: Final = b"ERR The specified key does not exist"
 _NOT_SPARSE: Final = b"ERR HLL encoding is not sparse"
-_DENSE_HEAD: Final = 0x4C4C5948  # "HYLL" and the encoding 0, little-endian
 _SELF_TEST_ELEMENTS: Final = 5000
 
 
-def check_found(db: Database, key: bytes) -> bytes:
-    """The header of the HyperLogLog found last; raises CommandError if the string is not one."""
+def check_found(db: Database, key: bytes) -> bool:
+    """Whether the HyperLogLog found last is dense; raises CommandError if the string is not one."""
     size: i64 = db.found_string_length(key)
-    head = db.found_string_cut(key, 0, HEADER_BYTES if size > HEADER_BYTES else size)
+    head: i64 = db.found_string_number(key, 0, 5) if size >= HEADER_BYTES else i64(0)
     if not is_hyperloglog(head, size):
         raise CommandError(_NOT_ONE)
-    return head
-
-
-def is_found_dense(db: Database, key: bytes) -> bool:
-    """Whether the string found last is a dense HyperLogLog."""
-    return db.found_string_length(key) == DENSE_BYTES and db.found_string_number(key, 0, 5) == _DENSE_HEAD
+    return head == DENSE_HEAD
 
 
 def found_whole(db: Database, key: bytes) -> bytes:
@@ -72,26 +71,32 @@ def found_whole(db: Database, key: bytes) -> bytes:
     return plain if plain is not None else db.found_buffer(key).value()
 
 
-def found_registers(db: Database, key: bytes) -> bytes:
-    try:
-        return registers_of(found_whole(db, key))
-    except CorruptedHyperLogLog:
-        raise CommandError(_CORRUPTED) from None
+def found_registers(db: Database, key: bytes) -> bytearray:
+    registers = no_registers()
+    unite_found(db, key, registers)
+    return registers
 
 
 def found_estimate(db: Database, key: bytes) -> i64:
+    if check_found(db, key):
+        return estimate_from(count_registers(found_registers(db, key)))
     try:
         return estimate(found_whole(db, key))
     except CorruptedHyperLogLog:
         raise CommandError(_CORRUPTED) from None
 
 
-def unite_found(db: Database, key: bytes, union: Union) -> None:
-    """Raise the registers of `union` to those of the string found last, where these are higher."""
+def unite_found(db: Database, key: bytes, union: bytearray) -> bool:
+    """Raise the registers of `union` to those of the HyperLogLog found last; returns whether that is dense."""
+    if check_found(db, key):
+        data, offset = db.found_string_view(key)
+        raise_registers(union, data, offset + HEADER_BYTES)
+        return True
     try:
-        union.add(found_whole(db, key))
+        unite(union, found_whole(db, key))
     except CorruptedHyperLogLog:
         raise CommandError(_CORRUPTED) from None
+    return False
 
 
 # -- adding ---------------------------------------------------------------------------------------------------
@@ -106,10 +111,9 @@ def pfadd(session: Session, argv: list[bytes]) -> None:
         data, raised = added_to_sparse(session, EMPTY, argv)
         raised += 1
         db.insert_string(key, KIND_STRING_RAW, marked_stale(data), NO_EXPIRE)
-    elif is_found_dense(db, key):
+    elif check_found(db, key):
         raised = add_to_found(db, argv)
     else:
-        check_found(db, key)
         db.make_found_raw(key)
         data, raised = added_to_sparse(session, found_whole(db, key), argv)
         if raised > 0:
@@ -123,13 +127,15 @@ def add_to_found(db: Database, argv: list[bytes]) -> i64:
     """Add the elements from argv[2] on to the dense string found last; returns how many raised a register."""
     key = argv[1]
     raised: i64 = 0
+    data, offset = db.found_string_view(key)
     for i in range(2, len(argv)):
         place: i64 = place_of(argv[i])
         position = word_position(place >> 6)
-        old = db.found_string_number(key, position, 2)
+        old = load(data, offset + position, 2)
         new = raised_word(old, place >> 6, place & 63)
         if new != old:
             db.overwrite_found(key, position, number_bytes(2, new))
+            data, offset = db.found_string_view(key)
             raised += 1
     if raised > 0:
         last = db.found_string_number(key, STALE_AT, 1)
@@ -185,13 +191,14 @@ def pfcount(session: Session, argv: list[bytes]) -> None:
     """PFCOUNT key [key ...]"""
     db = session.db
     if len(argv) > 2:
-        session.reply.integer(estimate(merged_registers(session, argv, 1)))
+        session.reply.integer(estimate_from(count_registers(merged_registers(session, argv, 1))))
         return
     key = argv[1]
     if not db.find_read(key):
         session.reply.integer(0)
         return
-    cached: i64 = read_i64_le(check_found(db, key), CARDINALITY_AT)
+    check_found(db, key)
+    cached: i64 = wrapped(db.found_string_number(key, CARDINALITY_AT, 8))
     db.make_found_raw(key)
     if cached >= 0:
         session.reply.integer(cached)
@@ -202,42 +209,37 @@ def pfcount(session: Session, argv: list[bytes]) -> None:
     session.reply.integer(cardinality)
 
 
-def merged_registers(session: Session, argv: list[bytes], first: i64) -> bytes:
-    """The union of the keys from argv[first] on, as a dense string; raises CommandError."""
+def merged_registers(session: Session, argv: list[bytes], first: i64) -> bytearray:
+    """The registers of the union of the keys from argv[first] on; raises CommandError."""
     db = session.db
-    union = Union()
+    union = no_registers()
     size: i64 = len(argv)
     i: i64 = first
     while i < size:
         if db.find_read(argv[i]):
-            check_found(db, argv[i])
             unite_found(db, argv[i], union)
         i += 1
-    return union.value()
+    return union
 
 
 def pfmerge(session: Session, argv: list[bytes]) -> None:
     """PFMERGE destkey [sourcekey ...]"""
     db = session.db
     dense: bool = False
-    union = Union()
+    union = no_registers()
     size: i64 = len(argv)
     i: i64 = 1
     while i < size:
-        if db.find_read(argv[i]):
-            if is_dense(check_found(db, argv[i])):
-                dense = True
-            unite_found(db, argv[i], union)
+        if db.find_read(argv[i]) and unite_found(db, argv[i], union):
+            dense = True
         i += 1
     key = argv[1]
     found: bool = db.find_write(key)
     if dense:
-        data = with_header(
-            marked_stale(db.found_string_cut(key, 0, HEADER_BYTES) if found else EMPTY), union.value()
-        )
+        data = dense_of(marked_stale(db.found_string_cut(key, 0, HEADER_BYTES) if found else EMPTY), union)
     else:
         old = found_whole(db, key) if found else EMPTY
-        data = marked_stale(sparse_raised_to(old, union.value(), session.limits.hll_sparse_max_bytes))
+        data = marked_stale(sparse_raised_to(old, union, session.limits.hll_sparse_max_bytes))
     if found:
         db.replace_found_string(key, KIND_STRING_RAW, data, KEEP_EXPIRE)
     else:
@@ -256,7 +258,7 @@ def pfdebug(session: Session, argv: list[bytes]) -> None:
     key = argv[2]
     if not db.find_write(key):
         raise CommandError(_NO_SUCH_KEY)
-    dense: bool = is_dense(check_found(db, key))
+    dense: bool = check_found(db, key)
     db.make_found_raw(key)
     word = argv[1].upper()
     if word == b"GETREG":
@@ -289,7 +291,7 @@ def decoded(data: bytes) -> bytes:
         raise CommandError(_CORRUPTED) from None
 
 
-def make_dense(session: Session, key: bytes, registers: bytes) -> None:
+def make_dense(session: Session, key: bytes, registers: bytearray) -> None:
     """Convert the sparse HyperLogLog found last to the dense form."""
     data = dense_of(found_whole(session.db, key), registers)
     session.db.replace_found_string(key, KIND_STRING_RAW, data, KEEP_EXPIRE)

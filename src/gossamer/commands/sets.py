@@ -9,7 +9,8 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import format_int, is_int64
+from gossamer.base.intrinsics import upper
+from gossamer.base.numbers import is_int64
 from gossamer.commands.arguments import integer_argument_or, negatable_argument
 from gossamer.commands.scan import (
     SCAN_SET,
@@ -22,12 +23,23 @@ from gossamer.commands.scan import (
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import intset, listpack
-from gossamer.datatypes.listpack_replies import write_bulk, write_run
-from gossamer.datatypes.packed_table import common_keys, keys_in, write_entries
+from gossamer.datatypes.listpack_replies import write_integer_bulk, write_run
+from gossamer.datatypes.packed_table import write_entries
+from gossamer.datatypes.set_algebra import (
+    by_size,
+    intersect,
+    intersect_integers,
+    subtract,
+    subtract_integers,
+    subtracts_whole_sets,
+    unite,
+    unite_integers,
+)
 from gossamer.datatypes.sets import Set
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_SET
 from gossamer.resp.errors import MUST_BE_POSITIVE, SYNTAX
+from gossamer.resp.writer import ReplyWriter
 
 NUMKEYS_NOT_POSITIVE: Final = b"ERR numkeys should be greater than 0"
 TOO_MANY_KEYS: Final = b"ERR Number of keys can't be greater than number of args"
@@ -137,25 +149,33 @@ def scard(session: Session, argv: list[bytes]) -> None:
     session.reply.integer(i64(0) if value is None else value.length())
 
 
+def write_integers(reply: ReplyWriter, integers: bytes) -> None:
+    size: i64 = intset.count(integers)
+    index: i64 = 0
+    while index < size and reply.accepts(0):
+        write_integer_bulk(reply.out, intset.get(integers, index))
+        index += 1
+
+
 def reply_members(session: Session, value: Set | None) -> None:
     """A whole set."""
     reply = session.reply
     if value is None:
         reply.set(0)
         return
-    size: i64 = value.length()
-    reply.set(size)
+    reply.set(value.length())
+    write_members(reply, value)
+
+
+def write_members(reply: ReplyWriter, value: Set) -> None:
     packed = value.packed()
     if packed is None:
         assert value.table is not None
         write_entries(reply, value.table, True, False)
     elif value.is_intset:
-        index: i64 = 0
-        while index < size:
-            write_bulk(reply.out, format_int(intset.get(packed, index)))
-            index += 1
+        write_integers(reply, packed)
     else:
-        write_run(reply.out, packed, listpack.HEADER_BYTES, size)
+        write_run(reply.out, packed, listpack.HEADER_BYTES, value.length())
 
 
 def smembers(session: Session, argv: list[bytes]) -> None:
@@ -174,12 +194,20 @@ def sscan(session: Session, argv: list[bytes]) -> None:
     options = parse_scan_options(argv, 3, SCAN_SET, compat)
     members: list[bytes] = []
     table = value.table
+    if table is None and options.pattern is None:
+        session.reply.array(2)
+        session.reply.bulk(b"0")
+        session.reply.array(value.length())
+        write_members(session.reply, value)
+        return
     if table is None:
         members = value.members()
         cursor = 0
     else:
         cursor = scan_table(table, cursor, options, members)
-    reply_scan(session.reply, cursor, [member for member in members if options.accepts(member)])
+    if options.pattern is not None:
+        members = [member for member in members if options.accepts(member)]
+    reply_scan(session.reply, cursor, members)
 
 
 # -- random members ---------------------------------------------------------------------------------------
@@ -274,114 +302,44 @@ def lookup_sets(session: Session, argv: list[bytes], start: i64, stop: i64) -> l
     return found
 
 
-def by_size(found: list[Set | None]) -> list[Set]:
-    """The sets from the smallest on; none if one of them is missing."""
-    present: list[Set] = []
-    for value in found:
-        if value is None:
-            return []
-        at: i64 = len(present)
-        while at > 0 and present[at - 1].length() > value.length():
-            at -= 1
-        present.insert(at, value)
-    return present
-
-
-def intersect(found: list[Set | None], limit: i64) -> list[bytes]:
-    """The members that all sets have; at most `limit` of them, unless that is 0."""
-    present = by_size(found)
-    common: list[bytes] = []
-    sets: i64 = len(present)
-    if sets == 0:
-        return common
-    if sets == 2 and limit == 0:
-        small = present[0].table
-        large = present[1].table
-        if small is not None and large is not None:
-            return common_keys(small, large)
-    table = present[0].table
-    if table is None or limit == 0:
-        add_common(present, present[0].members(), limit, common)
-        return common
-    bucket: i64 = 0
-    while bucket < table.bucket_count() and len(common) < limit:
-        members: list[bytes] = []
-        keys_in(table, bucket, members)
-        add_common(present, members, limit, common)
-        bucket += 1
-    return common
-
-
-def add_common(present: list[Set], members: list[bytes], limit: i64, common: list[bytes]) -> None:
-    """Append those members of the first set that the others have too, until there are `limit`."""
-    sets: i64 = len(present)
-    for member in members:
-        index: i64 = 1
-        while index < sets and present[index].contains(member):
-            index += 1
-        if index == sets:
-            common.append(member)
-            if limit > 0 and len(common) >= limit:
-                return
-
-
-def unite(found: list[Set | None]) -> list[bytes]:
-    """The members that any set has, each once, in the order in which they come."""
-    seen: dict[bytes, None] = {}
-    for value in found:
-        if value is not None:
-            for member in value.members():
-                seen[member] = None
-    return list(seen)
-
-
-def subtracts_whole_sets(found: list[Set | None], first: Set) -> bool:
-    """Whether SDIFF is less work by removing the other sets from a copy of the first one."""
-    by_member: i64 = 0
-    by_set: i64 = 0
-    for value in found:
-        if value is not None:
-            by_member += first.length()
-            by_set += value.length()
-    return by_member // 2 > by_set
-
-
-def subtract(found: list[Set | None]) -> list[bytes]:
-    """The members of the first set that no other has."""
-    first = found[0]
-    if first is None:
-        return []
-    members = first.members()
-    if subtracts_whole_sets(found, first):
-        others: set[bytes] = set()
-        for value in found[1:]:
-            if value is not None:
-                others.update(value.members())
-        return [member for member in members if member not in others]
-    for value in found[1:]:
-        if value is not None:
-            members = [member for member in members if not value.contains(member)]
-    return members
-
-
 def reply_set(session: Session, members: list[bytes]) -> None:
     session.reply.set(len(members))
     session.reply.bulks(members)
 
 
+def reply_integers(session: Session, integers: bytes) -> None:
+    session.reply.set(intset.count(integers))
+    write_integers(session.reply, integers)
+
+
 def sinter(session: Session, argv: list[bytes]) -> None:
     """SINTER key [key ...]"""
-    reply_set(session, intersect(lookup_sets(session, argv, 1, len(argv)), 0))
+    present = by_size(lookup_sets(session, argv, 1, len(argv)))
+    integers = intersect_integers(present, 0)
+    if integers is None:
+        reply_set(session, intersect(present, 0))
+    else:
+        reply_integers(session, integers)
 
 
 def sunion(session: Session, argv: list[bytes]) -> None:
     """SUNION key [key ...]"""
-    reply_set(session, unite(lookup_sets(session, argv, 1, len(argv))))
+    found = lookup_sets(session, argv, 1, len(argv))
+    integers = unite_integers(found)
+    if integers is None:
+        reply_set(session, unite(found))
+    else:
+        reply_integers(session, integers)
 
 
 def sdiff(session: Session, argv: list[bytes]) -> None:
     """SDIFF key [key ...]"""
-    reply_set(session, subtract(lookup_sets(session, argv, 1, len(argv))))
+    found = lookup_sets(session, argv, 1, len(argv))
+    integers = subtract_integers(found)
+    if integers is None:
+        reply_set(session, subtract(found))
+    else:
+        reply_integers(session, integers)
 
 
 def sintercard(session: Session, argv: list[bytes]) -> None:
@@ -395,13 +353,15 @@ def sintercard(session: Session, argv: list[bytes]) -> None:
     limit: i64 = 0
     index: i64 = 2 + keys
     while index < size:
-        if argv[index].lower() != b"limit" or index + 1 == size:
+        if upper(argv[index]) != b"LIMIT" or index + 1 == size:
             raise CommandError(SYNTAX)
         limit = integer_argument_or(argv[index + 1], LIMIT_NEGATIVE)
         if limit < 0:
             raise CommandError(LIMIT_NEGATIVE)
         index += 2
-    session.reply.integer(len(intersect(lookup_sets(session, argv, 2, 2 + keys), limit)))
+    present = by_size(lookup_sets(session, argv, 2, 2 + keys))
+    integers = intersect_integers(present, limit)
+    session.reply.integer(i64(len(intersect(present, limit))) if integers is None else intset.count(integers))
 
 
 def store_result(session: Session, key: bytes, result: Set, event: bytes) -> None:
@@ -416,54 +376,61 @@ def store_result(session: Session, key: bytes, result: Set, event: bytes) -> Non
     session.reply.integer(count)
 
 
-def add_all(result: Set, members: list[bytes]) -> None:
-    for member in members:
-        result.add(member)
+def set_of_integers(session: Session, integers: bytes) -> Set:
+    result = Set.from_intset(integers, session.limits)
+    result.apply_limits()
+    return result
+
+
+def set_of_members(session: Session, members: list[bytes]) -> Set:
+    result = Set(session.limits)
+    result.add_distinct(members)
+    return result
 
 
 def sinterstore(session: Session, argv: list[bytes]) -> None:
     """SINTERSTORE destination key [key ...]"""
-    found = lookup_sets(session, argv, 2, len(argv))
-    members = intersect(found, 0)
-    result = Set(session.limits)
-    present = by_size(found)
-    if session.limits.compat.since_72 and present and present[0].encoding() != b"intset":
-        # The members are collected in a listpack, which becomes an intset at the end if all are integers.
-        result = Set.from_listpack(listpack.EMPTY, session.limits)
-        add_all(result, members)
-        for member in members:
-            if not is_int64(member):
-                break
-        else:
-            result.become_intset()
+    present = by_size(lookup_sets(session, argv, 2, len(argv)))
+    integers = intersect_integers(present, 0)
+    if integers is not None:
+        result = set_of_integers(session, integers)
     else:
-        add_all(result, members)
+        members = intersect(present, 0)
+        result = Set(session.limits)
+        if session.limits.compat.since_72 and not present[0].is_intset:
+            # The members are collected in a listpack, unless all of them fit an intset.
+            if len(members) > result.intset_bound() or not all(is_int64(member) for member in members):
+                result = Set.from_listpack(listpack.EMPTY, session.limits)
+        result.add_distinct(members)
     store_result(session, argv[1], result, b"sinterstore")
 
 
 def sunionstore(session: Session, argv: list[bytes]) -> None:
     """SUNIONSTORE destination key [key ...]"""
-    result = Set(session.limits)
-    for value in lookup_sets(session, argv, 2, len(argv)):
-        if value is not None:
-            add_all(result, value.members())
+    found = lookup_sets(session, argv, 2, len(argv))
+    integers = unite_integers(found)
+    result = set_of_members(session, unite(found)) if integers is None else set_of_integers(session, integers)
     store_result(session, argv[1], result, b"sunionstore")
 
 
 def sdiffstore(session: Session, argv: list[bytes]) -> None:
     """SDIFFSTORE destination key [key ...]"""
     found = lookup_sets(session, argv, 2, len(argv))
-    result = Set(session.limits)
     first = found[0]
     if first is not None and subtracts_whole_sets(found, first):
         # The result keeps the form that the whole first set needs, however few members remain.
-        add_all(result, first.members())
+        result = set_of_members(session, first.members())
         for value in found[1:]:
             if value is not None:
                 for member in value.members():
                     result.remove(member)
     else:
-        add_all(result, subtract(found))
+        integers = subtract_integers(found)
+        result = (
+            set_of_members(session, subtract(found))
+            if integers is None
+            else set_of_integers(session, integers)
+        )
     store_result(session, argv[1], result, b"sdiffstore")
 
 

@@ -1,21 +1,25 @@
 """Unions, intersections and differences of sorted sets and of sets, whose members count as having score 1."""
 
-from typing import Any, Final, final
+from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, to_int64
 from gossamer.commands.arguments import double_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.zset_ranges import reply_scored, store_result
+from gossamer.datatypes.packed_table import PackedTable, common_keys, keys_in
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.zsets import NO_SCORE, ZSet, in_order
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX, WRONGTYPE
 
 _NO_WEIGHT: Final = b"ERR weight value is not a float"
 _NO_LIMIT: Final = b"ERR LIMIT can't be negative"
+_PART_MEMBERS: Final = 16  # read at a time where a limit may end the work
+_FEW_SEARCHES: Final = 16
 
 UNION: Final = 0
 INTERSECTION: Final = 1
@@ -28,17 +32,22 @@ COUNT: Final = 3  # a sum in which every score counts as 1
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Source:
     """One input: a sorted set, a set, or nothing."""
 
     def __init__(self, zset: ZSet | None, plain: Set | None) -> None:
         self.zset: ZSet | None = zset
         self.plain: Set | None = plain
+        self.hashed: dict[bytes, float] | None = None  # a copy, for many searches
         self.weight: float = 1.0
         self.length: i64 = 0
+        self.table: PackedTable | None = None  # of a large one
         if zset is not None:
+            self.table = zset.table
             self.length = zset.length()
         elif plain is not None:
+            self.table = plain.table
             self.length = plain.length()
 
     def collect(self, members: list[bytes], scores: list[float]) -> None:
@@ -50,8 +59,50 @@ class Source:
                 members.append(member)
                 scores.append(1.0)
 
+    def collect_members(self, members: list[bytes]) -> None:
+        if self.zset is not None:
+            self.zset.collect_members(0, self.length, members)
+        elif self.plain is not None:
+            members.extend(self.plain.members())
+
+    def collect_part(self, done: i64, members: list[bytes], scores: list[float]) -> i64:
+        """Append a few members and their scores. `done` is 0 at first, then the last result; that is 0 at the end."""
+        if self.zset is not None:
+            self.zset.collect(done, _PART_MEMBERS, members, scores)
+            return done + _PART_MEMBERS if done + _PART_MEMBERS < self.length else i64(0)
+        table = self.table
+        if table is None:
+            self.collect(members, scores)
+            return 0
+        keys_in(table, done, members)
+        while len(scores) < len(members):
+            scores.append(1.0)
+        return done + 1 if done + 1 < table.bucket_count() else i64(0)
+
+    def is_slow_to_search(self, searches: i64) -> bool:
+        """Whether it is a listpack that is better hashed for so many searches."""
+        if self.zset is not None:
+            return searches > _FEW_SEARCHES and self.zset.table is None
+        return (
+            searches > _FEW_SEARCHES
+            and self.plain is not None
+            and self.plain.table is None
+            and not self.plain.is_intset
+        )
+
+    def hash_members(self) -> None:
+        members: list[bytes] = []
+        scores: list[float] = []
+        self.collect(members, scores)
+        hashed: dict[bytes, float] = {}
+        for i in range(len(members)):
+            hashed[members[i]] = scores[i]
+        self.hashed = hashed
+
     def score(self, member: bytes) -> float:
         """The score of a member, NO_SCORE where it is not there."""
+        if self.hashed is not None:
+            return self.hashed.get(member, NO_SCORE)
         if self.zset is not None:
             return self.zset.score(member)
         if self.plain is not None and self.plain.contains(member):
@@ -71,6 +122,7 @@ def find_source(session: Session, key: bytes) -> Source:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Combination:
     """The arguments of one command, from numkeys at argv[numkeys_at] on, with its inputs looked up."""
 
@@ -83,6 +135,8 @@ class Combination:
         self.with_scores: bool = False
         self.limit: i64 = 0
         self.sources: list[Source] = []
+        self.members: list[bytes] = []  # the result, in no order
+        self.scores: list[float] = []
         size: i64 = len(argv)
         keys: i64 = self.parse_key_count(argv, numkeys_at)
         i: i64 = numkeys_at + 1
@@ -91,7 +145,7 @@ class Combination:
             i += 1
         may_weigh = operation != DIFFERENCE and not counts
         while i < size:
-            word = argv[i].upper()
+            word = upper(argv[i])
             left: i64 = size - i
             if word == b"WEIGHTS" and may_weigh and left > keys:
                 self.parse_weights(session, argv, i + 1)
@@ -128,63 +182,74 @@ class Combination:
 
     # -- results ------------------------------------------------------------------------------------------
 
-    def compute(self) -> dict[bytes, float]:
-        """The members of the result with their scores, in no order."""
+    def compute(self) -> None:
+        """Fill `members` and `scores`."""
         if self.operation == UNION:
-            return self.unite()
-        if self.operation == INTERSECTION:
-            return self.intersect()
-        return self.subtract()
+            self.unite()
+        elif self.operation == INTERSECTION:
+            self.intersect()
+        else:
+            self.subtract()
 
     def smallest_first(self) -> list[Source]:
         """The inputs in the order in which scores are aggregated: it decides how sums are rounded."""
-        order = [(int(self.sources[i].length), i) for i in range(len(self.sources))]
+        sources = self.sources
+        if len(sources) == 2:
+            return [sources[1], sources[0]] if sources[1].length < sources[0].length else sources
+        order = [(int(sources[i].length), i) for i in range(len(sources))]
         order.sort()
-        return [self.sources[i] for _, i in order]
+        return [sources[i] for _, i in order]
 
-    def unite(self) -> dict[bytes, float]:
-        result: dict[bytes, float] = {}
+    def unite(self) -> None:
+        positions: dict[bytes, int] = {}
+        members = self.members
+        scores = self.scores
         for source in self.smallest_first():
             names: list[bytes] = []
             values: list[float] = []
             source.collect(names, values)
-            if self.aggregate == COUNT:
-                values = [1.0] * len(names)
-            weight: float = source.weight
-            if weight == 1.0 and not result:
-                result = dict(zip(names, values, strict=True))
-                continue
-            if weight == 1.0:
-                self.add_unweighted(result, names, values)
-                continue
-            i: i64 = 0
-            while i < len(names):
+            for i in range(len(names)):
                 name = names[i]
-                value: float = number(weight * values[i])
-                known: i64 = len(result)
-                old = result.setdefault(name, value)
-                if len(result) == known:
-                    result[name] = aggregated(self.aggregate, old, value)
-                i += 1
-        return result
+                value = number(source.weight * (1.0 if self.aggregate == COUNT else values[i]))
+                position = positions.setdefault(name, len(members))
+                if position < len(members):
+                    scores[position] = aggregated(self.aggregate, scores[position], value)
+                else:
+                    members.append(name)
+                    scores.append(value)
 
-    def add_unweighted(self, result: dict[bytes, Any], names: list[bytes], values: list[Any]) -> None:
-        """Add members whose scores have weight 1. Typed Any so that compiled code reuses the float objects."""
-        i: i64 = 0
-        for name in names:
-            value = values[i]
-            i += 1
-            known: i64 = len(result)
-            old = result.setdefault(name, value)
-            if len(result) == known:
-                result[name] = aggregated(self.aggregate, old, value)
-
-    def intersect(self) -> dict[bytes, float]:
-        result: dict[bytes, float] = {}
+    def intersect(self) -> None:
         sources = self.smallest_first()
         names: list[bytes] = []
         values: list[float] = []
-        sources[0].collect(names, values)
+        if self.limit == 0:
+            for source in sources[1:]:
+                if source.is_slow_to_search(sources[0].length):
+                    source.hash_members()
+            sources[0].collect(names, values)
+            self.add_common(sources, names, values)
+            return
+        done: i64 = 0
+        while len(self.members) < self.limit:
+            done = sources[0].collect_part(done, names, values)
+            self.add_common(sources, names, values)
+            if done == 0:
+                return
+            names.clear()
+            values.clear()
+
+    def count_common(self) -> i64:
+        """The size of the intersection, up to the limit. Two large sources are compared bucket by bucket."""
+        sources = self.smallest_first()
+        small = sources[0].table
+        large = sources[-1].table
+        if self.limit == 0 and len(sources) == 2 and small is not None and large is not None:
+            return len(common_keys(small, large))
+        self.intersect()
+        return len(self.members)
+
+    def add_common(self, sources: list[Source], names: list[bytes], values: list[float]) -> None:
+        """Add those members of the first source that all others have, up to the limit."""
         i: i64 = 0
         while i < len(names):
             name = names[i]
@@ -199,30 +264,39 @@ class Combination:
                 value = aggregated(self.aggregate, value, other * sources[j].weight)
                 j += 1
             if j == len(sources):
-                result[name] = value
-                if len(result) == self.limit:
-                    break
+                self.members.append(name)
+                self.scores.append(value)
+                if len(self.members) == self.limit:
+                    return
             i += 1
-        return result
 
-    def subtract(self) -> dict[bytes, float]:
-        result: dict[bytes, float] = {}
+    def subtract(self) -> None:
+        """A source that is much smaller than the first is read once, not searched for each member."""
+        first = self.sources[0]
+        removed: list[bytes] = []
+        searched: list[Source] = []
+        for source in self.sources[1:]:
+            if 2 * source.length < first.length or source.is_slow_to_search(first.length):
+                source.collect_members(removed)
+            else:
+                searched.append(source)
+        gone = set(removed)
         names: list[bytes] = []
         values: list[float] = []
-        self.sources[0].collect(names, values)
-        i: i64 = 0
-        while i < len(names):
+        first.collect(names, values)
+        for i in range(len(names)):
             name = names[i]
-            j: i64 = 1
-            while j < len(self.sources):
-                other = self.sources[j].score(name)
-                if other == other:
-                    break
-                j += 1
-            if j == len(self.sources):
-                result[name] = values[i]
-            i += 1
-        return result
+            if name not in gone and not is_in_any(searched, name):
+                self.members.append(name)
+                self.scores.append(values[i])
+
+
+def is_in_any(sources: list[Source], member: bytes) -> bool:
+    for source in sources:
+        score = source.score(member)
+        if score == score:
+            return True
+    return False
 
 
 def number(value: float) -> float:
@@ -239,7 +313,7 @@ def aggregated(how: i64, old: float, value: float) -> float:
 
 
 def parse_aggregate(session: Session, argument: bytes) -> i64:
-    word = argument.upper()
+    word = upper(argument)
     if word == b"SUM":
         return SUM
     if word == b"MIN":
@@ -281,7 +355,8 @@ def zdiff(session: Session, argv: list[bytes]) -> None:
 
 def reply_combination(session: Session, argv: list[bytes], operation: i64) -> None:
     combination = Combination(session, argv, 1, operation, False, False)
-    members, scores = in_order(combination.compute())
+    combination.compute()
+    members, scores = in_order(combination.members, combination.scores)
     if combination.with_scores:
         reply_scored(session.reply, members, scores)
     else:
@@ -305,13 +380,14 @@ def zdiffstore(session: Session, argv: list[bytes]) -> None:
 
 def store_combination(session: Session, argv: list[bytes], operation: i64, event: bytes) -> None:
     combination = Combination(session, argv, 2, operation, True, False)
-    store_result(session, argv[1], combination.compute(), event)
+    combination.compute()
+    store_result(session, argv[1], combination.members, combination.scores, event)
 
 
 def zintercard(session: Session, argv: list[bytes]) -> None:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]"""
     combination = Combination(session, argv, 1, INTERSECTION, False, True)
-    session.reply.integer(len(combination.compute()))
+    session.reply.integer(combination.count_common())
 
 
 _READ_COUNTED: Final = (KeySpec("RO access", 1, count_at=0, first=1),)

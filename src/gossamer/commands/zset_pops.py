@@ -5,6 +5,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, format_int, to_int64
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
@@ -163,14 +164,14 @@ def pop_first_of(session: Session, argv: list[bytes], numkeys_at: i64, timeout_a
     if keys >= size - numkeys_at - 1:
         raise CommandError(SYNTAX)
     i: i64 = numkeys_at + keys + 1
-    word = argv[i].upper()
+    word = upper(argv[i])
     if word != b"MIN" and word != b"MAX":
         raise CommandError(SYNTAX)
     lowest = word == b"MIN"
     count: i64 = -1
     i += 1
     while i < size:
-        if count != -1 or i + 1 == size or argv[i].upper() != b"COUNT":
+        if count != -1 or i + 1 == size or upper(argv[i]) != b"COUNT":
             raise CommandError(SYNTAX)
         count = parse_above_zero(argv[i + 1], _NO_COUNT)
         i += 2

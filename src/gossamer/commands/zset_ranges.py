@@ -5,7 +5,7 @@ Every kind of range first becomes a range of ranks (0 is the lowest score); all 
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.decimals import plain_double
@@ -16,15 +16,13 @@ from gossamer.commands.arguments import integer_argument, refuses_notation
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.zsets import save_removed
-from gossamer.datatypes import listpack
-from gossamer.datatypes.listpack_replies import write_entry
+from gossamer.datatypes.zset_replies import begin_array, write_ranks
 from gossamer.datatypes.zsets import (
     AFTER_MEMBER,
     AFTER_SCORE,
     BEFORE_MEMBER,
     BEFORE_SCORE,
     ZSet,
-    packed_score_at,
 )
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_ZSET
 from gossamer.resp.errors import SYNTAX
@@ -36,8 +34,6 @@ _LIMIT_WITHOUT_ORDER: Final = (
     b"ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
 )
 _WITHSCORES_BYLEX: Final = b"ERR syntax error, WITHSCORES not supported in combination with BYLEX"
-_FEW_RANKS: Final = 16
-_PART_BYTES: Final = 1 << 18  # bytes of members that are collected at a time
 
 # The kinds of ranges, and the two directions; AUTO leaves the choice to the options BYSCORE, BYLEX and REV.
 AUTO: Final = 0
@@ -99,6 +95,7 @@ def parse_lenient_double(text: bytes) -> float:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Bounds:
     """The parsed ends of a range: ranks, scores or members, as `kind` says. A bad end raises CommandError."""
 
@@ -232,6 +229,7 @@ def zrevrangebylex(session: Session, argv: list[bytes]) -> None:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class RangeRequest:
     """The range arguments of one command from the key at argv[key_at] on; raises CommandError."""
 
@@ -304,71 +302,15 @@ def reply_range(session: Session, argv: list[bytes], kind: i64, direction: i64) 
     request.resolve(zset, session.limits.compat)
     if request.count <= 0:
         session.reply.array(0)
-    elif zset.table is None:
-        reply_packed(session.reply, zset, request)
-    else:
-        reply_large(session.reply, zset, request)
-
-
-def reply_packed(reply: ReplyWriter, zset: ZSet, request: RangeRequest) -> None:
-    """Reply the requested ranks of a packed sorted set, straight from the listpack."""
-    pairs = zset.pairs
-    out = reply.out
-    count: i64 = request.count
-    with_scores = request.with_scores
-    nested = with_scores and reply.protocol == 3
-    reply.array(2 * count if with_scores and not nested else count)
-    rank: i64 = request.start + count - 1 if request.reverse else request.start
-    position = listpack.seek(pairs, 2 * rank)
-    while True:
-        if nested:
-            reply.array(2)
-        write_entry(out, pairs, position)
-        count -= 1
-        if with_scores:
-            reply.double(packed_score_at(pairs, listpack.next_position(pairs, position)))
-        if count == 0:
-            return
-        if request.reverse:
-            position = listpack.previous_position(pairs, listpack.previous_position(pairs, position))
-        else:
-            position = listpack.next_position(pairs, listpack.next_position(pairs, position))
-
-
-def reply_large(reply: ReplyWriter, zset: ZSet, request: RangeRequest) -> None:
-    """Reply the requested ranks a part at a time, so that a long range is never copied as a whole."""
-    count: i64 = request.count
-    reply.array(2 * count if request.with_scores and reply.protocol == 2 else count)
-    step: i64 = _PART_BYTES * zset.length() // zset.memory_bytes() + 1 if count > _FEW_RANKS else count
-    done: i64 = 0
-    while done < count and not reply.is_discarding:
-        size: i64 = min(step, count - done)
-        start: i64 = request.start + (count - done - size if request.reverse else done)
-        members: list[bytes] = []
-        if request.with_scores:
-            scores: list[float] = []
-            zset.collect(start, size, members, scores)
-            if request.reverse:
-                members.reverse()
-                scores.reverse()
-            write_scored(reply, members, scores)
-        else:
-            zset.collect_members(start, size, members)
-            if request.reverse:
-                members.reverse()
-            reply.bulks(members)
-        done += size
+        return
+    form = begin_array(session.reply, request.count, request.with_scores)
+    write_ranks(session.reply, zset, request.start, request.count, request.reverse, form)
 
 
 def reply_scored(reply: ReplyWriter, members: list[bytes], scores: list[float]) -> None:
     """Members with their scores: pairs in RESP3, one flat array in RESP2."""
     size: i64 = len(members)
     reply.array(size if reply.protocol == 3 else 2 * size)
-    write_scored(reply, members, scores)
-
-
-def write_scored(reply: ReplyWriter, members: list[bytes], scores: list[float]) -> None:
-    size: i64 = len(members)
     nested = reply.protocol == 3
     i: i64 = 0
     while i < size:
@@ -391,16 +333,18 @@ def zrangestore(session: Session, argv: list[bytes]) -> None:
     if zset is not None:
         request.resolve(zset, session.limits.compat)
         zset.collect(request.start, request.count, members, scores)
-    store_result(session, argv[1], dict(zip(members, scores, strict=True)), b"zrangestore")
+    store_result(session, argv[1], members, scores, b"zrangestore")
 
 
-def store_result(session: Session, key: bytes, score_of: dict[bytes, float], event: bytes) -> None:
+def store_result(
+    session: Session, key: bytes, members: list[bytes], scores: list[float], event: bytes
+) -> None:
     """Replace `key` by these members, or delete it where there are none; reply their number."""
-    if score_of:
-        session.put(key, ZSet.from_scores(score_of, session.limits), NOTIFY_ZSET, event)
+    if members:
+        session.put(key, ZSet.from_entries(members, scores, session.limits), NOTIFY_ZSET, event)
     elif session.db.delete_any(key):
         session.changed(key, NOTIFY_GENERIC, b"del")
-    session.reply.integer(len(score_of))
+    session.reply.integer(len(members))
 
 
 def zremrangebyrank(session: Session, argv: list[bytes]) -> None:

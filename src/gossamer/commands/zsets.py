@@ -3,10 +3,10 @@
 Ranges are in zset_ranges.py, pops in zset_pops.py, set operations in zset_combine.py.
 """
 
-from typing import Final
+from typing import Final, final
 
 from librt.strings import read_f64_le
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
@@ -24,6 +24,8 @@ from gossamer.commands.scan import (
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import listpack
+from gossamer.datatypes.listpack_replies import write_run
+from gossamer.datatypes.zset_replies import MEMBERS, NESTED_PAIRS, begin_array, write_ranks
 from gossamer.datatypes.zsets import (
     ADD_GREATER,
     ADD_IF_ABSENT,
@@ -38,11 +40,13 @@ from gossamer.datatypes.zsets import (
 )
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_ZSET
 from gossamer.resp.errors import NOT_FLOAT, OUT_OF_RANGE, SYNTAX, wrong_arity
+from gossamer.resp.writer import ReplyWriter
 
 _NX_AND_XX: Final = b"ERR XX and NX options at the same time are not compatible"
 _GT_LT_AND_NX: Final = b"ERR GT, LT, and/or NX options at the same time are not compatible"
 _INCR_ONE_PAIR: Final = b"ERR INCR option supports a single increment-element pair"
 _SCORE_IS_NAN: Final = b"ERR resulting score is not a number (NaN)"
+_FEW_DRAWS: Final = 16
 _HALF_INT64_MAX: Final = 0x7FFFFFFFFFFFFFFF // 2
 
 
@@ -262,6 +266,12 @@ def zscan(session: Session, argv: list[bytes]) -> None:
     options = parse_scan_options(argv, 3, SCAN_ZSET, compat)
     flat: list[bytes] = []
     table = zset.table
+    if table is None and options.pattern is None and not options.noscores and not zset.compact:
+        session.reply.array(2)
+        session.reply.bulk(b"0")
+        session.reply.array(2 * zset.length())
+        write_run(session.reply.out, zset.pairs, listpack.HEADER_BYTES, 2 * zset.length())
+        return
     if table is None:
         flat = listpack.entries(zset.pairs)
         if zset.compact:
@@ -287,14 +297,12 @@ def zrandmember(session: Session, argv: list[bytes]) -> None:
     """ZRANDMEMBER key [count [WITHSCORES]]"""
     reply = session.reply
     size: i64 = len(argv)
-    members: list[bytes] = []
     if size == 2:
         zset = session.db.lookup_zset(argv[1], False)
         if zset is None:
             reply.null()
             return
-        zset.collect_members(session.rng.below(zset.length()), 1, members)
-        reply.bulk(members[0])
+        write_ranks(reply, zset, session.rng.below(zset.length()), 1, False, MEMBERS)
         return
     count = negatable_argument(argv[2])
     if size > 4 or (size == 4 and upper(argv[3]) != b"WITHSCORES"):
@@ -306,79 +314,48 @@ def zrandmember(session: Session, argv: list[bytes]) -> None:
     if zset is None or count == 0:
         reply.array(0)
         return
-    if count < 0:
-        reply_repeating_sample(session, zset, -count, with_scores)
+    length: i64 = zset.length()
+    if count >= length:  # all members come from the highest down, as in Redis
+        write_ranks(reply, zset, 0, length, True, begin_array(reply, length, with_scores))
         return
-    scores: list[float] = []
-    collect_distinct_sample(session, zset, count, members, scores)
-    nested = with_scores and reply.protocol == 3
-    reply.array(2 * len(members) if with_scores and not nested else len(members))
-    i: i64 = 0
-    while i < len(members):
-        if nested:
-            reply.array(2)
-        reply.bulk(members[i])
-        if with_scores:
-            reply.double(scores[i])
-        i += 1
+    total: i64 = count if count > 0 else -count
+    sample = Sample(zset, total, begin_array(reply, total, with_scores))
+    if count > 0:
+        for rank in session.rng.distinct_below(length, count):
+            sample.write(reply, rank)
+        return
+    while (
+        total > 0 and not reply.is_discarding
+    ):  # each draw is written at once, because their number has no limit
+        sample.write(reply, session.rng.below(length))
+        total -= 1
 
 
-def reply_repeating_sample(session: Session, zset: ZSet, count: i64, with_scores: bool) -> None:
-    """`count` draws, which may repeat a member; each is written at once, because `count` has no limit."""
-    reply = session.reply
-    length: i64 = zset.length()
-    members: list[bytes] = []
-    scores: list[float] = []
-    packed = zset.table is None
-    if packed:
-        zset.collect(0, length, members, scores)
-    nested = with_scores and reply.protocol == 3
-    reply.array(2 * count if with_scores and not nested else count)
-    while count > 0:
-        if count & 1023 == 0 and session.reply.is_discarding:
+@final
+@mypyc_attr(acyclic=True)
+class Sample:
+    """Writes members by rank. For many of them, reading the whole sorted set is faster than seeking each."""
+
+    def __init__(self, zset: ZSet, count: i64, form: i64) -> None:
+        self.zset: ZSet = zset
+        self.form: i64 = form
+        self.members: list[bytes] = []
+        self.scores: list[float] = []
+        if zset.table is None and count > _FEW_DRAWS:
+            if form == MEMBERS:
+                zset.collect_members(0, zset.length(), self.members)
+            else:
+                zset.collect(0, zset.length(), self.members, self.scores)
+
+    def write(self, reply: ReplyWriter, rank: i64) -> None:
+        if not self.members:
+            write_ranks(reply, self.zset, rank, 1, False, self.form)
             return
-        drawn: i64 = session.rng.below(length)
-        if not packed:
-            members.clear()
-            scores.clear()
-            zset.collect(drawn, 1, members, scores)
-            drawn = 0
-        if nested:
+        if self.form == NESTED_PAIRS:
             reply.array(2)
-        reply.bulk(members[drawn])
-        if with_scores:
-            reply.double(scores[drawn])
-        count -= 1
-
-
-def collect_distinct_sample(
-    session: Session, zset: ZSet, count: i64, members: list[bytes], scores: list[float]
-) -> None:
-    """Up to `count` different members; if that is all, they come from the highest down, as in Redis."""
-    length: i64 = zset.length()
-    rng = session.rng
-    drawn: i64
-    if count >= length:
-        zset.collect(0, length, members, scores)
-        members.reverse()
-        scores.reverse()
-    elif count * 3 > length:
-        zset.collect(0, length, members, scores)
-        i: i64 = 0
-        while i < count:
-            drawn = i + rng.below(length - i)
-            members[i], members[drawn] = members[drawn], members[i]
-            scores[i], scores[drawn] = scores[drawn], scores[i]
-            i += 1
-        del members[count:]
-        del scores[count:]
-    else:
-        taken: set[i64] = set()
-        while len(members) < count:
-            drawn = rng.below(length)
-            if drawn not in taken:
-                taken.add(drawn)
-                zset.collect(drawn, 1, members, scores)
+        reply.bulk(self.members[rank])
+        if self.form != MEMBERS:
+            reply.double(self.scores[rank])
 
 
 _READ: Final = (KeySpec("RO access", 1),)

@@ -21,7 +21,6 @@ from mypy_extensions import i64
 
 from gossamer.base.intrinsics import (
     copy_span,
-    count_ones,
     cut,
     load,
     prefetch_item,
@@ -114,11 +113,10 @@ class Arena:
         place = self.place(handle)
         return load(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, width)
 
-    def ones(self, handle: i64, start: i64, end: i64) -> i64:
-        """Count the set bits in a range that is within a value."""
+    def view(self, handle: i64) -> tuple[bytearray, i64]:
+        """The page of a value and its offset there, valid until the arena changes."""
         place = self.place(handle)
-        at: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
-        return count_ones(self.pages[place >> 32], at + start, at + end)
+        return self.pages[place >> 32], place >> OFFSET_SHIFT & OFFSET_MASK
 
     def overwrite(self, handle: i64, at: i64, piece: bytes) -> None:
         """Overwrite a range that is within a value."""

@@ -17,9 +17,11 @@ order.
 import math
 from typing import Final, final
 
-from mypy_extensions import i64
+from librt.strings import BytesWriter
+from librt.vecs import append, vec
+from mypy_extensions import i64, mypyc_attr, u8
 
-from gossamer.base.intrinsics import truncated
+from gossamer.base.intrinsics import arcsine, double_of_bits, truncated
 
 LONGITUDE_MAX: Final = 180.0
 LATITUDE_MAX: Final = 85.05112878
@@ -28,7 +30,6 @@ EARTH_RADIUS_M: Final = 6372797.560856
 _DIAMETER_M: Final = 2.0 * EARTH_RADIUS_M
 _MERCATOR_MAX_M: Final = 20037726.37
 _DEGREE: Final = math.pi / 180.0
-_arcsine: Final = math.asin  # unlike a sine, compiled code would look it up by its name each time
 _ODD_BITS: Final = 0x2AAAAAAAAAAAAAAA  # a mask of the even bits would need 63, and be boxed when compiled
 _FINEST: Final = (
     1.0 / 67108864.0
@@ -69,11 +70,7 @@ def gathered(bits: i64) -> i64:
 
 def cells_along(step: i64) -> i64:
     """The number of grid cells along each axis at a step (geohash precision)."""
-    cells: i64 = 1
-    while step > 0:
-        cells *= 2
-        step -= 1
-    return cells
+    return truncated(double_of_bits((1023 + step) << 52))
 
 
 def index_of(degrees: float, limit: float, cells: i64) -> i64:
@@ -144,13 +141,13 @@ def geohash_text(score: float) -> bytes:
     cells = cells_along(STEP_MAX)
     x = index_of(longitude_of(bits), LONGITUDE_MAX, cells)
     standard = spread(index_of(latitude_of(bits), _GEOHASH_LATITUDE_MAX, cells)) | (spread(x) << 1)
-    text = bytearray()
+    text = BytesWriter()
     shift: i64 = 47
     while shift >= 0:
-        text.append(_ALPHABET[(standard >> shift) & 31])
+        text.append(u8(_ALPHABET[(standard >> shift) & 31]))
         shift -= 5
-    text.append(_ALPHABET[0])
-    return bytes(text)
+    text.append(48)
+    return text.getvalue()
 
 
 # -- distances ------------------------------------------------------------------------------------------------
@@ -186,13 +183,14 @@ def root_from(
 
 def arc(root: float) -> float:
     """Convert a haversine_root() to metres along the sphere; NaN if rounding made the root exceed 1."""
-    return _DIAMETER_M * _arcsine(root) if root <= 1.0 else math.nan
+    return _DIAMETER_M * arcsine(root) if root <= 1.0 else math.nan
 
 
 # -- shapes ---------------------------------------------------------------------------------------------------
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Shape:
     """A circle, box or polygon around a position; lengths are in units of `unit_m` metres.
 
@@ -244,7 +242,7 @@ class Shape:
             self.south = lowest_cell(self.latitude - reach, LATITUDE_MAX)
             self.north = highest_cell(self.latitude + reach, LATITUDE_MAX)
             if not self.is_box:
-                along = math.asin(math.sin(angle) / self.latitude_cosine)
+                along = arcsine(math.sin(angle) / self.latitude_cosine)
                 reach = along * _FACTOR_TOLERANCE / _DEGREE + _DEGREES_TOLERANCE
                 if abs(self.longitude) + reach < LONGITUDE_MAX:  # otherwise the shape wraps around the grid
                     self.west = lowest_cell(self.longitude - reach, LONGITUDE_MAX)
@@ -321,6 +319,7 @@ def quotient(dividend: float, divisor: float) -> float:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Bounds:
     """The smallest and largest longitude and latitude of a shape, roughly."""
 
@@ -368,12 +367,13 @@ _NORTHWARD: Final = b"\1\2\0\1\1\2\2\0\0"
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Cover:
     """The cells that may hold positions of a shape: ranges of scores from lows[i] to before highs[i]."""
 
     def __init__(self, shape: Shape) -> None:
-        self.lows: list[float] = []
-        self.highs: list[float] = []
+        self.lows: vec[float] = vec[float](capacity=9)
+        self.highs: vec[float] = vec[float](capacity=9)
         bounds = Bounds(shape)
         self.step: i64 = step_for(shape.reach_m(), shape.latitude)
         self.cells: i64 = 0  # grid cells in each direction
@@ -428,5 +428,5 @@ class Cover:
                 continue
             if i > 1:
                 last = bits
-            self.lows.append(float(bits) * width)
-            self.highs.append(float(bits + 1) * width)
+            self.lows = append(self.lows, float(bits) * width)
+            self.highs = append(self.highs, float(bits + 1) * width)

@@ -19,16 +19,23 @@ read beyond its end.
 """
 
 import math
-from typing import Final, final
+from typing import Final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
-from librt.vecs import vec
 from mypy_extensions import i64, u8
 
 from gossamer.base.errors import GossamerError
-from gossamer.base.intrinsics import load, same_bytes, spliced, store, truncated, write_number, write_span
+from gossamer.base.intrinsics import cut, double_bits, load, spliced, store, truncated, write_span
 from gossamer.base.murmur import murmur64
 from gossamer.base.numbers import INT64_MIN
+from gossamer.base.simd import (
+    RUN_FIELD_BITS,
+    count_registers,
+    find_run,
+    pack_registers,
+    raise_registers,
+    skip_bytes,
+)
 
 REGISTERS: Final = 16384
 HEADER_BYTES: Final = 16
@@ -39,12 +46,14 @@ STALE_AT: Final = 15
 STALE: Final = 0x80
 IS_DENSE: Final = 0
 IS_SPARSE: Final = 1
+DENSE_HEAD: Final = 0x004C4C5948  # "HYLL" and the encoding
+SPARSE_HEAD: Final = 0x014C4C5948
 EMPTY: Final = b"HYLL\x01" + bytes(11) + b"\x7f\xff"
 EMPTY_DENSE: Final = b"HYLL" + bytes(DENSE_BYTES - 4)
 
-_GROUP_BYTES: Final = 6  # eight dense registers, which are read as one number
-_TOP_BITS: Final = 0x820820820820  # of each register of a group
-_LOW_BITS: Final = 0x7DF7DF7DF7DF
+_RUN_FIELD_MASK: Final = (1 << RUN_FIELD_BITS) - 1
+_NO_REGISTERS: Final = bytearray(REGISTERS)  # never changed
+_NO_COUNTS: Final = bytes(8 * 64)
 _HIGHEST_RANK: Final = 51  # of a hash whose 50 remaining bits are all zero
 _SPARSE_HIGHEST: Final = 32
 _SHORT_RUN: Final = 64  # the most zeros that a run of one byte holds
@@ -74,22 +83,16 @@ def place_of(element: bytes) -> i64:
     hashed = hash64(element)
     register: i64 = hashed & (REGISTERS - 1)
     rest: i64 = ((hashed >> 14) & _REST_MASK) | _REST_MARK
-    rank: i64 = 1
-    while rest & 1 == 0:
-        rest >>= 1
-        rank += 1
+    rank: i64 = (double_bits(float(rest & -rest)) >> 52) - 1022  # the exponent of the lowest set bit
     return (register << 6) | rank
 
 
 # -- the whole string -----------------------------------------------------------------------------------------
 
 
-def is_hyperloglog(head: bytes, size: i64) -> bool:
-    """Whether a string of that size with these first 16 bytes claims to be a HyperLogLog."""
-    if size < HEADER_BYTES or not same_bytes(head, 0, EMPTY, 0, 4):
-        return False
-    encoding: i64 = head[ENCODING_AT]
-    return encoding == IS_SPARSE or (encoding == IS_DENSE and size == DENSE_BYTES)
+def is_hyperloglog(head: i64, size: i64) -> bool:
+    """Whether a string of that size, with these first five bytes (little-endian), claims to be a HyperLogLog."""
+    return (head == SPARSE_HEAD and size >= HEADER_BYTES) or (head == DENSE_HEAD and size == DENSE_BYTES)
 
 
 def is_dense(head: bytes) -> bool:
@@ -111,91 +114,36 @@ def number_bytes(width: i64, number: i64) -> bytes:
     return out.getvalue()
 
 
-def registers_of(data: bytes) -> bytes:
-    """One byte for each register; raises CorruptedHyperLogLog."""
-    out = BytesWriter()
+def no_registers() -> bytearray:
+    """One byte for each register, all zero: the union of no HyperLogLogs."""
+    return bytearray(_NO_REGISTERS)
+
+
+def unite(registers: bytearray, data: bytes) -> None:
+    """Raise the registers to those of a string, where these are higher; raises CorruptedHyperLogLog."""
     if is_dense(data):
-        position: i64 = HEADER_BYTES
-        while position < DENSE_BYTES:
-            word: i64 = i64(data[position]) | (i64(data[position + 1]) << 8) | (i64(data[position + 2]) << 16)
-            out.append(u8(word & 63))
-            out.append(u8((word >> 6) & 63))
-            out.append(u8((word >> 12) & 63))
-            out.append(u8((word >> 18) & 63))
-            position += 3
-        return out.getvalue()
-    position = HEADER_BYTES
-    size: i64 = len(data)
-    while position < size:
-        run: i64 = run_length(data, position)
-        if len(out) + run > REGISTERS:
-            raise CorruptedHyperLogLog
-        first: i64 = data[position]
-        value: i64 = 0
-        if first & 0x80:
-            value = ((first >> 2) & 31) + 1
-            while run > 0:
-                out.append(u8(value & 63))
-                run -= 1
-        else:
-            out.write(bytes(run))
-        position += 2 if first & 0xC0 == 0x40 else 1
-    if len(out) != REGISTERS:
-        raise CorruptedHyperLogLog
-    return out.getvalue()
+        raise_registers(registers, data, HEADER_BYTES)
+    else:
+        raise_to_runs(registers, data)
 
 
-def dense_of(header: bytes, registers: bytes) -> bytes:
+def registers_of(data: bytes) -> bytearray:
+    """One byte for each register; raises CorruptedHyperLogLog."""
+    registers = no_registers()
+    unite(registers, data)
+    return registers
+
+
+def dense_of(header: bytes, registers: bytes | bytearray) -> bytes:
     """The dense form of these registers; all but the encoding is taken from `header`."""
-    out = BytesWriter()
-    out.write(header[:ENCODING_AT])
-    out.append(IS_DENSE)
-    out.write(header[ENCODING_AT + 1 : HEADER_BYTES])
-    i: i64 = 0
-    while i < REGISTERS:
-        word: i64 = i64(registers[i]) | (i64(registers[i + 1]) << 6)
-        word |= (i64(registers[i + 2]) << 12) | (i64(registers[i + 3]) << 18)
-        out.append(u8(word & 0xFF))
-        out.append(u8((word >> 8) & 0xFF))
-        out.append(u8((word >> 16) & 0xFF))
-        i += 4
-    return out.getvalue()
-
-
-def with_header(header: bytes, dense: bytes) -> bytes:
-    """A dense string with all of its header but the encoding taken from `header`."""
     out = BytesWriter()
     write_span(out, header, 0, HEADER_BYTES)
     out[ENCODING_AT] = IS_DENSE
-    return spliced(dense, 0, HEADER_BYTES, out, 0, 0)
+    return pack_registers(out.getvalue(), registers)
 
 
-def group_at(dense: bytes, position: i64) -> i64:
-    """The eight registers at an offset. The 8-byte load starts two bytes early, so it never passes the end."""
-    return read_i64_le(dense, position - 2) >> 16 & 0xFFFFFFFFFFFF
-
-
-def larger_group(left: i64, right: i64) -> i64:
-    """The register-wise maximum of two groups."""
-    differing: i64 = left ^ right
-    by_low_bits: i64 = (left | _TOP_BITS) - (right & _LOW_BITS)  # a top bit stays where left is no lower
-    left_wins: i64 = (differing & left | ~differing & by_low_bits) & _TOP_BITS
-    return right ^ (differing & ((left_wins << 1) - (left_wins >> 5)))
-
-
-def larger_registers(left: bytes, right: bytes) -> bytes:
-    """The register-wise maximum of two dense strings."""
-    out = opened(left)  # for its size
-    out.truncate(HEADER_BYTES)
-    position: i64 = HEADER_BYTES
-    while position < DENSE_BYTES:
-        write_number(out, _GROUP_BYTES, larger_group(group_at(left, position), group_at(right, position)))
-        position += _GROUP_BYTES
-    return out.getvalue()
-
-
-def raise_to_runs(dense: bytearray, sparse: bytes) -> None:
-    """Raise the registers of a dense string to those of a sparse one; raises CorruptedHyperLogLog."""
+def raise_to_runs(registers: bytearray, sparse: bytes) -> None:
+    """Raise the registers to those of a sparse string; raises CorruptedHyperLogLog."""
     register: i64 = 0
     position: i64 = HEADER_BYTES
     size: i64 = len(sparse)
@@ -207,8 +155,7 @@ def raise_to_runs(dense: bytearray, sparse: bytes) -> None:
             if end > REGISTERS:
                 raise CorruptedHyperLogLog
             while register < end:
-                at = word_position(register)
-                store(dense, at, 2, raised_word(load(dense, at, 2), register, ((code >> 2) & 31) + 1))
+                store(registers, register, 1, max(load(registers, register, 1), ((code >> 2) & 31) + 1))
                 register += 1
         elif code < 0x40:
             register += code + 1
@@ -219,41 +166,6 @@ def raise_to_runs(dense: bytearray, sparse: bytes) -> None:
             raise CorruptedHyperLogLog
     if register != REGISTERS:
         raise CorruptedHyperLogLog
-
-
-@final
-class Union:
-    """The register-wise maximum of any number of HyperLogLogs."""
-
-    def __init__(self) -> None:
-        self.dense: bytes = EMPTY_DENSE
-        self.raised: bytearray | None = None  # replaces `dense` while sparse strings are added
-
-    def add(self, data: bytes) -> None:
-        """Merge one HyperLogLog into the union; raises CorruptedHyperLogLog."""
-        if is_dense(data):
-            dense = self.value()
-            self.dense = data if dense is EMPTY_DENSE else larger_registers(dense, data)
-            return
-        raised = self.raised
-        if raised is None:
-            raised = self.raised = bytearray(self.dense)
-        raise_to_runs(raised, data)
-
-    def value(self) -> bytes:
-        """The union as a dense string, whose cached cardinality is not valid."""
-        raised = self.raised
-        if raised is not None:
-            self.dense = bytes(raised)
-            self.raised = None
-        return self.dense
-
-
-def as_dense(data: bytes) -> bytes:
-    """The registers of a string as a dense one; raises CorruptedHyperLogLog."""
-    union = Union()
-    union.add(data)
-    return union.value()
 
 
 def opened(data: bytes) -> BytesWriter:
@@ -323,35 +235,29 @@ def sparse_raise(data: bytes, register: i64, rank: i64, limit_bytes: i64) -> byt
     The result is dense where a run cannot hold the rank, or where the sparse form would be longer than
     limit_bytes. Raises CorruptedHyperLogLog.
     """
+    before, position, first = locate(data, HEADER_BYTES, 0, register)
+    return raised_in_run(data, before, position, first, register, rank, limit_bytes)
+
+
+def locate(data: bytes, start: i64, start_register: i64, register: i64) -> tuple[i64, i64, i64]:
+    """From the run at `start` on: the run before a register's run, that run, and its first register."""
+    found = find_run(data, start, register - start_register)
+    position: i64 = start + (found >> RUN_FIELD_BITS & _RUN_FIELD_MASK)
+    return start + (found >> 2 * RUN_FIELD_BITS), position, start_register + (found & _RUN_FIELD_MASK)
+
+
+def raised_in_run(
+    data: bytes, before: i64, position: i64, first: i64, register: i64, rank: i64, limit_bytes: i64
+) -> bytes:
+    """sparse_raise() with the result of locate()."""
     if rank > _SPARSE_HIGHEST:
         return promoted(data, register, rank)
     size: i64 = len(data)
-    position: i64 = HEADER_BYTES
-    before: i64 = HEADER_BYTES  # the run in front of the one that is changed
-    first: i64 = 0  # its first register
-    run: i64 = 0
-    code: i64 = 0
-    old_bytes: i64 = 0
-    while position < size:
-        code = data[position]
-        old_bytes = 1
-        if code & 0x80:
-            run = (code & 3) + 1
-        elif code < 0x40:
-            run = code + 1
-        elif position + 1 < size:
-            run = ((code & 63) << 8 | i64(data[position + 1])) + 1
-            old_bytes = 2
-        else:
-            raise CorruptedHyperLogLog
-        first += run
-        if register < first:
-            break
-        before = position
-        position += old_bytes
     if position >= size:
         raise CorruptedHyperLogLog
-    first -= run
+    run = run_length(data, position)
+    code: i64 = data[position]
+    old_bytes: i64 = 2 if code & 0xC0 == 0x40 else 1
     value: i64 = 0
     if code & 0x80:
         value = ((code >> 2) & 31) + 1
@@ -371,23 +277,23 @@ def sparse_raise(data: bytes, register: i64, rank: i64, limit_bytes: i64) -> byt
     return merged(marked_stale(spliced(data, position, position + old_bytes, runs, 0, 0)), before)
 
 
-def sparse_raised_to(data: bytes, union: bytes, limit_bytes: i64) -> bytes:
-    """A sparse string with its registers raised to those of `union`, a dense string that includes it."""
-    own = as_dense(data)
-    position: i64 = HEADER_BYTES
-    while position < DENSE_BYTES:
-        ranks = group_at(union, position)
-        differing: i64 = ranks ^ group_at(own, position)
-        register: i64 = (position - HEADER_BYTES) // _GROUP_BYTES * 8
-        while differing != 0:
-            if differing & 63 and ranks & 63:
-                data = sparse_raise(data, register, ranks & 63, limit_bytes)
-                if is_dense(data):
-                    return with_header(data, union)
-            differing >>= 6
-            ranks >>= 6
-            register += 1
-        position += _GROUP_BYTES
+def sparse_raised_to(data: bytes, union: bytearray, limit_bytes: i64) -> bytes:
+    """A valid sparse string with its registers raised, one after the other, to those of `union`, which includes it."""
+    start: i64 = (
+        HEADER_BYTES  # each search resumes at the run before the last one found, which no merge moves
+    )
+    start_register: i64 = 0
+    register = skip_bytes(union, 0, REGISTERS, 0)
+    while register < REGISTERS:
+        before, position, first = locate(data, start, start_register, register)
+        if position == start:  # the run before it is unknown
+            before, position, first = locate(data, HEADER_BYTES, 0, register)
+        start = before
+        start_register = first - run_length(data, before) if before < position else first
+        data = raised_in_run(data, before, position, first, register, load(union, register, 1), limit_bytes)
+        if is_dense(data):
+            return dense_of(data, union)
+        register = skip_bytes(union, register + 1, REGISTERS, 0)
     return data
 
 
@@ -412,11 +318,7 @@ def merged(data: bytes, position: i64) -> bytes:
             following: i64 = data[position + 1]
             run: i64 = (code & 3) + (following & 3) + 2
             if following & 0x80 and (code ^ following) & 0x7C == 0 and run <= _VALUE_RUN:
-                joined = BytesWriter()
-                joined.write(data[:position])
-                joined.append(u8((code & 0xFC) | (run - 1)))
-                joined.write(data[position + 2 :])
-                data = joined.getvalue()
+                data = spliced(data, position, position + 2, number_bytes(1, code & 0xFC | run - 1), 0, 0)
                 continue
         position += 1
     return data
@@ -424,7 +326,7 @@ def merged(data: bytes, position: i64) -> bytes:
 
 def promoted(data: bytes, register: i64, rank: i64) -> bytes:
     """The dense form of a sparse string with a register raised."""
-    dense = opened(with_header(data, as_dense(data)))
+    dense = opened(dense_of(data, registers_of(data)))
     if dense_raise(dense, register, rank):
         mark_stale(dense)
     return dense.getvalue()
@@ -452,37 +354,9 @@ def describe_runs(data: bytes) -> bytes:
 # -- the estimate ---------------------------------------------------------------------------------------------
 
 
-def dense_histogram(data: bytes) -> vec[i64]:
-    """How many registers hold each value from 0 to 63."""
-    # Four separate histograms let the CPU overlap the increments; those of one counter would be serialized.
-    counts: vec[i64] = vec[i64]([0] * 256)
-    empty_groups: i64 = 0
-    position: i64 = HEADER_BYTES
-    while position < DENSE_BYTES:
-        group = group_at(data, position)
-        position += _GROUP_BYTES
-        if group == 0:
-            empty_groups += 1
-            continue
-        counts[group & 63] += 1
-        counts[64 + (group >> 6 & 63)] += 1
-        counts[128 + (group >> 12 & 63)] += 1
-        counts[192 + (group >> 18 & 63)] += 1
-        counts[group >> 24 & 63] += 1
-        counts[64 + (group >> 30 & 63)] += 1
-        counts[128 + (group >> 36 & 63)] += 1
-        counts[192 + (group >> 42 & 63)] += 1
-    counts[0] += 8 * empty_groups
-    value: i64 = 0
-    while value < 64:
-        counts[value] += counts[64 + value] + counts[128 + value] + counts[192 + value]
-        value += 1
-    return counts
-
-
-def sparse_histogram(data: bytes) -> vec[i64]:
-    """dense_histogram() for a sparse string; raises CorruptedHyperLogLog."""
-    counts: vec[i64] = vec[i64]([0] * 64)
+def sparse_histogram(data: bytes) -> bytes:
+    """count_registers() for a sparse string; raises CorruptedHyperLogLog."""
+    counts = bytearray(_NO_COUNTS)
     others: i64 = 0
     zeros: i64 = 0
     position: i64 = HEADER_BYTES
@@ -491,7 +365,8 @@ def sparse_histogram(data: bytes) -> vec[i64]:
         code: i64 = data[position]
         position += 1
         if code & 0x80:
-            counts[((code >> 2) & 31) + 1] += (code & 3) + 1
+            at: i64 = 8 * (((code >> 2) & 31) + 1)
+            store(counts, at, 8, load(counts, at, 8) + (code & 3) + 1)
             others += (code & 3) + 1
         elif code < 0x40:
             zeros += code + 1
@@ -502,8 +377,8 @@ def sparse_histogram(data: bytes) -> vec[i64]:
             raise CorruptedHyperLogLog
     if zeros + others != REGISTERS:
         raise CorruptedHyperLogLog
-    counts[0] = zeros
-    return counts
+    store(counts, 0, 8, zeros)
+    return cut(counts, 0, len(counts))
 
 
 def estimate(data: bytes) -> i64:
@@ -511,17 +386,21 @@ def estimate(data: bytes) -> i64:
 
     Raises CorruptedHyperLogLog.
     """
-    histogram = dense_histogram(data) if is_dense(data) else sparse_histogram(data)
+    return estimate_from(count_registers(registers_of(data)) if is_dense(data) else sparse_histogram(data))
+
+
+def estimate_from(histogram: bytes) -> i64:
+    """estimate() from the result of count_registers()."""
     count: float = float(REGISTERS)
-    total: float = count * tau((count - float(histogram[_HIGHEST_RANK])) / count)
+    total: float = count * tau((count - float(read_i64_le(histogram, 8 * _HIGHEST_RANK))) / count)
     rank: i64 = _HIGHEST_RANK - 1
-    while total == 0.0 and rank >= 1 and histogram[rank] == 0:
+    while total == 0.0 and rank >= 1 and read_i64_le(histogram, 8 * rank) == 0:
         rank -= 1
     while rank >= 1:
-        total += float(histogram[rank])
+        total += float(read_i64_le(histogram, 8 * rank))
         total *= 0.5
         rank -= 1
-    total += count * sigma(float(histogram[0]) / count)
+    total += count * sigma(float(read_i64_le(histogram, 0)) / count)
     if total == 0.0:
         return INT64_MIN
     value: float = _ALPHA_INFINITY * count * count / total

@@ -225,6 +225,11 @@ def insert_at(lp: bytes, pos: i64, elements: list[bytes]) -> bytes:
     return _changed(lp, pos, pos, writer, len(elements))
 
 
+def with_entries(lp: bytes, pos: i64, encoded: BytesWriter, n: i64) -> bytes:
+    """Insert `n` entries that are already encoded at an offset."""
+    return _changed(lp, pos, pos, encoded, n)
+
+
 def concatenate(lp: bytes, other: bytes) -> bytes:
     """The elements of `lp`, then those of `other`."""
     writer = BytesWriter()

@@ -8,7 +8,8 @@ from typing import Final
 from librt.strings import BytesWriter, write_i16_le, write_i32_le
 from mypy_extensions import i16, i32, i64
 
-from gossamer.base.intrinsics import write_span
+from gossamer.base.decimals import ZEROS, eight_digits
+from gossamer.base.intrinsics import double_bits, write_number, write_span
 from gossamer.base.numbers import decimal_bytes, format_int, write_decimal
 from gossamer.datatypes import listpack
 
@@ -17,7 +18,6 @@ _HEAD: Final = 0x0A0D3024  # "$0\r\n" as a little-endian i32; a length below 10 
 _HEAD_START: Final = (
     0x0D303024  # "$00\r", likewise with the tens in the second byte and the ones in the third
 )
-_READY_MADE: Final = 10000  # below this, format_int looks the text up
 
 
 def write_head(out: BytesWriter, size: i64) -> None:
@@ -42,8 +42,16 @@ def write_bulk(out: BytesWriter, element: bytes) -> None:
 
 def write_integer_bulk(out: BytesWriter, value: i64) -> None:
     """An integer as a bulk string."""
-    if 0 <= value < _READY_MADE:
-        write_bulk(out, format_int(value))
+    if 0 <= value < 100000000:
+        digits = eight_digits(value)
+        count: i64 = 1
+        if (
+            value > 0
+        ):  # the leading zeros are the lowest bytes; the exponent of the lowest set bit counts them
+            count = 8 - (((double_bits(float(digits & -digits)) >> 52) - 1023) >> 3)
+        write_number(out, 4, _HEAD + (count << 8))
+        write_number(out, count, (digits | ZEROS) >> 8 * (8 - count))
+        write_number(out, 2, _CRLF)
         return
     write_head(out, decimal_bytes(value))
     write_decimal(out, value)

@@ -745,11 +745,16 @@ SIZES_APART_MAX: Final = (
 
 def common_keys(small: PackedTable, large: PackedTable) -> list[bytes]:
     """The keys of `small` that `large` has too, in the order of `small`. Both must hold keys without extra bytes."""
+    return keys_by_presence(small, large, True)
+
+
+def keys_by_presence(small: PackedTable, large: PackedTable, present: bool) -> list[bytes]:
+    """common_keys() or, unless `present`, the other keys of `small`. The tables may have any sizes."""
     common: list[bytes] = []
     count: i64 = len(small.buckets)
     if len(large.buckets) > SIZES_APART_MAX * count:
         for key in all_keys(small):
-            if large.find(key):
+            if large.find(key) == present:
                 common.append(key)
         return common
     index: i64 = 0
@@ -764,16 +769,21 @@ def common_keys(small: PackedTable, large: PackedTable) -> list[bytes]:
             first = large.bucket_of(index)
             if span > large.mask + 1 or first >= large.split:
                 step = len(large.buckets)  # one bucket only
-        collect_common(small, index, large, first, step, common)
+        collect_common(small, lent(small.buckets[index]), large, first, step, present, common)
         index += 1
     return common
 
 
 def collect_common(
-    small: PackedTable, index: i64, large: PackedTable, first: i64, step: i64, common: list[bytes]
+    small: PackedTable,
+    bucket: bytes,
+    large: PackedTable,
+    first: i64,
+    step: i64,
+    present: bool,
+    common: list[bytes],
 ) -> None:
-    """Append the keys of one bucket that are in the other table's buckets `first`, `first + step` ..."""
-    bucket = detached(small.buckets[index])
+    """Append the keys of one bucket that are, or are not, in the other table's buckets `first`, `first + step` ..."""
     count: i64 = len(large.buckets)
     slot: i64 = 0
     entry: i64 = len(bucket)
@@ -781,17 +791,16 @@ def collect_common(
         entry -= entry_bytes(bucket, slot)
         if bucket[entry + 1] & META_KEY_OBJECT:
             key = small.key_at(bucket, entry)
-            if large.find(key):
+            if large.find(key) == present:
                 common.append(key)
         else:
             start = key_start(bucket, entry, 0)
             length: i64 = bucket[entry]
             at: i64 = first
-            while at < count:
-                if bucket_has(lent(large.buckets[at]), bucket[slot], bucket, start, length):
-                    common.append(bucket[start : start + length])
-                    break
+            while at < count and not bucket_has(lent(large.buckets[at]), bucket[slot], bucket, start, length):
                 at += step
+            if (at < count) == present:
+                common.append(cut(bucket, start, start + length))
         slot += DIRECTORY_SLOT_BYTES
 
 
@@ -898,11 +907,12 @@ def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes])
 
 
 def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
-    """Add distinct keys to an empty table; the payload of each is its eight bytes of `words`.
+    """Add distinct keys to an empty table; the payload of each is its eight bytes of `words`, or empty if that is.
 
     Every bucket is written once.
     """
     size: i64 = len(keys)
+    width: i64 = 8 if len(words) > 0 else 0
     count: i64 = (size + ENTRIES_PER_BUCKET - 1) // ENTRIES_PER_BUCKET
     if count < 1:
         count = 1
@@ -937,7 +947,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
             if length > KEY_EMBED_MAX_BYTES:
                 long_keys.append(i)
             else:
-                length += ENTRY_HEAD_BYTES + 8
+                length += ENTRY_HEAD_BYTES + width
                 write_number(out, DIRECTORY_SLOT_BYTES, hashes[i] >> TAG_SHIFT & 0xFF | length << 8)
                 following[i] = last
                 last = i
@@ -945,12 +955,15 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
         while last >= 0:
             write_number(out, ENTRY_HEAD_BYTES, len(keys[last]))
             out.write(keys[last])
-            write_i64_le(out, read_i64_le(words, 8 * last))
+            if width > 0:
+                write_i64_le(out, read_i64_le(words, 8 * last))
             last = following[last]
-        table.set_bucket(index, in_heap(out.getvalue()))
+        splice_item(table.buckets, index, 0, 0, out)
+        table.record_growth(index, len(out))
+    table.at_key = None
     table.count = size - len(long_keys)
     for number in long_keys:
-        table.put(keys[number], words[8 * number : 8 * number + 8])
+        table.put(keys[number], cut(words, width * number, width * number + width))
 
 
 # ------------------------------------------------------------------------------------------------------------

@@ -1,19 +1,42 @@
 """Puts the first few of many numbers in order: a quicksort that leaves the others unsorted.
 
-The sort is not stable. It must remain exactly this algorithm (Bentley and
+sort_all() is an ordinary stable sort. sort_first() is not stable. It must remain exactly this algorithm (Bentley and
 McIlroy, "Engineering a sort function", 1993, with parts outside the wanted range skipped), because the real servers
 return equal keys in the order that it produces.
 """
 
+from librt.vecs import vec
 from mypy_extensions import i64
 
 
-def sort_first(keys: list[float], order: list[i64], count: i64) -> None:
+def sort_all(keys: vec[float], order: vec[i64], spare: vec[i64], start: i64, stop: i64) -> None:
+    """Merge sort of a range of `order`, positions in `keys`; `spare` is as long as `order`."""
+    if stop - start < 12:
+        insertion_sort(keys, order, start, stop)
+        return
+    middle: i64 = (start + stop) >> 1
+    sort_all(keys, order, spare, start, middle)
+    sort_all(keys, order, spare, middle, stop)
+    for at in range(start, middle):
+        spare[at] = order[at]
+    left: i64 = start
+    right: i64 = middle
+    while left < middle:
+        if right < stop and keys[order[right]] < keys[spare[left]]:
+            order[start] = order[right]
+            right += 1
+        else:
+            order[start] = spare[left]
+            left += 1
+        start += 1
+
+
+def sort_first(keys: vec[float], order: vec[i64], count: i64) -> None:
     """Rearrange `order`, positions in `keys`, so that its first `count` entries have the smallest keys, ascending."""
     sort_part(keys, order, 0, len(order), count)
 
 
-def sort_part(keys: list[float], order: list[i64], start: i64, stop: i64, count: i64) -> None:
+def sort_part(keys: vec[float], order: vec[i64], start: i64, stop: i64, count: i64) -> None:
     while True:
         size: i64 = stop - start
         if size < 7:
@@ -57,13 +80,13 @@ def smaller(a: i64, b: i64) -> i64:
     return a if a < b else b
 
 
-def swap(order: list[i64], a: i64, b: i64) -> None:
+def swap(order: vec[i64], a: i64, b: i64) -> None:
     kept = order[a]
     order[a] = order[b]
     order[b] = kept
 
 
-def swap_blocks(order: list[i64], start: i64, stop: i64, size: i64) -> None:
+def swap_blocks(order: vec[i64], start: i64, stop: i64, size: i64) -> None:
     """Exchange `size` entries from `start` on with those that end before `stop`."""
     i: i64 = 0
     while i < size:
@@ -71,7 +94,7 @@ def swap_blocks(order: list[i64], start: i64, stop: i64, size: i64) -> None:
         i += 1
 
 
-def insertion_sort(keys: list[float], order: list[i64], start: i64, stop: i64) -> None:
+def insertion_sort(keys: vec[float], order: vec[i64], start: i64, stop: i64) -> None:
     at: i64 = start + 1
     while at < stop:
         down: i64 = at
@@ -81,7 +104,7 @@ def insertion_sort(keys: list[float], order: list[i64], start: i64, stop: i64) -
         at += 1
 
 
-def pivot(keys: list[float], order: list[i64], start: i64, size: i64) -> i64:
+def pivot(keys: vec[float], order: vec[i64], start: i64, size: i64) -> i64:
     """The position of the pivot: the middle, a median of three, or of nine."""
     middle: i64 = start + size // 2
     if size == 7:
@@ -96,7 +119,7 @@ def pivot(keys: list[float], order: list[i64], start: i64, size: i64) -> i64:
     return median(keys, order, low, middle, high)
 
 
-def median(keys: list[float], order: list[i64], a: i64, b: i64, c: i64) -> i64:
+def median(keys: vec[float], order: vec[i64], a: i64, b: i64, c: i64) -> i64:
     at_a = keys[order[a]]
     at_b = keys[order[b]]
     at_c = keys[order[c]]

@@ -8,11 +8,21 @@ them, if scores are integers) cost nothing.
 from typing import Final
 
 from librt.strings import BytesWriter, read_i64_le, write_f64_le
-from librt.vecs import vec
+from librt.vecs import append, vec
 from mypy_extensions import i64
 
 _DIGITS: Final = 256
 _BELOW_SIGN: Final = 1 << 61  # two bits below the sign bit, which itself would be boxed when compiled
+
+
+def first_positions(size: i64) -> vec[i64]:
+    """The numbers from 0 to before `size`."""
+    positions = vec[i64](capacity=size)
+    i: i64 = 0
+    while i < size:
+        positions = append(positions, i)
+        i += 1
+    return positions
 
 
 def positions_in_order(numbers: list[float]) -> vec[i64]:
@@ -36,13 +46,12 @@ def positions_in_order(numbers: list[float]) -> vec[i64]:
 def sorted_with_positions(keys: vec[i64]) -> tuple[vec[i64], vec[i64]]:
     """The keys from the lowest up, and their original positions. `keys` is overwritten."""
     size: i64 = len(keys)
-    order = vec[i64]([0] * size)
+    order = first_positions(size)
     next_keys = vec[i64]([0] * size)
     next_order = vec[i64]([0] * size)
     differing: i64 = 0  # bits that are not the same in all keys
     i: i64 = 0
     while i < size:
-        order[i] = i
         differing |= keys[i] ^ keys[0]
         i += 1
     shift: i64 = 0

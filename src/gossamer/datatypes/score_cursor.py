@@ -6,7 +6,7 @@ Shares the layout of score_index.py.
 from typing import final
 
 from librt.strings import read_f64_le
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import detached, lent
 from gossamer.datatypes.geo import Shape
@@ -22,6 +22,7 @@ from gossamer.datatypes.score_index import (
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ScoreCursor:
     """Walks the entries of an index upwards from a score; the index must not change meanwhile."""
 

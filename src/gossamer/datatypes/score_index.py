@@ -24,7 +24,15 @@ from librt.strings import BytesWriter, read_f64_le, read_i64_be, read_i64_le, wr
 from librt.vecs import append, pop, vec
 from mypy_extensions import i64, mypyc_attr, u8
 
-from gossamer.base.intrinsics import detached, lent, prefetch_item, splice_item, spliced
+from gossamer.base.intrinsics import (
+    detached,
+    double_bits,
+    lent,
+    prefetch_item,
+    splice_item,
+    spliced,
+    store_in_item,
+)
 from gossamer.datatypes.value import in_heap
 
 __all__: Final = [
@@ -79,6 +87,11 @@ def compare_member(chunk: bytes, position: i64, member: bytes) -> i64:
     if length == LONG_LENGTH:
         length = read_i64_le(chunk, start)
         start = position + LONG_HEAD
+    return compare_span(chunk, start, length, member)
+
+
+def compare_span(chunk: bytes, start: i64, length: i64, member: bytes) -> i64:
+    """compare_member() for a range of bytes."""
     other: i64 = len(member)
     common: i64 = length if length < other else other
     i: i64 = 0
@@ -133,6 +146,19 @@ def seek_entry(chunk: bytes, score: float, member: bytes) -> i64:
     return position
 
 
+def find_for_move(chunk: bytes, old: float, score: float, member: bytes) -> tuple[i64, i64, bool]:
+    """The start and end of an entry that is in the chunk, and whether its place is sure to suit `score` too."""
+    position: i64 = 0
+    previous: float = old
+    while read_f64_le(chunk, position) != old or compare_member(chunk, position, member) != 0:
+        previous = read_f64_le(chunk, position)
+        position = entry_end(chunk, position)
+    end = entry_end(chunk, position)
+    if score < old:
+        return position, end, previous < score
+    return position, end, end < len(chunk) and score < read_f64_le(chunk, end)
+
+
 def is_before_cut(chunk: bytes, position: i64, kind: i64, score: float, member: bytes) -> bool:
     if kind == BEFORE_SCORE:
         return read_f64_le(chunk, position) < score
@@ -141,6 +167,28 @@ def is_before_cut(chunk: bytes, position: i64, kind: i64, score: float, member: 
     if kind == BEFORE_MEMBER:
         return compare_member(chunk, position, member) < 0
     return compare_member(chunk, position, member) <= 0
+
+
+def entries_before_cut(chunk: bytes, kind: i64, score: float, member: bytes) -> i64:
+    """How many entries of a chunk come before a cut."""
+    position: i64 = 0
+    rank: i64 = 0
+    while position < len(chunk) and is_before_cut(chunk, position, kind, score, member):
+        position = entry_end(chunk, position)
+        rank += 1
+    return rank
+
+
+def rank_in_chunk(chunk: bytes, score: float, member: bytes) -> i64:
+    """How many entries of a chunk come before this one; -1 when it is not there."""
+    position: i64 = 0
+    rank: i64 = 0
+    while position < len(chunk):
+        if read_f64_le(chunk, position) == score and compare_member(chunk, position, member) == 0:
+            return rank
+        position = entry_end(chunk, position)
+        rank += 1
+    return -1
 
 
 @final
@@ -207,11 +255,11 @@ class Page:
     def chunk_for_cut(self, kind: i64, score: float, member: bytes) -> i64:
         low: i64 = 0
         high: i64 = len(self.chunks)
-        if kind == BEFORE_SCORE:
+        if kind <= AFTER_SCORE:
             scores = self.scores
             while high - low > 1:
                 middle = (low + high) >> 1
-                if scores[middle] < score:
+                if scores[middle] < score or (kind == AFTER_SCORE and scores[middle] == score):
                     low = middle
                 else:
                     high = middle
@@ -226,13 +274,33 @@ class Page:
         return low
 
     def entries_before(self, chunk: i64) -> i64:
+        """Counted from the nearer end."""
+        size: i64 = len(self.counts)
+        return self.entries_in(0, chunk) if 2 * chunk < size else self.total - self.entries_in(chunk, size)
+
+    def entries_in(self, start: i64, stop: i64) -> i64:
         counts = self.counts
-        before: i64 = 0
-        i: i64 = 0
-        while i < chunk:
-            before += i64(counts[i])
-            i += 1
-        return before
+        total: i64 = 0
+        while start < stop:
+            total += i64(counts[start])
+            start += 1
+        return total
+
+    def place_of(self, rank: i64) -> tuple[i64, i64]:
+        """The chunk of an entry, and its rank within that chunk; counted from the nearer end."""
+        counts = self.counts
+        at: i64 = 0
+        if 2 * rank < self.total:
+            while rank >= i64(counts[at]):
+                rank -= i64(counts[at])
+                at += 1
+            return at, rank
+        rank -= self.total
+        at = len(counts)
+        while rank < 0:
+            at -= 1
+            rank += i64(counts[at])
+        return at, rank
 
     def move_tail(self, start: i64, target: "Page") -> None:
         """Append the chunks from `start` on to `target`, which follows this page or is about to absorb it."""
@@ -332,19 +400,24 @@ class ScoreIndex:
         self._cut_chunk(number, at, position, entry_end(chunk, position), 1)
         return True
 
+    def move(self, old: float, score: float, member: bytes) -> None:
+        """Give an entry another score; in place if it stays between its neighbours in the chunk."""
+        number = self._page_for(old, member)
+        page = self.pages[number]
+        at = page.chunk_for(old, member)
+        position, end, stays = find_for_move(lent(page.chunks[at]), old, score, member)
+        if stays:
+            store_in_item(page.chunks, at, position, 8, double_bits(score))
+            page.record_chunk(at, i64(page.counts[at]))
+            return
+        self._cut_chunk(number, at, position, end, 1)
+        self.insert(score, member)
+
     def pop_range(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
         """Remove up to `count` entries from rank `start` on and append them to the two lists."""
         while count > 0 and start < self.length:
-            number: i64 = 0
-            left: i64 = start
-            while left >= self.pages[number].total:
-                left -= self.pages[number].total
-                number += 1
+            number, at, left = self.place_of(start)
             page = self.pages[number]
-            at: i64 = 0
-            while left >= i64(page.counts[at]):
-                left -= i64(page.counts[at])
-                at += 1
             chunk = page.chunks[at]
             taken = i64(page.counts[at]) - left
             if taken > count:
@@ -370,16 +443,8 @@ class ScoreIndex:
         number = self._page_for(score, member)
         page = self.pages[number]
         at = page.chunk_for(score, member)
-        chunk = detached(page.chunks[at])
-        position: i64 = 0
-        size: i64 = len(chunk)
-        rank = self._entries_before_page(number) + page.entries_before(at)
-        while position < size:
-            if read_f64_le(chunk, position) == score and compare_member(chunk, position, member) == 0:
-                return rank
-            position = entry_end(chunk, position)
-            rank += 1
-        return -1
+        rank = rank_in_chunk(lent(page.chunks[at]), score, member)
+        return rank if rank < 0 else rank + self._entries_before_page(number) + page.entries_before(at)
 
     def cut(self, kind: i64, score: float, member: bytes) -> i64:
         """How many entries come before a cut: see BEFORE_SCORE and the related constants.
@@ -398,38 +463,23 @@ class ScoreIndex:
                 high = middle
         page = self.pages[low]
         at = page.chunk_for_cut(kind, score, member)
-        chunk = detached(page.chunks[at])
-        rank = self._entries_before_page(low) + page.entries_before(at)
-        position: i64 = 0
-        size: i64 = len(chunk)
-        while position < size and is_before_cut(chunk, position, kind, score, member):
-            position = entry_end(chunk, position)
-            rank += 1
-        return rank
+        rank = entries_before_cut(lent(page.chunks[at]), kind, score, member)
+        return rank + self._entries_before_page(low) + page.entries_before(at)
 
     def place_of(self, rank: i64) -> tuple[i64, i64, i64]:
         """The page and the chunk of an entry, and its rank within that chunk; counted from the nearer end."""
         number: i64 = 0
-        at: i64 = 0
         if 2 * rank < self.length:
             while rank >= self.pages[number].total:
                 rank -= self.pages[number].total
                 number += 1
-            counts = self.pages[number].counts
-            while rank >= i64(counts[at]):
-                rank -= i64(counts[at])
-                at += 1
-            return number, at, rank
-        rank -= self.length
-        number = len(self.pages) - 1
-        while rank + self.pages[number].total < 0:
-            rank += self.pages[number].total
-            number -= 1
-        counts = self.pages[number].counts
-        at = len(self.pages[number].chunks)
-        while rank < 0:
-            at -= 1
-            rank += i64(counts[at])
+        else:
+            rank -= self.length
+            number = len(self.pages)
+            while rank < 0:
+                number -= 1
+                rank += self.pages[number].total
+        at, rank = self.pages[number].place_of(rank)
         return number, at, rank
 
     def collect_members(self, start: i64, count: i64, members: list[bytes]) -> None:
@@ -528,12 +578,17 @@ class ScoreIndex:
         return low
 
     def _entries_before_page(self, number: i64) -> i64:
-        before: i64 = 0
-        i: i64 = 0
-        while i < number:
-            before += self.pages[i].total
-            i += 1
-        return before
+        size: i64 = len(self.pages)
+        if 2 * number < size:
+            return self._entries_in_pages(0, number)
+        return self.length - self._entries_in_pages(number, size)
+
+    def _entries_in_pages(self, start: i64, stop: i64) -> i64:
+        total: i64 = 0
+        while start < stop:
+            total += self.pages[start].total
+            start += 1
+        return total
 
     def _split_chunk(self, page: Page, at: i64, chunk: bytes, count: i64) -> None:
         """Replace chunk `at` by the two halves (by bytes) of `chunk`, which has at least two entries."""

@@ -15,14 +15,22 @@ Invariants: exactly one form holds the members; every member occurs once.
 
 from typing import Any, Final, final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import prefetch_object
 from gossamer.base.limits import Limits
-from gossamer.base.numbers import format_int, is_int64, to_int64
+from gossamer.base.numbers import format_int, format_int_with, is_int64, parse_int64, to_int64
 from gossamer.base.rng import Random64
 from gossamer.datatypes import intset, listpack
-from gossamer.datatypes.packed_table import TABLE_BYTES, PackedTable, all_keys, find_random, prefetch_bucket
+from gossamer.datatypes.packed_table import (
+    TABLE_BYTES,
+    PackedTable,
+    all_keys,
+    fill_empty,
+    find_random,
+    prefetch_bucket,
+)
 from gossamer.datatypes.value import (
     BYTES_OVERHEAD,
     KIND_OBJECT,
@@ -42,6 +50,7 @@ MAX_LISTPACK_BYTES: Final = 1 << 30
 MAX_INTSET_ENTRIES: Final = 1 << 30
 # SPOP picks the members to keep, instead of those to remove, when they are fewer by this factor.
 MOVE_FACTOR: Final = 5
+_FEW_SEEKS: Final = 16
 _INTEGER_BYTES: Final = 20  # the longest text of an integer
 
 
@@ -163,7 +172,7 @@ class Set(Value):
             value.compact = self.compact
             return value
         value = Set(self.limits)
-        fill(value.become_large(), all_keys(table))
+        value.fill_large(all_keys(table))
         return value
 
     # -- members ------------------------------------------------------------------------------------------
@@ -174,7 +183,8 @@ class Set(Value):
             return table.find(member)
         data = self.data
         if self.is_intset:
-            return is_int64(member) and intset.contains(data, to_int64(member))
+            is_integer, number = parse_int64(member)
+            return is_integer and intset.contains(data, number)
         return listpack.find(data, listpack.first(data), member, 0) >= 0
 
     def add(self, member: bytes) -> bool:
@@ -183,8 +193,9 @@ class Set(Value):
         if table is None:
             data = self.data
             if self.is_intset:
-                if is_int64(member):
-                    grown = intset.add(data, to_int64(member))
+                is_integer, number = parse_int64(member)
+                if is_integer:
+                    grown = intset.add(data, number)
                     if grown is data:
                         return False
                     self.data = grown
@@ -209,6 +220,39 @@ class Set(Value):
             return False
         table.insert(member, 0, b"", 0)
         return True
+
+    def add_distinct(self, members: list[bytes]) -> None:
+        """Fill an empty packed set. The result is that of add() for each member, with less copying."""
+        limits = self.limits
+        size: i64 = len(members)
+        if size > max(self.intset_bound(), limits.set_max_listpack_entries):
+            self.fill_large(members)
+            return
+        index: i64 = 0
+        if self.is_intset:
+            while index < size and is_int64(members[index]):
+                index += 1
+            if index > self.intset_bound():
+                self.fill_large(members)
+                return
+            self.data = intset.encode(sorted([to_int64(member) for member in members[:index]]))
+        while index < size and self.is_intset:
+            self.add(members[index])
+            index += 1
+        rest = members[index:]
+        if self.table is None and rest and size <= limits.set_max_listpack_entries:
+            longest: i64 = 0
+            for member in rest:
+                longest = max(longest, i64(len(member)))
+            fits: bool = longest <= limits.set_max_listpack_value and not self.compact
+            if fits and len(self.data) + size * (longest + _INTEGER_BYTES) <= MAX_LISTPACK_BYTES:
+                self.data = listpack.append_many(self.data, rest)
+                return
+        if size > limits.set_max_listpack_entries and rest:
+            self.fill_large(members)
+            return
+        for member in rest:
+            self.add(member)
 
     def remove(self, member: bytes) -> bool:
         """Remove a member; False when it is not there."""
@@ -236,10 +280,11 @@ class Set(Value):
             return listpack.entries(self.data)
         data = self.data
         members: list[bytes] = []
+        scratch = BytesWriter()
         count: i64 = intset.count(data)
         index: i64 = 0
         while index < count:
-            members.append(format_int(intset.get(data, index)))
+            members.append(format_int_with(scratch, intset.get(data, index)))
             index += 1
         return members
 
@@ -251,10 +296,17 @@ class Set(Value):
         if table is not None:
             find_random(table, rng)
             return table.found_key()
+        return self.packed_member(rng.below(self.length()))
+
+    def packed_member(self, index: i64) -> bytes:
         data = self.data
         if self.is_intset:
-            return format_int(intset.get(data, rng.below(intset.count(data))))
-        return listpack.element_at(data, listpack.seek(data, rng.below(listpack.count(data))))
+            return format_int(intset.get(data, index))
+        return listpack.element_at(data, listpack.seek(data, index))
+
+    def is_slow_to_seek(self, count: i64) -> bool:
+        """Whether it is a listpack that is better read whole than searched for so many members."""
+        return self.table is None and not self.is_intset and count > _FEW_SEEKS
 
     def pop(self, rng: Random64) -> bytes:
         """Remove a uniformly chosen member; there must be one."""
@@ -276,8 +328,7 @@ class Set(Value):
     def random_members(self, rng: Random64, count: i64) -> list[bytes]:
         """`count` members, drawn one by one: a member may come several times."""
         drawn: list[bytes] = []
-        table = self.table
-        if table is None and count > 1:
+        if self.is_slow_to_seek(count):
             members = self.members()
             size: i64 = len(members)
             while count > 0:
@@ -296,6 +347,8 @@ class Set(Value):
             return self.members()
         drawn: list[bytes] = []
         table = self.table
+        if table is None and not self.is_slow_to_seek(count):
+            return [self.packed_member(index) for index in rng.distinct_below(size, count)]
         if table is None or count * 3 > size:
             members = self.members()
             for index in rng.distinct_below(size, count):
@@ -319,7 +372,7 @@ class Set(Value):
         size: i64 = self.length()
         remaining: i64 = size - count
         is_large: bool = self.table is not None or self.compact
-        if is_large and remaining * MOVE_FACTOR > count:
+        if (is_large or count <= _FEW_SEEKS) and remaining * MOVE_FACTOR > count:
             while count > 0:
                 taken.append(self.pop(rng))
                 count -= 1
@@ -436,29 +489,16 @@ class Set(Value):
         if self.length() > bound:
             self.become_large()
 
-    def become_intset(self) -> None:
-        """Convert to an intset, unless there are too many members. All members must be integers."""
-        if self.length() > self.intset_bound():
-            return
-        numbers: list[int] = [to_int64(member) for member in self.members()]
-        numbers.sort()
-        self.data = intset.encode(numbers)
-        self.is_intset = True
-        self.table = None
-        self.compact = False
-
     def become_large(self) -> PackedTable:
         """Move everything into the large form."""
+        return self.fill_large(self.members())
+
+    def fill_large(self, members: list[bytes]) -> PackedTable:
+        """Become large with these distinct members in place of the present ones."""
         table = PackedTable(0)
-        fill(table, self.members())
+        if members:
+            fill_empty(table, members, b"")
         self.data = intset.EMPTY
         self.is_intset = False
         self.table = table
         return table
-
-
-def fill(table: PackedTable, members: list[bytes]) -> None:
-    """Put distinct members into an empty table."""
-    for member in members:
-        table.find(member)
-        table.insert(member, 0, b"", 0)

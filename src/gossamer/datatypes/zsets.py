@@ -17,22 +17,31 @@ import math
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter, read_f64_le, write_f64_le
+from librt.vecs import vec
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.decimals import plain_double
-from gossamer.base.intrinsics import lent, prefetch_object, truncated
+from gossamer.base.intrinsics import (
+    double_bits,
+    lent,
+    prefetch_object,
+    store_in_item,
+    truncated,
+    write_number,
+)
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_double, format_double_17, format_int, is_integral_double
 from gossamer.datatypes import listpack
 from gossamer.datatypes.packed_table import TABLE_BYTES, PackedTable, fill_empty, prefetch_bucket
-from gossamer.datatypes.radix_order import positions_in_order
+from gossamer.datatypes.radix_order import first_positions, positions_in_order
 from gossamer.datatypes.score_index import (
     AFTER_MEMBER,
     AFTER_SCORE,
     BEFORE_MEMBER,
     BEFORE_SCORE,
     ScoreIndex,
+    compare_span,
 )
 from gossamer.datatypes.value import (
     BYTES_OVERHEAD,
@@ -140,6 +149,15 @@ def cut_packed(pairs: bytes, score: float, takes_equal: bool) -> tuple[i64, i64]
     return high, next_pair(pairs, position)
 
 
+def compare_packed(pairs: bytes, position: i64, member: bytes) -> i64:
+    """Negative, zero or positive as the member at a position sorts before, equal to or after `member`."""
+    if listpack.is_integer_at(pairs, position):
+        text = format_int(listpack.integer_at(pairs, position))
+        return compare_span(text, 0, len(text), member)
+    start = listpack.string_start(pairs, position)
+    return compare_span(pairs, start, listpack.string_end(pairs, position) - start, member)
+
+
 def is_before(here: float, score: float, takes_equal: bool) -> bool:
     return here < score or (takes_equal and here == score)
 
@@ -168,12 +186,7 @@ class ZSet(Value):
     @staticmethod
     def from_entries(members: list[bytes], scores: list[float], limits: Limits) -> "ZSet":
         """A sorted set of distinct members in any order, packed where the thresholds allow it."""
-        return ZSet.from_scores(dict(zip(members, scores, strict=True)), limits)
-
-    @staticmethod
-    def from_scores(score_of: dict[bytes, float], limits: Limits) -> "ZSet":
-        """A sorted set of members and their scores, packed where the thresholds allow it."""
-        members, scores = in_order(score_of)
+        members, scores = in_order(members, scores)
         value = ZSet(limits)
         value.compact = not value.fits_packed(members)
         few: bool = len(members) <= limits.zset_max_listpack_entries
@@ -303,9 +316,8 @@ class ZSet(Value):
         if score == old:
             return LEFT_SAME
         if table is not None:
-            self.index.remove(old, member)
-            self.index.insert(score, member)
-            table.replace_found(0, score_bytes(score), 0)
+            self.index.move(old, score, member)
+            store_in_item(table.buckets, table.at_bucket, table.at_payload, 8, double_bits(score))
         else:
             self.pairs = listpack.delete_at(self.pairs, position, 2)
             self.insert_packed(member, score)
@@ -356,8 +368,7 @@ class ZSet(Value):
         position = listpack.first(pairs)
         rank: i64 = 0
         while position >= 0:
-            name = listpack.element_at(pairs, position)
-            if not (name < member or (name == member and kind == AFTER_MEMBER)):
+            if compare_packed(pairs, position, member) >= (1 if kind == AFTER_MEMBER else 0):
                 break
             position = next_pair(pairs, position)
             rank += 1
@@ -434,13 +445,23 @@ class ZSet(Value):
 
     def insert_packed(self, member: bytes, score: float) -> None:
         pairs = self.pairs
-        text = self.score_text(score)
         position = cut_packed(pairs, score, False)[1]
         while position >= 0 and score_of_pair(pairs, position) == score:
-            if listpack.element_at(pairs, position) >= member:
+            if compare_packed(pairs, position, member) >= 0:
                 break
             position = next_pair(pairs, position)
-        self.pairs = listpack.insert_at(pairs, position, [member, text])
+        pair = BytesWriter()
+        self.write_pair(pair, member, score)
+        if position < 0:
+            position = len(pairs) - 1
+        self.pairs = listpack.with_entries(pairs, position, pair, 2)
+
+    def write_pair(self, out: BytesWriter, member: bytes, score: float) -> None:
+        listpack.write_element(out, member)
+        if score != 0.0 and is_integral_double(score):
+            listpack.write_integer(out, truncated(score))
+        else:
+            listpack.write_element(out, self.score_text(score))
 
     def expect(self, count: i64, longest: i64) -> bool:
         """Prepare for up to `count` new members of up to `longest` bytes; True where the set became large.
@@ -491,44 +512,67 @@ class ZSet(Value):
         return table
 
 
-def in_order(score_of: dict[bytes, float]) -> tuple[list[bytes], list[float]]:
-    """Members and scores as a sorted set orders them: by score, and by bytes where scores are equal."""
-    size: i64 = len(score_of)
-    if size < MANY_MEMBERS:
-        members = sorted(score_of, key=score_of.__getitem__)
-        scores = sorted(score_of.values())
-    else:
-        members, scores = by_score(list(score_of), list(score_of.values()))
-    start: i64 = 0
-    while start < size:
-        score = scores[start]
-        end: i64 = start + 1
-        while end < size and scores[end] == score:
-            end += 1
-        if end - start == 2 and score != 0.0:  # fast path for the commonest tie
-            if members[start + 1] < members[start]:
-                members[start], members[start + 1] = members[start + 1], members[start]
-        elif end - start > 1:
-            members[start:end] = sorted(members[start:end])
-            if score == 0.0:  # of either sign
-                scores[start:end] = [score_of[member] for member in members[start:end]]
-        start = end
-    return members, scores
-
-
-def by_score(members: list[bytes], scores: list[Any]) -> tuple[list[bytes], list[float]]:
-    """Both lists in the order of the scores. `scores` is typed Any so that compiled code reuses the float objects."""
-    ordered: list[bytes] = []
-    ordered_scores: list[Any] = []
-    order = positions_in_order(scores)
-    size: i64 = len(order)
-    i: i64 = 0
-    while i < size:
-        position: i64 = order[i]
-        ordered.append(members[position])
-        ordered_scores.append(scores[position])
+def in_order(members: list[bytes], scores: list[float]) -> tuple[list[bytes], list[float]]:
+    """Distinct members and their scores as a sorted set orders them: by score, and by bytes where scores are equal."""
+    size: i64 = len(members)
+    keys = vec[float](scores)
+    i: i64 = 1
+    while i < size and precedes(members, keys, i - 1, i):
         i += 1
-    return ordered, ordered_scores
+    if i >= size:
+        return members, scores
+    order = positions_in_order(scores) if size >= MANY_MEMBERS else first_positions(size)
+    spare = first_positions(size)
+    if size < MANY_MEMBERS:
+        merge_sort(members, keys, order, spare, 0, size)
+    else:
+        start: i64 = 0
+        while start < size:
+            end: i64 = start + 1
+            while end < size and keys[order[end]] == keys[order[start]]:
+                end += 1
+            if end - start > 1:
+                merge_sort(members, keys, order, spare, start, end)
+            start = end
+    return picked(members, order), picked(scores, order)
+
+
+def precedes(members: list[bytes], scores: vec[float], one: i64, other: i64) -> bool:
+    if scores[one] != scores[other]:
+        return scores[one] < scores[other]
+    return compare_span(lent(members[one]), 0, len(members[one]), lent(members[other])) < 0
+
+
+def merge_sort(
+    members: list[bytes], scores: vec[float], order: vec[i64], spare: vec[i64], start: i64, stop: i64
+) -> None:
+    """Sort a range of `order`, which has positions of members. Parts that are in order cost one comparison each."""
+    middle: i64 = (start + stop) >> 1
+    if middle - start > 1:
+        merge_sort(members, scores, order, spare, start, middle)
+    if stop - middle > 1:
+        merge_sort(members, scores, order, spare, middle, stop)
+    if precedes(members, scores, order[middle - 1], order[middle]):
+        return
+    left: i64 = start
+    while left < middle:
+        spare[left] = order[left]
+        left += 1
+    left = start
+    right: i64 = middle
+    while left < middle:
+        if right < stop and precedes(members, scores, order[right], spare[left]):
+            order[start] = order[right]
+            right += 1
+        else:
+            order[start] = spare[left]
+            left += 1
+        start += 1
+
+
+def picked(items: list[Any], order: vec[i64]) -> list[Any]:
+    """Typed Any so that compiled code reuses float objects."""
+    return [items[position] for position in order]
 
 
 def score_bytes(score: float) -> bytes:
@@ -544,11 +588,11 @@ def next_pair(pairs: bytes, position: i64) -> i64:
 
 
 def encode_pairs(members: list[bytes], scores: list[float], zset: ZSet) -> bytes:
-    elements: list[bytes] = []
+    out = BytesWriter()
+    write_number(out, listpack.HEADER_BYTES, 0)
     size: i64 = len(members)
     i: i64 = 0
     while i < size:
-        elements.append(members[i])
-        elements.append(zset.score_text(scores[i]))
+        zset.write_pair(out, members[i], scores[i])
         i += 1
-    return listpack.encode(elements)
+    return listpack.finish(out, 2 * size)

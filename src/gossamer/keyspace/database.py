@@ -17,7 +17,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import count_ones, is_interpreted, lent, load, splice_item
+from gossamer.base.intrinsics import is_interpreted, lent, load, splice_item
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes import listpack
@@ -300,16 +300,29 @@ class Database:
             return load(table.overflow.strings[table.found_reference()], at, width)
         return load(table.buckets[table.at_bucket], table.at_payload + at, width)
 
-    def found_string_ones(self, key: bytes, start: i64, stop: i64) -> i64:
-        """The number of set bits in an in-bounds range of the string at the cursor; raises WRONGTYPE."""
+    def found_string_view(self, key: bytes) -> tuple[bytes | bytearray, i64]:
+        """A buffer that contains the string at the cursor, and the string's offset in it; raises WRONGTYPE.
+
+        A long string is not copied, so the view is for reading only, and valid until the database changes.
+        """
+        if is_interpreted():
+            self.check_cursor(key)
+        table = self.table
+        if table.at_meta & META_ARENA and table.at_meta & META_KIND <= KIND_LAST_STRING:
+            page, start = table.own_arena().view(table.found_reference())
+            return page, start
+        return self.found_string_buffer(key), 0
+
+    def found_string_buffer(self, key: bytes) -> bytes | bytearray:
+        """The string at the cursor, for reading until its key changes; raises WRONGTYPE. A long one is not copied."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return count_ones(self.found_buffer(key).data, start, stop)
-        if table.at_meta & META_ARENA:
-            return table.own_arena().ones(table.found_reference(), start, stop)
-        return count_ones(table.found_payload(), start, stop)
+            return self.found_buffer(key).data
+        if table.at_meta & META_OBJECT and not self.state.has_child:
+            return table.overflow.strings[table.found_reference()]
+        return table.found_payload()
 
     def found_plain_string(self, key: bytes) -> bytes | None:
         """The string at the cursor; None if it is a StringBuffer (long, modified in place). Raises WRONGTYPE."""

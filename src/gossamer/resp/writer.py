@@ -17,6 +17,7 @@ from mypy_extensions import i64
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.intrinsics import write_number, write_span
 from gossamer.base.numbers import format_double, format_int, write_decimal
+from gossamer.resp.doubles import write_double
 
 LIMIT_STEP_BYTES: Final = 16384  # a buffer grows by this much between two checks of the limit
 _UNLIMITED: Final = i64(0x7FFFFFFFFFFFFFFF)
@@ -198,7 +199,8 @@ class ReplyWriter:
             self.head(62, length)
 
     def double(self, value: float) -> None:
-        self.double_text(format_double(value, self.compat))
+        if self.accepts(0) and not write_double(self.out, value, self.protocol, self.compat):
+            self.double_text(format_double(value, self.compat))
 
     def double_text(self, text: bytes) -> None:
         if self.protocol == 2:

@@ -1,0 +1,186 @@
+"""Intersections, unions and differences of sets. A missing set is None.
+
+Sets that are all intsets are merged with vector instructions, and the result is an intset of any length. Otherwise
+it is a list of distinct members.
+"""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.simd import INTEGERS_COMMON, INTEGERS_EITHER, INTEGERS_ONLY_LEFT, merge_integers
+from gossamer.datatypes import intset
+from gossamer.datatypes.packed_table import common_keys, keys_by_presence, keys_in
+from gossamer.datatypes.sets import Set
+
+_FEW_MEMBERS: Final = 12  # up to this many are searched in a listpack; for more, its members are hashed
+_LOPSIDED: Final = 256  # searching an intset that is this many times longer is faster than merging it
+
+
+def by_size(found: list[Set | None]) -> list[Set]:
+    """The sets from the smallest on; none if one of them is missing."""
+    present: list[Set] = []
+    for value in found:
+        if value is None:
+            return []
+        at: i64 = len(present)
+        present.append(value)
+        while at > 0 and present[at - 1].length() > value.length():
+            present[at] = present[at - 1]
+            at -= 1
+        present[at] = value
+    return present
+
+
+def filtered(members: list[bytes], other: Set, contained: bool) -> list[bytes]:
+    """The members that `other` contains, or those that it does not."""
+    if other.table is None and not other.is_intset and len(members) > _FEW_MEMBERS:
+        held = set(other.members())
+        return [member for member in members if (member in held) == contained]
+    return [member for member in members if other.contains(member) == contained]
+
+
+# -- intersection -----------------------------------------------------------------------------------------
+
+
+def intersect_integers(present: list[Set], limit: i64) -> bytes | None:
+    """intersect() as an intset; None unless all are intsets of comparable length."""
+    sets: i64 = len(present)
+    if sets == 0:
+        return intset.EMPTY
+    for value in present:
+        if not value.is_intset or value.length() > _LOPSIDED * present[0].length():
+            return None
+    common = present[0].data
+    index: i64 = min(i64(1), sets - 1)  # a single set is merged with itself
+    while index < sets:
+        common = merge_integers(
+            INTEGERS_COMMON, common, present[index].data, limit if index == sets - 1 else i64(0)
+        )
+        index += 1
+    return common
+
+
+def intersect(present: list[Set], limit: i64) -> list[bytes]:
+    """The members that all sets have, which by_size() has ordered; at most `limit` of them, unless that is 0."""
+    common: list[bytes] = []
+    sets: i64 = len(present)
+    if sets == 0:
+        return common
+    table = present[0].table
+    if limit == 0:
+        second = present[1].table if sets > 1 else None
+        start: i64 = 1
+        if table is not None and second is not None:
+            common = common_keys(table, second)
+            start = 2
+        else:
+            common = present[0].members()
+        for index in range(start, sets):
+            common = filtered(common, present[index], True)
+    elif table is None:
+        add_common(present, present[0].members(), limit, common)
+    else:
+        bucket: i64 = 0
+        while bucket < table.bucket_count() and len(common) < limit:
+            members: list[bytes] = []
+            keys_in(table, bucket, members)
+            add_common(present, members, limit, common)
+            bucket += 1
+    return common
+
+
+def add_common(present: list[Set], members: list[bytes], limit: i64, common: list[bytes]) -> None:
+    """Append those members of the first set that the others have too, until there are `limit`."""
+    sets: i64 = len(present)
+    for member in members:
+        index: i64 = 1
+        while index < sets and present[index].contains(member):
+            index += 1
+        if index == sets:
+            common.append(member)
+            if len(common) >= limit:
+                return
+
+
+# -- union ------------------------------------------------------------------------------------------------
+
+
+def unite_integers(found: list[Set | None]) -> bytes | None:
+    """unite() as an intset; None unless all are intsets."""
+    parts: list[bytes] = []
+    for value in found:
+        if value is not None:
+            if not value.is_intset:
+                return None
+            parts.append(value.data)
+    while len(parts) < 2:
+        parts.append(intset.EMPTY)
+    index: i64 = 0
+    while index + 1 < len(parts):  # in pairs, then pairs of pairs: a number is copied log(sets) times
+        parts.append(merge_integers(INTEGERS_EITHER, parts[index], parts[index + 1], 0))
+        parts[index] = parts[index + 1] = intset.EMPTY
+        index += 2
+    return parts[index]
+
+
+def unite(found: list[Set | None]) -> list[bytes]:
+    """The members that any set has, each once, in the order in which they come."""
+    seen: dict[bytes, None] = {}
+    for value in found:
+        if value is not None:
+            for member in value.members():
+                seen[member] = None
+    return list(seen)
+
+
+# -- difference -------------------------------------------------------------------------------------------
+
+
+def subtracts_whole_sets(found: list[Set | None], first: Set) -> bool:
+    """Whether SDIFF is less work by removing the other sets from a copy of the first one."""
+    by_member: i64 = 0
+    by_set: i64 = 0
+    for value in found:
+        if value is not None:
+            by_member += first.length()
+            by_set += value.length()
+    return by_member // 2 > by_set
+
+
+def subtract_integers(found: list[Set | None]) -> bytes | None:
+    """subtract() as an intset; None unless all are intsets of comparable length."""
+    first = found[0]
+    if first is None:
+        return intset.EMPTY
+    for value in found:
+        if value is not None and (not value.is_intset or value.length() > _LOPSIDED * first.length()):
+            return None
+    others = unite_integers(found[1:]) if len(found) != 2 or found[1] is None else found[1].data
+    assert others is not None
+    return merge_integers(INTEGERS_ONLY_LEFT, first.data, others, 0)
+
+
+def subtract(found: list[Set | None]) -> list[bytes]:
+    """The members of the first set that no other has."""
+    first = found[0]
+    if first is None:
+        return []
+    if subtracts_whole_sets(found, first):
+        others: set[bytes] = set()
+        for value in found[1:]:
+            if value is not None:
+                others.update(value.members())
+        return [member for member in first.members() if member not in others]
+    table = first.table
+    second = found[1] if len(found) > 1 else None
+    start: i64 = 1
+    if table is not None and second is not None and second.table is not None:
+        members = keys_by_presence(table, second.table, False)
+        start = 2
+    else:
+        members = first.members()
+    for value in found[start:]:
+        if value is not None:
+            members = filtered(members, value, False)
+    return members
