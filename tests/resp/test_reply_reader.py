@@ -10,6 +10,7 @@ REPLIES = [
     (b"+\r\n", b""),
     (b"-ERR no such thing\r\n", ErrorReply(b"ERR no such thing")),
     (b":-9223372036854775808\r\n", -(2**63)),
+    *((b":%d\r\n" % n, n) for n in (0, -1, -113, 10**17 - 1, -(10**17), 2**63 - 1)),
     (b"$0\r\n\r\n", b""),
     (b"$6\r\na\r\nb\r\n\r\n", b"a\r\nb\r\n"),
     (b"$-1\r\n", None),
@@ -35,7 +36,7 @@ VALUES = [value for _, value in REPLIES]
 RUBBISH = [
     b"x\r\n", b"\r\n", b"+OK\n", b":1_000\r\n", b":\r\n", b": 1\r\n", b"$x\r\n", b"$-2\r\n", b"*-2\r\n", b"%-1\r\n",
     b"$3\r\nabcd\r\n", b"#x\r\n", b",x\r\n", b"(1_0\r\n", b"_x\r\n", b"=3\r\ntxt\r\n", b"!-1\r\n", b"$?\r\n",
-    b"*1\r\n" * 40,
+    b"*1\r\n" * 40, b":-0\r\n", b":01\r\n", b":-\r\n", b"$01\r\nx\r\n", b":1\rx\n", b":9223372036854775808\r\n",
 ]  # fmt: skip
 
 

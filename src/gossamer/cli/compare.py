@@ -53,7 +53,7 @@ SUBCOMMANDS: Final = (
             "gossamer compare old.example:6379 new.example:6379",
             "gossamer compare /var/backups/redis @staging",
         ],
-        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS}",
+        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget",
         exit_status="0 equal; 1 error; 2 usage error; 3 the data differs",
         failures=failures,
     ),

@@ -156,7 +156,7 @@ SUBCOMMANDS: Final = (
             "gossamer restore /var/backups/redis 10.0.0.1:6379",
             "gossamer restore s3://backups/orders @staging --to '2026-11-22 07:00:00' --keys 'cart:*'",
         ],
-        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} {WRITE_COMMANDS} get",
+        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {WRITE_COMMANDS} get",
         failures=failures,
     ),
 )

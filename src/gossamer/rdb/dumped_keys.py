@@ -1,10 +1,46 @@
-"""Turns the replies to DUMP and PEXPIRETIME of many keys into the keys of an RDB file."""
+"""Turns the replies to DUMP or MGET, and to PEXPIRETIME, of many keys into the keys of an RDB file."""
 
 from mypy_extensions import i64
 
 from gossamer.base.intrinsics import write_span
-from gossamer.rdb.format import OPCODE_EXPIRE_TIME_MS, PAYLOAD_FOOTER_BYTES
+from gossamer.rdb.format import OPCODE_EXPIRE_TIME_MS, PAYLOAD_FOOTER_BYTES, TYPE_STRING
 from gossamer.rdb.output import Output
+
+
+def _begin_key(output: Output, key: bytes, type_byte: i64, expiry: int, now_ms: i64) -> None:
+    if expiry >= 0:
+        output.byte(OPCODE_EXPIRE_TIME_MS)
+        output.int64(expiry + int(now_ms))
+    output.byte(type_byte)
+    output.string(key)
+
+
+def copy_strings(
+    output: Output, keys: list[bytes], values: list[object], expiries: list[object], now_ms: i64
+) -> list[bytes]:
+    """Write the keys that MGET found, and return the others. Times are as for `copy_dumps`."""
+    others: list[bytes] = []
+    index: i64 = 0
+    for key in keys:
+        value = values[index]
+        expiry = expiries[index]
+        if isinstance(value, bytes) and isinstance(expiry, int) and expiry >= -1:
+            _begin_key(output, key, TYPE_STRING, expiry, now_ms)
+            output.string(value)
+            output.flush_if_large()
+        else:
+            others.append(key)
+        index += 1
+    return others
+
+
+def count_strings(replies: list[object]) -> i64:
+    """How many replies are DUMP payloads of strings."""
+    count: i64 = 0
+    for reply in replies:
+        if isinstance(reply, bytes) and len(reply) > 0 and reply[0] == TYPE_STRING:
+            count += 1
+    return count
 
 
 def copy_dumps(
@@ -27,11 +63,7 @@ def copy_dumps(
             and len(payload) > PAYLOAD_FOOTER_BYTES
             and copied_types[payload[0]] != 0
         ):
-            if expiry >= 0:
-                output.byte(OPCODE_EXPIRE_TIME_MS)
-                output.int64(expiry + int(now_ms))
-            output.byte(payload[0])
-            output.string(key)
+            _begin_key(output, key, payload[0], expiry, now_ms)
             write_span(output.writer, payload, 1, len(payload) - PAYLOAD_FOOTER_BYTES)
             output.flush_if_large()
         else:

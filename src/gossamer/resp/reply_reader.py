@@ -26,6 +26,7 @@ REPLY_LIMIT_BYTES: Final = 64 * 1024 * 1024
 LINE_MAX_BYTES: Final = 64 * 1024
 DEPTH_MAX: Final = 32
 BIG_NUMBER_MAX_DIGITS: Final = 4000
+SHORT_DIGITS: Final = 17
 
 _ERROR: Final = 45  # -
 _ATTRIBUTE: Final = 124  # |
@@ -178,6 +179,25 @@ class ReplyReader:
         start: i64 = self.position
         if start >= size:
             return NOTHING
+        kind: i64 = i64(buffer[start])
+        if (kind == 36 or kind == 58) and not self.keeps_kinds:  # $ :
+            # The usual case, a short number, is parsed in place.
+            is_negative = start + 1 < size and buffer[start + 1] == 45
+            first: i64 = start + 2 if is_negative else start + 1
+            at: i64 = first
+            number: i64 = 0
+            while at < size and at - first < SHORT_DIGITS and 48 <= buffer[at] <= 57:
+                number = number * 10 + i64(buffer[at]) - 48
+                at += 1
+            is_canonical = at > first and (buffer[first] != 48 or at == start + 2)
+            if is_canonical and at + 1 < size and buffer[at] == 13 and buffer[at + 1] == 10:
+                if is_negative:
+                    number = -number
+                if kind == 36 and number >= -1:
+                    return self.read_bulk(kind, number, at + 2)
+                if kind == 58 and self.taken + (at + 2 - start) <= self.limit_bytes:
+                    self.position = at + 2
+                    return int(number)
         end: i64 = buffer.find(b"\n", start, start + LINE_MAX_BYTES + 2)
         if end < 0:
             if size - start > LINE_MAX_BYTES:
@@ -186,10 +206,9 @@ class ReplyReader:
             return NOTHING
         if end < start + 2 or buffer[end - 1] != 13:
             raise ProtocolError(b"a line that does not end in CR LF")
-        kind: i64 = i64(buffer[start])
         line = buffer[start + 1 : end - 1]
         if kind == 36 or kind == 61 or kind == 33:  # $ = !
-            return self.read_bulk(kind, line, end + 1)
+            return self.read_bulk(kind, length_of(line), end + 1)
         if self.taken + (end + 1 - start) > self.limit_bytes:
             raise ProtocolError(b"too large a reply")
         if kind == 42 or kind == _MAP or kind == 126 or kind == _PUSH or kind == _ATTRIBUTE:  # * % ~ > |
@@ -202,9 +221,8 @@ class ReplyReader:
         self.position = end + 1
         return value
 
-    def read_bulk(self, kind: i64, line: bytes, start: i64) -> object:
+    def read_bulk(self, kind: i64, length: i64, start: i64) -> object:
         """A string of a declared length, whose bytes begin at `start`."""
-        length: i64 = length_of(line)
         if length < 0:
             if kind != 36:
                 raise ProtocolError(b"a length below zero")

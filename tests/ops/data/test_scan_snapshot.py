@@ -1,6 +1,7 @@
 """Reading by SCAN gives each key once, as replication does, however its pipelined requests fare."""
 
 import itertools
+import re
 
 import pytest
 
@@ -25,6 +26,9 @@ def filled(request, tmp_path_factory):
     with ServerProcess(request.param, AT_ONCE) as server:
         commands = [each.replace("@", str(index)) for index in range(60) for each in TYPES]
         commands += [f"PEXPIREAT {index}h 4102444800000" for index in range(30)]
+        for index in range(900):
+            value = (b"", b"%d" % index, b"007", b"z" * 300, bytes(range(256)))[index % 5]
+            commands.append([b"SET", b"text%d" % index, value, *(b"PXAT", b"4102444800000") * (index % 2)])
         if request.param != PEERS[0]:
             commands += [f"HPEXPIREAT {index}h 4102444700000 FIELDS 1 a" for index in range(20, 40)]
         do(server, *commands, "SELECT 3", *commands[:40])
@@ -39,16 +43,35 @@ def rounded(snapshot):
     return found.content()
 
 
-def scanned(server):
-    snapshot = ScanSnapshot(DiscoveredNode(Address("127.0.0.1", server.port)), Access(), Connection)
+def scanned(server, may_use_mget):
+    node = DiscoveredNode(Address("127.0.0.1", server.port))
+    snapshot = ScanSnapshot(node, Access(), Connection, None, may_use_mget)
     try:
         return rounded(b"".join(iter(lambda: snapshot.read(1000), b"")))
     finally:
         snapshot.close()
 
 
+def mget_calls(server):
+    found = re.search(rb"cmdstat_mget:calls=(\d+).*rejected_calls=(\d+)", do(server, "INFO commandstats"))
+    return (int(found[1]), int(found[2])) if found else (0, 0)
+
+
+def test_a_denied_mget_is_tried_once(filled, monkeypatch):
+    monkeypatch.setattr(scan_snapshot, "SAMPLE_KEYS", 60)
+    do(filled[0], "CONFIG RESETSTAT", "ACL SETUSER default -mget")
+    try:
+        assert scanned(filled[0], True) == filled[1]
+        assert mget_calls(filled[0]) == (0, 1)
+    finally:
+        do(filled[0], "ACL SETUSER default +mget")
+
+
+@pytest.mark.parametrize("may_use_mget", [False, True])
 @pytest.mark.parametrize("fault", ["none", "lost", "repeated"])
-def test_a_scan_has_the_content_of_a_snapshot(filled, fault, monkeypatch):
+def test_a_scan_has_the_content_of_a_snapshot(filled, fault, may_use_mget, monkeypatch):
+    do(filled[0], "CONFIG RESETSTAT")
+    monkeypatch.setattr(scan_snapshot, "SAMPLE_KEYS", 16)
     wait, calls, earlier = Pipeline.wait, itertools.count(), []
 
     def faulty_wait(pipeline):
@@ -64,5 +87,6 @@ def test_a_scan_has_the_content_of_a_snapshot(filled, fault, monkeypatch):
 
     monkeypatch.setattr(scan_snapshot, "SCAN_KEYS", 25)
     monkeypatch.setattr(Pipeline, "wait", faulty_wait)
-    assert scanned(filled[0]) == filled[1]
+    assert scanned(filled[0], may_use_mget) == filled[1]
+    assert fault == "lost" or (mget_calls(filled[0])[0] > 0) == may_use_mget
     assert next(calls) > 6

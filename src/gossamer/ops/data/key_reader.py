@@ -16,6 +16,7 @@ from gossamer.rdb.reader import KeyAttributes
 from gossamer.rdb.templates import as_plain_hash, is_templated
 from gossamer.resp.reply_reader import ErrorReply
 
+FIRST_BATCH_KEYS: Final = 4
 BATCH_KEYS: Final = 1000
 BATCH_BYTES: Final = 4 << 20
 NO_KEY: Final = -2
@@ -59,7 +60,7 @@ class KeyReader:
         self.router = router
         self.expiry_command = "PEXPIRETIME"  # exact, but absent before Redis 7
         self.version = 0
-        self.batch_keys = 4  # grows while the values are small
+        self.batch_keys = FIRST_BATCH_KEYS  # grows while the values are small
 
     def read(self, names: Sequence[Name]) -> Iterator[tuple[Name, Entry | None]]:
         """Each name with its entry, in order. Raises DataError."""

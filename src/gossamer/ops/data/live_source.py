@@ -59,6 +59,7 @@ class LiveSource:
         self.print_line = print_line
         self.scans = scans
         self.scope: Scope | None = None  # a hint: other keys need not be read
+        self.may_use_mget = False  # see ScanSnapshot
         self.layout = Layout(target, connect)
         self.only_shard: Shard | None = None  # of a cluster, if the others are not read
         self.info: dict[str, str] = {}  # INFO of the node being read, from just before its snapshot
@@ -125,7 +126,7 @@ class LiveSource:
             snapshot: Readable
             if self.scans:
                 connection.close()
-                snapshot = ScanSnapshot(node, self.access, self.connect, self.scope)
+                snapshot = ScanSnapshot(node, self.access, self.connect, self.scope, self.may_use_mget)
             else:
                 snapshot = self.request_snapshot(connection)
             on_failure.callback(snapshot.close)

@@ -7,6 +7,7 @@ and cannot be read is named in AUX_OMITTED fields.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Generator, Iterator
 from typing import Final
 
@@ -14,9 +15,9 @@ from gossamer.ops.common.client import Connection, Refused, Reply, Word
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Scope, key_text, now_ms
-from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_reader import FIRST_BATCH_KEYS, KeyReader
 from gossamer.ops.data.key_set import KeySet
-from gossamer.ops.data.router import Router
+from gossamer.ops.data.router import Pipeline, Router
 from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_info import (
     check_count,
@@ -28,7 +29,7 @@ from gossamer.ops.data.server_info import (
 )
 from gossamer.ops.data.writer import encoded_for
 from gossamer.rdb.conversion import can_hold
-from gossamer.rdb.dumped_keys import copy_dumps, payload_bytes
+from gossamer.rdb.dumped_keys import copy_dumps, copy_strings, count_strings, payload_bytes
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import (
     TYPE_HASH_2,
@@ -46,6 +47,7 @@ from gossamer.resp.pipelines import key_requests
 from gossamer.resp.requests import request_bytes
 
 SCAN_KEYS: Final = 1000
+SAMPLE_KEYS: Final = 256  # a batch of this size shows whether most keys are strings
 
 
 def copied_types(version: int, is_gossamer: bool) -> bytes:
@@ -60,21 +62,33 @@ def copied_types(version: int, is_gossamer: bool) -> bytes:
 
 
 class ScanSnapshot:
-    """`read(size)` returns up to `size` bytes, none at the end. Keys outside `scope` are not fetched."""
+    """`read(size)` returns up to `size` bytes, none at the end. Keys outside `scope` are not fetched.
+
+    With `may_use_mget`, strings are read by MGET where most keys are small strings. That spares the server their
+    compression and checksum, but the file has them uncompressed.
+    """
 
     def __init__(
-        self, node: DiscoveredNode, access: Access, connect: Connect, scope: Scope | None = None
+        self,
+        node: DiscoveredNode,
+        access: Access,
+        connect: Connect,
+        scope: Scope | None = None,
+        may_use_mget: bool = False,
     ) -> None:
         self.node = node
         self.connect = connect
         self.scope = scope
         self.router = Router(node.address, access, self.open, bool(node.importing))
         self.link = self.router.link(node.address)
-        self.written = bytearray()
+        self.may_use_mget = may_use_mget and not node.node_id  # a cluster refuses keys of several slots
+        self.uses_mget = False
+        self.written: deque[bytes] = deque()
+        self.position = 0  # in the first piece of `written`
         self.omitted: list[bytes] = []
         self.may_have_dictionaries = False  # no command of Redis lists them
         self.version = 0  # RDB version of the file; 0 until its header is written
-        self.writer = Writer(self.written.extend, VERSION_DEFAULT, False)
+        self.writer = Writer(self.written.append, VERSION_DEFAULT, False)
         self.reader = KeyReader(self.router)
         self.before: dict[str, str] = {}  # INFO
         self.copied_types = bytes(256)  # none until the version is known
@@ -93,8 +107,13 @@ class ScanSnapshot:
     def read(self, size: int) -> bytes:
         while not self.written and next(self.steps, False):
             pass
-        data = bytes(self.written[:size])
-        del self.written[:size]
+        if not self.written:
+            return b""
+        data = self.written[0][self.position : self.position + size]
+        self.position += len(data)
+        if self.position == len(self.written[0]):
+            self.written.popleft()
+            self.position = 0
         return data
 
     def run(self) -> Generator[bool]:
@@ -113,29 +132,35 @@ class ScanSnapshot:
         self.writer.end()
 
     def read_database(self, db_index: int, seen: KeySet) -> Iterator[bool]:
-        """One round trip has the next step of SCAN and the DUMPs of keys from earlier steps.
+        """One round trip has the next step of SCAN, and the values of keys from earlier steps.
 
         Whatever gets no regular reply is requested again through the router, which retries and reports errors.
         """
         reader = self.reader
         cursor: bytes | None = b"0"
         waiting: list[bytes] = []
-        while cursor is not None or waiting:
-            keys, waiting = waiting[: reader.batch_keys], waiting[reader.batch_keys :]
+        dumped: list[bytes] = []  # keys for DUMP; between round trips, those that MGET did not return
+        while cursor is not None or waiting or dumped:
+            strings, waiting = waiting[: reader.batch_keys], waiting[reader.batch_keys :]
+            if not self.uses_mget:
+                strings, dumped = [], dumped + strings
             scan = (
                 [b"SCAN", cursor, b"COUNT", b"%d" % SCAN_KEYS] if cursor and len(waiting) < SCAN_KEYS else []
             )
-            requests = key_requests([b"DUMP", reader.expiry_command.encode()], keys)
             replies = None
             if not self.router.asks:
-                requests += request_bytes(scan) if scan else b""
-                pipeline = self.router.send(self.node.address, db_index, requests, 2 * len(keys) + bool(scan))
+                pipeline = self.request(db_index, dumped, strings, scan)
                 if reader.is_exact():  # a relative time must be received at once
                     yield True  # the server works while the caller consumes the previous keys
                 replies = pipeline.wait()
                 del pipeline
             page = replies.pop() if replies and scan else None
-            unread = self.write_replies(db_index, keys, replies) if replies else keys
+            if replies:
+                unread, dumped = self.write_replies(db_index, dumped, strings, replies)
+            else:
+                unread, dumped = dumped + strings, []
+                if strings:  # their reply may have been too large
+                    self.uses_mget = False
             del replies
             for _, entry in reader.read([(db_index, key) for key in unread]):
                 if entry is not None:
@@ -151,6 +176,18 @@ class ScanSnapshot:
             if not reader.is_exact():
                 yield True
 
+    def request(
+        self, db_index: int, dumped: list[bytes], strings: list[bytes], scan: list[bytes]
+    ) -> Pipeline:
+        expiry_command = self.reader.expiry_command.encode()
+        requests = [key_requests([b"DUMP", expiry_command], dumped)]
+        if strings:
+            requests += [request_bytes([b"MGET", *strings]), key_requests([expiry_command], strings)]
+        if scan:
+            requests.append(request_bytes(scan))
+        count = 2 * len(dumped) + bool(strings) + len(strings) + bool(scan)
+        return self.router.send(self.node.address, db_index, b"".join(requests), count)
+
     def in_scope(self, db_index: int, keys: list[bytes]) -> list[bytes]:
         if self.scope is None:
             return keys
@@ -158,13 +195,38 @@ class ScanSnapshot:
         self.count += len(keys) - len(wanted)
         return wanted
 
-    def write_replies(self, db_index: int, keys: list[bytes], replies: list[Reply]) -> list[bytes]:
-        """Write the keys that were dumped. Returns those that must be requested again."""
-        reader = self.reader
+    def write_replies(
+        self, db_index: int, dumped: list[bytes], strings: list[bytes], replies: list[Reply]
+    ) -> tuple[list[bytes], list[bytes]]:
+        """Write the keys that were received. Returns those without a regular reply, and those that need a DUMP."""
+        reader, count = self.reader, 2 * len(dumped)
         base_ms = 0 if reader.is_exact() else now_ms()
-        reader.adapt(len(keys), payload_bytes(replies))
         if self.version:
             self.select(db_index)
+        size_bytes, others = payload_bytes(replies), strings
+        if strings:
+            values = replies[count]
+            if isinstance(values, list) and len(values) == len(strings):
+                others = copy_strings(self.writer.output, strings, values, replies[count + 1 :], base_ms)
+                size_bytes += payload_bytes(values)
+                self.count += len(strings) - len(others)
+            if not isinstance(values, list) or (
+                len(strings) >= SAMPLE_KEYS and 3 * len(others) > 2 * len(strings)
+            ):
+                self.uses_mget = False
+        unread = self.write_dumps(db_index, dumped, replies, base_ms)
+        if strings or dumped:
+            reader.adapt(len(strings or dumped), size_bytes)
+        if self.may_use_mget and self.version and SAMPLE_KEYS <= len(dumped) <= 2 * count_strings(replies):
+            self.may_use_mget, self.uses_mget = False, True  # only once, so that a refusal is final
+            reader.batch_keys = FIRST_BATCH_KEYS  # uncompressed, they may be much larger
+        return unread, others
+
+    def write_dumps(
+        self, db_index: int, keys: list[bytes], replies: list[Reply], base_ms: int
+    ) -> list[bytes]:
+        """Returns the keys without a regular reply."""
+        reader = self.reader
         others = copy_dumps(self.writer.output, keys, replies, self.copied_types, base_ms)
         self.count += len(keys) - len(others)
         unread = []

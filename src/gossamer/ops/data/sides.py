@@ -82,6 +82,7 @@ def live_side(
     """
     source = LiveSource(target, connect, print_line)
     source.scope = scope
+    source.may_use_mget = True
     layout = source.layout
     layout.shards = [Shard(each.primary) for each in layout.shards]
     is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
