@@ -16,7 +16,8 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.values import Decoder
 from rdb import old_files
 from rdb.content import value_content
-from rdb.newer_files import LATER_MS, number, packed, roaring, text
+from rdb.newer_files import LATER_MS, file, key, number, packed, roaring, text
+from support.data_path import succeeds
 
 TIME = struct.pack("<q", LATER_MS)
 
@@ -138,7 +139,7 @@ def mismatches(source, target, shifts_ms=(0,), tolerance_ms=0):
         ours.add(source, 0)
         theirs.add(target, 0)
         found = [each for join in ours.joins(theirs) for each in join.mismatches([*shifts_ms], tolerance_ms)]
-        return {(db_index, key): digests for db_index, key, *digests, _ in found}
+        return {(db_index, name): digests for db_index, name, *digests, _ in found}
     finally:
         ours.close()
         theirs.close()
@@ -152,8 +153,8 @@ def test_values_match_exactly_if_their_content_is_equal():
     sides = [[make_entry((0, b"%d" % i), *pair[side][1:]) for i, pair in enumerate(pairs)] for side in (0, 1)]
     found = mismatches(*sides)
     assert set(found) == {(0, b"%d" % i) for i, (one, other) in enumerate(pairs) if one[0] != other[0]}
-    for (_, key), stored in found.items():
-        assert [Digest(*each) for each in stored] == [digest_of(side[int(key)]) for side in sides]
+    for (_, name), stored in found.items():
+        assert [Digest(*each) for each in stored] == [digest_of(side[int(name)]) for side in sides]
 
 
 def loaded(value_type, value):
@@ -235,3 +236,14 @@ def test_partitions_that_are_too_large_are_split_without_losing_a_key(monkeypatc
         (1, b"0"): [False, True],
         names[7]: [False, True],  # a second copy matches nothing
     }
+
+
+def test_rdb_diff_ignores_how_a_score_is_written_and_sees_pending_entries(tmp_path):
+    files = {
+        "old": (key(17, b"zset", packed(b"a", b"0.10000000000000001")), key(15, b"x", stream()[15])),
+        "new": (key(17, b"zset", packed(b"a", b"0.1")), key(15, b"x", stream(consumer=b"d")[15])),
+    }
+    for name, records in files.items():
+        (tmp_path / name).write_bytes(file(10, *records))
+    lines = succeeds("rdb", "diff", "--csv", tmp_path / "old", tmp_path / "new").splitlines()
+    assert [line.split(",")[:4] for line in lines[1:]] == [["changed", "0", "stream", "x"]]
