@@ -44,6 +44,7 @@ nav:
       - Cluster tool: operations.md
       - Administration: administration.md
       - Monitoring: monitoring.md
+      - Browsing data: browse.md
       - RDB analysis: rdb.md
       - Backups: backups.md
       - Backup stores: stores.md

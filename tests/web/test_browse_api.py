@@ -78,6 +78,21 @@ def test_a_scan_covers_all_databases_and_filters_by_pattern_type_and_ttl(server,
     assert not {"cmdstat_keys", "cmdstat_dump"} & set(server.info("commandstats"))
 
 
+def test_a_page_that_opens_later_sees_new_keys(server, api):
+    api.scan()
+    server.value("SET", "new", 1)
+    assert api("keys")["scan"]["keys"] == 0
+    wait_until(lambda: api("keys", renew=True)["scan"]["keys"] == 1, WAIT_S, "a new scan")
+
+
+def test_connections_that_the_server_has_closed_are_replaced_before_a_write(server, api):
+    for write in (lambda: api.command("SADD set a"), lambda: api("change/ttl", key="set", ttl_ms=600_000)):
+        api.command("PING")
+        server.value("CLIENT", "KILL", "TYPE", "normal")
+        write()
+    assert server.value("TTL", "set") > 0
+
+
 def test_pages_have_every_element_once_even_if_the_encoding_ignores_count(server, api):
     for size in (500, 1300):
         server.value("FLUSHALL")

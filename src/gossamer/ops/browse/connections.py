@@ -17,6 +17,7 @@ from gossamer.resp.reply_reader import DEPTH_MAX, LINE_MAX_BYTES, ErrorReply
 
 STRING_MAX_BYTES: Final = 1 << 20
 REPLY_MAX_BYTES: Final = 8 << 20  # beyond this, strings are clipped to HEAD_BYTES
+REPLY_TIMEOUT_S: Final = 20.0
 HEAD_BYTES: Final = 256
 ELEMENTS_MAX: Final = 100_000
 
@@ -37,6 +38,10 @@ class ClippingConnection(Connection):
         self.position = 0
         self.bytes_left = self.elements_left = 0
         super().__init__(address, access, timeout_s)
+
+    def set_timeout(self, timeout_s: float | None) -> None:
+        """Someone is waiting at a page, so a server that does not answer is given up sooner than in a bulk job."""
+        super().set_timeout(min(timeout_s or REPLY_TIMEOUT_S, REPLY_TIMEOUT_S))
 
     def receive_many(self, count: int) -> list[Reply]:
         return [self.receive() for _ in range(count)]

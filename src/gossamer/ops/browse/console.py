@@ -135,6 +135,10 @@ def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys
     in_bytes = command in (b"getrange", b"substr")
     if count is not None and count > (BLOCKING_BYTES if in_bytes else EXACT_MAX_ELEMENTS):
         raise NeedsConfirmation(f"{name} asks for {count:,} at once, which can block the server.")
+    if command == b"lcs":
+        raise NeedsConfirmation(
+            "The time of LCS grows with the product of both lengths, so it can block the server."
+        )
     is_sampled = command == b"memory" and len(words) == 3
     if command in CHEAP or is_sampled or (in_bytes and count is not None):
         return
@@ -174,7 +178,7 @@ def run_command(
         if not confirmed:
             check_cost(router, db_index, words, keys)
         begun_s = time.monotonic()
-        replies = send(router, db_index, words, keys)
+        replies = send(router, db_index, words, keys, confirmed)
         elapsed_ms = (time.monotonic() - begun_s) * 1000
         document = {
             "replies": [
@@ -189,7 +193,15 @@ def run_command(
     return document, [] if is_read(words) else keys
 
 
-def send(router: SourceRouter, db_index: int, words: list[bytes], keys: list[bytes]) -> dict[Address, Reply]:
+def reconnect_if_closed(router: SourceRouter, address: Address) -> None:
+    link = router.link(address)
+    if link.connection is not None and link.connection.has_bytes(0):
+        link.close()
+
+
+def send(
+    router: SourceRouter, db_index: int, words: list[bytes], keys: list[bytes], confirmed: bool
+) -> dict[Address, Reply]:
     command = words[0].lower()
     if router.is_cluster() and not keys and command in (b"scan", b"randomkey"):
         raise BrowseError(f"{command_name(words)} would see only one shard; the Keys view scans all.")
@@ -198,14 +210,17 @@ def send(router: SourceRouter, db_index: int, words: list[bytes], keys: list[byt
         replies: dict[Address, Reply] = {}
         for address in router.addresses:
             try:
-                router.link(address).call("PING")  # replaces a connection that the server has closed
+                reconnect_if_closed(router, address)
                 replies[address] = router.link(address).select(db_index).call_each([words])[0]
             except (Unreachable, Refused) as error:
                 router.link(address).close()
                 replies[address] = ErrorReply(str(error).encode("utf-8", "replace"))
         return replies
     request = Request(db_index, keys[0] if keys else b"", [words])
-    router.run([request], is_repeatable=is_read(words))
+    is_repeatable = is_read(words) and not confirmed  # a slow command must not be sent again after a timeout
+    if not is_repeatable:
+        reconnect_if_closed(router, router.owner_of(request.key))
+    router.run([request], is_repeatable)
     return {router.owner_of(request.key): request.replies[0]}
 
 

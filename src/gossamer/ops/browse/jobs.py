@@ -7,6 +7,7 @@ polls it, so a closed tab puts no load on the server.
 from __future__ import annotations
 
 import secrets
+import sqlite3
 import threading
 import time
 from collections.abc import Callable
@@ -16,7 +17,7 @@ from gossamer.ops.browse.source import FAILURES
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.common.guard import Blocked
 
-UNWATCHED_S: Final = 10.0
+UNWATCHED_S: Final = 4.0
 
 
 class Cancelled(Exception):
@@ -27,6 +28,7 @@ class Job:
     """A thread that runs `work`. `state` is "running", "complete", "stopped" or "failed"."""
 
     pauses_unwatched = True
+    is_costly = False  # other jobs are dropped before it
 
     def __init__(self) -> None:
         self.id = secrets.token_hex(8)
@@ -34,7 +36,7 @@ class Job:
         self.error = ""
         self.stopped = threading.Event()
         self.ended = threading.Event()
-        self.polled_s = time.monotonic()
+        self.begun_s = self.polled_s = self.ended_s = time.monotonic()
 
     def work(self) -> None:
         raise NotImplementedError
@@ -48,12 +50,13 @@ class Job:
             self.state = "complete"
         except Cancelled:
             self.state = "stopped"
-        except (*FAILURES, Blocked, OSError) as error:
+        except (*FAILURES, Blocked, OSError, sqlite3.OperationalError) as error:
             self.error, self.state = str(error), "failed"
         except Exception as error:
             self.error, self.state = f"{type(error).__name__}: {error}", "failed"
             raise
         finally:
+            self.ended_s = time.monotonic()
             self.ended.set()
 
     def pause(self, seconds: float = 0.0) -> None:
@@ -87,8 +90,8 @@ class Jobs(Generic[J]):
     def start(self, job: J) -> J:
         with self.lock:
             while len(self.by_id) >= self.limit:
-                oldest = next((j for j in self.all() if j.pauses_unwatched or j.ended.is_set()), None)
-                if oldest is None:
+                droppable = [job for job in self.all() if job.pauses_unwatched or job.ended.is_set()]
+                if (oldest := min(droppable, key=lambda job: job.is_costly, default=None)) is None:
                     raise BrowseError("Other changes are still running; wait for them.")
                 self.drop(oldest)
             self.by_id[job.id] = job

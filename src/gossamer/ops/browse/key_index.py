@@ -19,6 +19,7 @@ CACHE_KIB: Final = 24 << 10
 DEPTH_MAX: Final = 16  # deeper keys are listed in their folder at this depth
 LARGE_FOLDER_KEYS: Final = 500
 LARGE_FOLDERS_MAX: Final = 20_000
+DATABASES_MAX: Final = 1 << 16
 QUERY_KEYS: Final = 500
 COLUMNS: Final = "key, db, type, expire_at_ms, memory_bytes"
 
@@ -151,9 +152,8 @@ class KeyIndex:
     def rows(self, prefix: bytes, start: tuple[bytes, int], limit: int, recursive: bool) -> list[KeyRow]:
         """The first keys of a folder, from a key and database on."""
         depth = self.depth_of(prefix)
-        rest = (
-            f"ORDER BY key, db LIMIT {limit + start[1] + 1}"  # the first key may occur in earlier databases
-        )
+        skipped = min(start[1], DATABASES_MAX)  # the first key may also be in earlier databases
+        rest = f"ORDER BY key, db LIMIT {limit + skipped + 1}"
         depths = self.depths_from(depth) if recursive else [depth]
         merged = heapq.merge(*(self.select(COLUMNS, each, prefix, start[0], rest) for each in depths))
         return list(islice((KeyRow(*row) for row in merged if row[:2] >= start), limit))

@@ -22,6 +22,7 @@ from gossamer.resp.reply_reader import ErrorReply
 
 PAGE_ROWS: Final = 100
 NAME_MAX_BYTES: Final = 16 << 10  # a longer key does not fit into a URL
+RENEWAL_FACTOR: Final = 10
 FIRST_ROWS_WAIT_S: Final = 0.25
 # For these types, Redis and Valkey answer MEMORY USAGE without visiting the whole value.
 SAMPLED_TYPES: Final = frozenset(
@@ -56,6 +57,7 @@ class KeyScan(Job):
         super().__init__()
         self.source = source
         self.filter = wanted
+        self.is_costly = wanted == ScanFilter(db=wanted.db)
         self.index = KeyIndex(separator)
         self.report = MemoryReport(source.now_ms(), separator)
         self.router = SourceRouter(source, trusted=True)
@@ -68,7 +70,8 @@ class KeyScan(Job):
     def work(self) -> None:
         with self.router:
             # Whoever pastes the name of a key should not have to wait until the scan reaches it.
-            if name := literal_of(self.filter.pattern.removeprefix(b"*").removesuffix(b"*")):
+            name = literal_of(self.filter.pattern.removeprefix(b"*").removesuffix(b"*"))
+            if name and match(self.filter.pattern, name, False):
                 self.add(self.measure(self.router, None, max(self.filter.db, 0), [name]))
                 self.denied = 0
             for address, db_index, keys in self.walk.batches():
@@ -147,6 +150,13 @@ class KeyScan(Job):
         if requests:
             router.run(requests)
         return [reply for request in requests for reply in request.replies]
+
+    def is_outdated(self) -> bool:
+        """Whether a page that opens now should get a new scan. The cheaper a scan is, the sooner it is repeated."""
+        if not self.ended.is_set() or self.state != "complete":
+            return self.ended.is_set()
+        age_s, duration_s = time.monotonic() - self.ended_s, self.ended_s - self.begun_s
+        return self.source.kind == "live" and age_s > RENEWAL_FACTOR * duration_s
 
     def wait_for_rows(self) -> None:
         deadline_s = time.monotonic() + FIRST_ROWS_WAIT_S

@@ -17,14 +17,14 @@ from gossamer.ops.browse.elements import EXACT_MAX_ELEMENTS, LENGTH_COMMANDS
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_index import temporary_database
 from gossamer.ops.browse.key_scan import NAME_MAX_BYTES, PAGE_ROWS
-from gossamer.ops.browse.source import DataSource, Key, SourceRouter
+from gossamer.ops.browse.source import DataSource, Key, SourceRouter, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.walk import KeyWalk
-from gossamer.ops.common.client import Refused, Word
+from gossamer.ops.common.client import Refused, Word, databases_in
 from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, loss_lines, now_ms
 from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.key_reader import KeyReader
-from gossamer.ops.data.router import Request
+from gossamer.ops.data.router import NoDatabase, Request
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.entries import Entry
 from gossamer.resp.reply_reader import ErrorReply
@@ -80,12 +80,23 @@ class Comparison(Job):
     def work(self) -> None:
         with self.backup, self.live:
             name = literal_of(self.pattern)
-            if name is not None and self.db_index >= 0:
-                self.compare(self.db_index, [name])
+            if name is not None and (databases := self.databases()):
+                for db_index in databases:
+                    self.compare(db_index, [name])
                 return
             for walk in self.walks:
                 for _, db_index, keys in walk.batches():
                     self.compare(db_index, keys)
+
+    def databases(self) -> set[int]:
+        """The databases in which to look for one key."""
+        if self.db_index >= 0:
+            return {self.db_index}
+        found: set[int] = set()
+        for router in (self.backup, self.live):
+            for fields in router.on_primaries(lambda link: info_if_allowed(link.open(), "keyspace")).values():
+                found.update(databases_in(fields))
+        return found
 
     def compare(self, db_index: int, keys: list[bytes]) -> None:
         seen = "SELECT 1 FROM keys WHERE key = ? AND db = ?"
@@ -100,10 +111,11 @@ class Comparison(Job):
 
     def verdicts(self, db_index: int, keys: list[bytes]) -> Iterator[tuple[bytes, str, str]]:
         ours = query(self.backup, db_index, ((key, ("TYPE", key)) for key in keys))
-        if self.live.is_cluster() and db_index and db_index not in self.walks[1].databases:
-            theirs = [b"none"] * len(keys)  # most clusters have only database 0
-        else:
+        try:
             theirs = query(self.live, db_index, ((key, ("TYPE", key)) for key in keys))
+        except NoDatabase as error:
+            self.walks[1].note(f"Keys of the backup count as missing: {error}")
+            theirs = [b"none"] * len(keys)
         on_both: dict[bytes, str] = {}
         missing: dict[bytes, str] = {}
         for key, backup_kind, live_kind in zip(keys, ours, theirs, strict=True):

@@ -144,6 +144,9 @@ class SnapshotSource(DataSource):
             server = self.start_server(now_ms(), *directives, "--auto-aof-rewrite-percentage", "0")
             try:
                 while server.info("persistence").get("loading") != "0":
+                    memory = server.info("memory")  # loading ignores maxmemory
+                    if 0 < int(memory["maxmemory"]) < int(memory["used_memory"]):
+                        raise DataError("it does not fit into memory")
                     time.sleep(POLL_S)
                 self.loaded_keys = key_count(server.info("keyspace"))
             except (Unreachable, Refused):

@@ -8,6 +8,7 @@ of their nodes' cursors, so all shards are walked again until the slots stay in 
 from __future__ import annotations
 
 import time
+import weakref
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
@@ -50,7 +51,7 @@ class KeyWalk:
 
     def __init__(self, router: SourceRouter, job: Job, pattern: bytes, db_index: int) -> None:
         self.router = router
-        self.job = job
+        self.job: Job = weakref.proxy(job)  # without a cycle, a dropped job frees its files at once
         self.options: list[bytes] = [] if pattern == b"*" else [b"MATCH", pattern]
         self.db_index = db_index
         self.shards: list[ShardCursor] = []
@@ -105,6 +106,10 @@ class KeyWalk:
             if all(shard.problem for shard in waiting):
                 self.job.pause(RETRY_S)
                 self.router.refresh()
+                for shard in waiting:
+                    if shard.address in self.router.addresses and shard.address not in self.router.owners:
+                        self.note(f"{shard.address} has no slots and does not answer, so it was skipped.")
+                        shard.is_done, shard.problem, shard.total = True, "", 0
 
     def try_step(self, shard: ShardCursor) -> tuple[int, list[bytes]] | None:
         if shard.problem and any(not (each.problem or each.is_done) for each in self.shards):

@@ -31,11 +31,11 @@ class Workspace:
         source.check_ready()
         return source
 
-    def scan(self, source: DataSource, wanted: ScanFilter, is_fresh: bool = False) -> KeyScan:
-        """The scan for a filter. One that exists is shared, unless a fresh one is wanted."""
+    def scan(self, source: DataSource, wanted: ScanFilter, is_fresh: bool, renews: bool) -> KeyScan:
+        """The scan for a filter. One that exists is shared, unless a fresh one is wanted, or `renews` and it is old."""
         with self.scans.lock:
             scan = self.scans.find(lambda each: each.source is source and each.filter == wanted)
-            if scan is not None and not is_fresh:
+            if scan is not None and not is_fresh and not (renews and scan.is_outdated()):
                 return scan
             if scan is not None:
                 self.scans.drop(scan)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from gossamer.ops.browse.console import command_help, run_command
+from gossamer.ops.browse.console import command_help, reconnect_if_closed, run_command
 from gossamer.ops.browse.text import Document, escape
 from gossamer.ops.common.client import Refused
 from gossamer.web.browse.parameters import Parameters, Route
@@ -37,7 +37,7 @@ def publish(given: Parameters) -> Document:
     given.source().check_writable()
     with given.source().router() as router:
         link = router.link(router.addresses[0])
-        link.call("PING")  # replaces a connection that the server has closed
+        reconnect_if_closed(router, link.address)
         return {"receivers": link.open().call_integer("PUBLISH", given.name("channel"), given.cell("value"))}
 
 

@@ -19,7 +19,7 @@ def filter_of(given: Parameters) -> ScanFilter:
 
 
 def scan_of(given: Parameters) -> KeyScan:
-    return given.workspace.scan(given.source(), filter_of(given), given.flag("fresh"))
+    return given.workspace.scan(given.source(), filter_of(given), given.flag("fresh"), given.flag("renew"))
 
 
 def list_keys(given: Parameters) -> Document:

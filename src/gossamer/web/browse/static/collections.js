@@ -63,7 +63,7 @@ export function collectionView(view, { type, rows, next, length, groups }) {
       type in ORDERS && !isFiltered && segments("Order", ORDERS[type].map((text, index) => [index > 0, text]), view.request.descending ?? false,
         (descending) => view.restart({ descending })),
       writable && !["array", "vectorset"].includes(type) && button("Add", () => addElement(view.target, type, view.changed)),
-      h("div.pages", {}, view.pager(next, summary))),
+      h("div.trailing", {}, view.pager(next, summary))),
     table("Elements", columns, lines),
   ];
 }

@@ -49,9 +49,9 @@ export function keysView(main, signal) {
     if (!signal.aborted && search.value !== (parameter("match") ?? "")) go(amended({ match: search.value, prefix: null }));
   }
 
-  const refresh = poller(signal, async (own, fresh = false, reorders = false) => {
+  const refresh = poller(signal, async (own, fresh = false, reorders = false, renew = false) => {
     const folders = tree.openFolders();
-    const answer = await api("keys", { ...filter(), flat: parameter("layout") === "list", folders, fresh }, own);
+    const answer = await api("keys", { ...filter(), flat: parameter("layout") === "list", folders, fresh, renew }, own);
     showScan(progress, answer.scan, refresh);
     databases.update(answer.scan.databases);
     if (tree.show(folders, answer, reorders || fresh)) refresh(false, true);
@@ -83,7 +83,7 @@ export function keysView(main, signal) {
       fill(scope, prefix && button(`In ${prefix} ✕`, () => go(amended({ prefix: null })), "", { title: "Show all keys" }));
       scope.hidden = !prefix;
       tree.reset(prefix, chosenLayout === "list" ? null : key?.key);
-      changed();
+      refresh(false, true, true);
     }
     if (chosenLayout !== shownLayout && !layout.contains(document.activeElement)) {
       fill(layout, segments("Layout", [["", "Tree"], ["list", "List"]], chosenLayout, (each) => go(amended({ layout: each }))));

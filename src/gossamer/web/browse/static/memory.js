@@ -52,14 +52,14 @@ function partsOf(node) {
 }
 
 function treemap(parts, whole, width, height) {
-  const tiles = layout(parts.filter((part) => part.memory_bytes > 0), width, height).map(([part, x, y, w, h_], index) => {
+  const tiles = layout(parts.filter((part) => part.memory_bytes > 0), width, height).map(([part, x, y, wide, tall], index) => {
     const text = `${size(part.memory_bytes)}, ${percent(part.memory_bytes, whole)}`;
     const style = {
-      left: `${100 * x / width}%`, top: `${100 * y / height}%`, width: `${100 * w / width}%`, height: `${100 * h_ / height}%`, "--hue": HUES[index % HUES.length],
+      left: `${100 * x / width}%`, top: `${100 * y / height}%`, width: `${100 * wide / width}%`, height: `${100 * tall / height}%`, "--hue": HUES[index % HUES.length],
     };
-    const label = `${part.name}: ${text}, ${plural(part.keys, "key")}`;
-    return h("a.tile", { href: part.href, style, title: label, "aria-label": label }, w > 56 && h_ > 34 && h("strong.mono", {}, part.name),
-      w > 80 && h_ > 54 && h("span", {}, text), w > 80 && h_ > 76 && h("span", {}, plural(part.keys, "key")));
+    const lines = [[part.name, "strong.mono", 56, 34], [text, "span", 80, 54], [plural(part.keys, "key"), "span", 80, 76]];
+    return h("a.tile", { href: part.href, style, title: lines.map(([line]) => line).join("\n") },
+      lines.map(([line, tag, leastWidth, leastHeight]) => h(wide > leastWidth && tall > leastHeight ? tag : "span.visually-hidden", {}, line)));
   });
   return h("div.treemap", {}, tiles);
 }
@@ -97,8 +97,8 @@ export function memoryView(main, signal) {
   }
 
   let measuresAll = false;
-  const refresh = poller(signal, async (own, fresh = false) => {
-    report = await api("memory", { db: database(), fresh, measure_all: measuresAll }, own);
+  const refresh = poller(signal, async (own, fresh = false, renew = false) => {
+    report = await api("memory", { db: database(), fresh, renew, measure_all: measuresAll }, own);
     const { scan } = report;
     const unmeasured = scan.unmeasured > 0 && !measuresAll && notice(
       `The memory of ${plural(scan.unmeasured, "key")} is not included: the server visits the whole value to measure these types.`, "",
@@ -109,6 +109,6 @@ export function memoryView(main, signal) {
     return scan.state === "running";
   }, (error) => progress.fail(error), 1500);
   addEventListener("resize", () => report && draw(), { signal });
-  refresh();
+  refresh(false, true);
   return refresh;
 }

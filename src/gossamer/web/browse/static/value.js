@@ -1,5 +1,5 @@
 // The pane of one key: its properties, its actions, and one page of its value.
-import { amended, api, go, link, parameter, poller, source, state } from "./api.js";
+import { amended, api, go, link, poller, source, state } from "./api.js";
 import { deleteKey, editElement, renameKey, setTtl } from "./changes.js";
 import { chart } from "./chart.js";
 import { collectionView } from "./collections.js";
@@ -43,6 +43,7 @@ export function showValue(pane, target, signal, onChange) {
 function head(view, value) {
   const { target } = view, exists = value.type !== "none";
   const copy = () => navigator.clipboard.writeText(target.key).then(() => toast("The name was copied."), (error) => toast(error.message));
+  const comparison = link("recovery", { match: globLiteral(target.key), db: target.db, key: target.key, keydb: target.db });
   const leave = (key) => { view.onChange(); go(amended({ key })); };
   const length = value.length === null || !exists ? null : value.type === "string" ? ["Length", `${count(value.length)} bytes`] : ["Elements", count(value.length)];
   return h("div.stack.value-head", {},
@@ -54,12 +55,10 @@ function head(view, value) {
     h("div.bar", {},
       button("Reload", () => view.load()), navigator.clipboard && button("Copy name", copy),
       value.type === "string" && h("a.button", { href: link("download", target), download: target.key.replace(/[^\w.-]+/g, "_").slice(0, 100) || "value" }, "Download"),
-      state.overview.backup && h("a.button", { href: link("recovery", { match: globLiteral(target.key), db: target.db, key: target.key, keydb: target.db }) },
-        parameter("source") ? "Compare with live" : "Compare with backup"),
-      h("span.grow"),
-      exists && source().writable && [
+      state.overview.backup && h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
+      exists && source().writable && h("div.bar.trailing", {},
         button("Set TTL", () => setTtl(target, value.ttl_ms, view.changed)), button("Rename", () => renameKey(target, leave)),
-        button("Delete", () => deleteKey(target, () => leave(null)), ".danger")]));
+        button("Delete", () => deleteKey(target, () => leave(null)), ".danger"))));
 }
 
 function body(view, value) {
@@ -81,13 +80,11 @@ function stringView(view, value) {
     view.positions.push(event.target.elements[0].value);
     view.load();
   };
-  const rawFooter = (value.next || value.offset > 0) && h("form.bar", { onsubmit: jump },
+  const rawFooter = (value.next || value.offset > 0) && h("form.bar.byte-range", { onsubmit: jump },
     h("input", { type: "number", min: 0, max: value.length - 1, required: true, "aria-label": "Go to byte", placeholder: "Go to byte" }),
     h("div.grow", {}, view.pager(value.next, `Bytes ${count(value.offset)} to ${count(end)} of ${count(value.length)}`)));
   const tools = source().writable && value.length <= EDITABLE_BYTES && button("Edit", () => editElement(view.target, "string", null, view.changed));
-  const element = bytesView(value, view.choice, { tools, rawFooter });
-  element.classList.toggle("paged", Boolean(rawFooter));
-  return element;
+  return bytesView(value, view.choice, { tools, rawFooter });
 }
 
 function jsonView(view, value) {

@@ -1,0 +1,136 @@
+"""`gossamer browse` on many keys, a 100 MB string and a huge hash, in a real browser.
+
+For each view it prints the time from the navigation to the first rows, and the server's slowest command meanwhile
+(from SLOWLOG). Then the time of a whole scan, and the peak memory of the browse process along the way.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import tempfile
+import time
+from pathlib import Path
+
+from bench.machine import machine_description
+from support.browse import Browse, Tab
+from support.browser import Browser
+from support.servers import ServerProcess
+from support.tool_runs import succeed
+
+FIRST_ROWS_LIMIT_S = 1.0
+COMMAND_LIMIT_MS = 10.0
+MEMORY_LIMIT_BYTES = 200 << 20
+FILL_HASH = "for i = ARGV[1], ARGV[2] do redis.call('HSET', KEYS[1], 'field:' .. i, 'value ' .. i) end"
+SHARES = {"session": 0.5, "cache:page": 0.3, "user": 0.2}
+VIEWS = (
+    ("Keys, as the scan begins", "keys", {}, "[role=treeitem]"),
+    ("A 100 MB string", "keys", {"key": "large:string"}, "#value pre"),
+    ("The hash", "keys", {"key": "large:hash"}, "#value td"),
+    ("Search for a whole name", "keys", {"match": "user:4242"}, "[role=treeitem]"),
+    ("Memory", "memory", {}, ".tile"),
+    ("Console, HGETALL of the hash", "console", {}, ".notice.warning"),
+    ("Channels", "channels", {"match": "*"}, "[data-state=subscribed]"),
+    ("Servers", "servers", {}, "#rows tr"),
+    ("Recovery, a changed key", "recovery", {"match": "cart:*", "key": "cart:1"}, ".in-backup"),
+)
+AFTER_THE_SCAN = (
+    ("Keys, after the scan", "keys", {}, "[role=treeitem]"),
+    ("The largest folder", "keys", {"prefix": "session:"}, "[role=treeitem]"),
+    ("Memory, after the scan", "memory", {}, ".tile"),
+)
+
+
+def fill(server, keys, store):
+    server.value("HSET", "cart:1", "lamp", 1)
+    succeed(f"backup 127.0.0.1:{server.port} {store}")
+    server.value("HSET", "cart:1", "lamp", 2)
+    server.value("SETRANGE", "large:string", 100_000_000 - 1, "x")
+    server.value("EVAL", FILL_HASH, 1, "large:hash", 1, keys // 5)
+    for prefix, share in SHARES.items():
+        assert server.value("DEBUG", "POPULATE", int(keys * share), prefix) == b"OK"
+
+
+def slowest_command(server):
+    """The time in milliseconds and the name of the slowest command since the last call."""
+    entries = [entry for entry in server.value("SLOWLOG", "GET", -1) if entry[3][0].upper() != b"SLOWLOG"]
+    server.value("SLOWLOG", "RESET")
+    return max(((entry[2] / 1000, entry[3][0].decode()) for entry in entries), default=(0, "all under 1 ms"))
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--keys", type=int, default=5_000_000, help="the hash has a fifth as many fields")
+    parser.add_argument("--server", default="redis-server-8.8")
+    parser.add_argument(
+        "--scan-seconds", type=float, default=130, help="stop waiting for the scan after this"
+    )
+    arguments = parser.parse_args()
+    settings = (
+        "--enable-debug-command yes --repl-diskless-sync-delay 0 --slowlog-log-slower-than 1000".split()
+    )
+    missed = []
+
+    def report(name, seconds, limit_s=FIRST_ROWS_LIMIT_S):
+        slowest_ms, command = slowest_command(server)
+        print(
+            f"| {name} | {seconds:.2f} s | {slowest_ms:.1f} ms ({command}) | {page.peak_memory_bytes() >> 20} MiB |",
+            flush=True,
+        )
+        if seconds > limit_s or slowest_ms > COMMAND_LIMIT_MS:
+            missed.append(name)
+
+    def measure(views):
+        for name, view, query, rows in views:
+            begun_s = time.monotonic()
+            tab.open(page, view, **query)
+            if view == "console":
+                tab.run("HGETALL large:hash")
+            tab.wait(rows)
+            report(name, time.monotonic() - begun_s)
+
+    with (
+        ServerProcess(arguments.server, [*settings, "--slowlog-max-len", "20000"]) as server,
+        tempfile.TemporaryDirectory() as store,
+    ):
+        fill(server, arguments.keys, store)
+        with Browse(f"127.0.0.1:{server.port}", "--backup", store) as page, Browser() as browser:
+            tab = Tab(browser)
+            tab.open(page, "channels")  # the browser's own start is not measured
+            tab.wait(".empty")
+            slowest_command(server)
+            print(f"{machine_description()}; {arguments.server}, {arguments.keys:,} keys\n")
+            print("| View | First rows | Slowest command | Peak memory |\n|---|---|---|---|")
+            begun_s = time.monotonic()
+            measure(VIEWS)
+            page("keys/stop", id=page("keys", pattern="*user:4242*")["scan"]["id"])
+            tab.open(page, "keys")
+            quarter = 1
+            while (scan := page("keys", folders=[])["scan"])["state"] == "running":
+                if scan["keys"] >= arguments.keys * quarter / 4 and quarter < 4:
+                    report(f"The scan, at {scan['keys']:,} keys", time.monotonic() - begun_s, float("inf"))
+                    quarter += 1
+                if time.monotonic() - begun_s > arguments.scan_seconds:
+                    break
+                time.sleep(0.5)
+            report(
+                f"The scan, {scan['state']}: {scan['keys']:,} keys", time.monotonic() - begun_s, float("inf")
+            )
+            measure(AFTER_THE_SCAN)
+            print(f"\nCPU time of the browse process: {cpu_seconds(page.process.pid):.1f} s")
+            if scan["state"] != "running" and scan["keys"] != server.value("DBSIZE"):
+                missed.append("a complete scan")
+            if page.peak_memory_bytes() > MEMORY_LIMIT_BYTES:
+                missed.append("memory")
+    print(f"Over a limit: {'; '.join(missed)}" if missed else "All within the limits.")
+    return bool(missed)
+
+
+def cpu_seconds(pid):
+    """Including the threads that have ended."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
