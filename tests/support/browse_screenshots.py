@@ -158,6 +158,7 @@ def main():
                 print(path)
 
         with Browse(f"127.0.0.1:{server.port}", "--backup", store, "--allow-actions") as page:
+            browser.look_like(1280, 760, "light")
             for name in scenes(tab, page, client):
                 browser.look_like(1280, 760, "dark" if name in ("console", "stream", "pickle") else "light")
                 save(name)
@@ -165,6 +166,7 @@ def main():
             for name in scenes(tab, page, client) if everything else ():
                 save(f"phone-{name}")
             tab.open(page, "keys", match="cart:10")
+            tab.wait("[data-state=complete]")
             tab.wait("a[role=treeitem]")
             save("phone")
         assert browser.messages == [], browser.messages

@@ -1,6 +1,6 @@
 """The temporary server in which `gossamer browse` holds a file or a backup.
 
-    python -m gossamer.cli.frozen_server UNIX_MS [--directive value ...]
+    python -m gossamer.cli.frozen_server PARENT_PID UNIX_MS [--directive value ...]
 
 Its wall clock stands at the time of the snapshot, so no key or field expires and every TTL is as it was then. If its
 parent is killed, it removes its directory, which may hold decrypted data, and exits.
@@ -14,11 +14,9 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Callable
 
 from gossamer.base.clock import Clock
 from gossamer.base.compat import REDIS_72
-from gossamer.server.host import AddTimer, Host
 from gossamer.server.log import Log
 from gossamer.server.main import read_configuration, set_up_process
 from gossamer.server.server import Server
@@ -39,30 +37,23 @@ class FrozenWallClock(Clock):
         return now_us
 
 
-class ChildHost(Host):
-    def __init__(self, directory: str) -> None:
-        self.directory = directory
-        self.parent_id = os.getppid()
-
-    def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
-        add_timer(PARENT_CHECK_MS, self.exit_without_parent)
-
-    def exit_without_parent(self) -> int:
-        if os.getppid() != self.parent_id:
-            shutil.rmtree(self.directory, ignore_errors=True)
-            self.exit(0)
-        return PARENT_CHECK_MS
+def exit_without_parent(parent_id: int, directory: str) -> int:
+    if os.getppid() != parent_id:
+        shutil.rmtree(directory, ignore_errors=True)
+        os._exit(0)
+    return PARENT_CHECK_MS
 
 
-def main(unix_ms: int, directives: list[str]) -> int:
+def main(parent_id: int, unix_ms: int, directives: list[str]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the parent
-    host = ChildHost(directives[directives.index("--dir") + 1])
+    directory = directives[directives.index("--dir") + 1]
     log = Log()
     config = read_configuration(directives, REDIS_72, log)
     if config is None:
         return 1
     set_up_process(config, log)
-    server = Server(config, log, FrozenWallClock(unix_ms), host)
+    server = Server(config, log, FrozenWallClock(unix_ms))
+    server.loop.add_timer(PARENT_CHECK_MS, lambda: exit_without_parent(parent_id, directory))
     server.listen()
     gc.disable()
     try:
@@ -75,4 +66,4 @@ def main(unix_ms: int, directives: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(int(sys.argv[1]), sys.argv[2:]))
+    sys.exit(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3:]))

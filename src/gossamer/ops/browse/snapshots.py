@@ -94,7 +94,9 @@ class SnapshotSource(DataSource):
 
     def start_server(self, at_ms: int, *directives: str) -> ScratchServer:
         self.frozen_ms = at_ms
-        program = shlex.join([sys.executable, "-m", "gossamer.cli.frozen_server", str(at_ms)])
+        program = shlex.join(
+            [sys.executable, "-m", "gossamer.cli.frozen_server", str(os.getpid()), str(at_ms)]
+        )
         common = [
             "--compat",
             "redis:8.8",

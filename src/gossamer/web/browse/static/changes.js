@@ -32,6 +32,7 @@ function indentJson(text) {
 function editor(label, cell = { text: "", escaped: false }, rows = 10) {
   const area = rows > 1 ? h("textarea", { rows, spellcheck: "false", autocapitalize: "off", value: cell.text }) : input(cell.text);
   const escaped = h("input", { type: "checkbox", checked: cell.escaped, disabled: cell.escaped });
+  area.setSelectionRange(0, 0);
   escaped.onchange = () => { area.value = escaped.checked ? area.value.replaceAll("\\", "\\\\") : area.value.replaceAll("\\\\", "\\"); };
   const indent = () => { try { area.value = indentJson(area.value); } catch { toast("This is not valid JSON."); } };
   return {

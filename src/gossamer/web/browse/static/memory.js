@@ -85,7 +85,8 @@ export function memoryView(main, signal) {
       each === node ? h("h2", {}, each.prefix || "Memory by prefix") : h("a", { href: amended({ prefix: each.prefix }) }, each.prefix || "All keys")]);
     refill(content,
       h("section.card.padded.stack", {},
-        h("div.bar", {}, crumbs, h("span.quiet.grow", {}, "* stands for a number or an id"), h("a.button", { href: prefixLink(node.prefix) }, "Show these keys")),
+        h("div.bar", {}, crumbs, h("span.quiet.wide-only", {}, "* stands for a number or an id"),
+          h("a.button.trailing", { href: prefixLink(node.prefix) }, "Show these keys")),
         treemap(parts, whole, content.clientWidth - 32, Math.min(Math.max(innerHeight * 0.42, 256), 512))),
       h("div.columns", {},
         amounts("Prefixes", ["Prefix", ".data"], parts.map((part) => ({ ...part, link: prefixLink(part.prefix) })), node.memory_bytes),
