@@ -541,7 +541,7 @@ def print_verdicts(detections: Iterable[Detection]) -> bool:
 
 def main() -> int:
     arguments = argparse.ArgumentParser(description="Run the mutants until they are detected.")
-    arguments.add_argument("--mutant", choices=list(MUTANTS), action="append", help="these only")
+    arguments.add_argument("--mutant", "--variant", choices=list(MUTANTS), action="append", help="these only")
     arguments.add_argument("--seeds", type=int, default=LIMIT)
     arguments.add_argument("--seed", type=int, help="tell what happens with the first mutant with this seed")
     arguments.add_argument("--parallel", type=int, default=os.cpu_count() or 1)

@@ -103,7 +103,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="replay one simulation")
     kinds = ["model", "stack", *SCENARIOS, *STACK_SCENARIOS]
     parser.add_argument("--kind", choices=kinds, metavar="model|stack|SCENARIO", help="with --seed")
-    parser.add_argument("--mutant", choices=list(MUTANTS), metavar="NAME", help="with --seed")
+    parser.add_argument("--mutant", "--variant", choices=list(MUTANTS), metavar="NAME", help="with --seed")
     parser.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
     options = parser.parse_args()
     if build.compiled() and (options.mutant or (options.seed is None and not options.no_mutants)):

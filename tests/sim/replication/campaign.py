@@ -95,8 +95,10 @@ def main() -> int:
     arguments.add_argument("--seeds", type=int, default=5000)
     arguments.add_argument("--first", type=int, default=0, help="the first seed")
     arguments.add_argument("--seed", type=int, help="replay one and tell it")
-    arguments.add_argument("--mutant", choices=list(MUTANTS), default="", help="with --seed: a mutant")
-    arguments.add_argument("--mutants", action="store_true", help="the mutants only")
+    arguments.add_argument(
+        "--mutant", "--variant", choices=list(MUTANTS), default="", help="with --seed: a mutant"
+    )
+    arguments.add_argument("--mutants", "--broken", action="store_true", help="the mutants only")
     arguments.add_argument("--sound-only", action="store_true", help="leave the mutants out")
     arguments.add_argument("--only", choices=list(MUTANTS), action="append", help="of the mutants")
     arguments.add_argument("--parallel", type=int, default=os.cpu_count() or 1)

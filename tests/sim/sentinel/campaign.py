@@ -105,9 +105,9 @@ def main() -> int:
     arguments.add_argument("--first", type=int, default=0, help="the first seed")
     arguments.add_argument("--seed", type=int, help="replay one and tell it")
     arguments.add_argument(
-        "--mutant", choices=[*MUTANTS, *RARELY_CAUGHT], default="", help="with --seed: a mutant"
+        "--mutant", "--variant", choices=[*MUTANTS, *RARELY_CAUGHT], default="", help="with --seed: a mutant"
     )
-    arguments.add_argument("--mutants", action="store_true", help="the mutants only")
+    arguments.add_argument("--mutants", "--broken", action="store_true", help="the mutants only")
     options = arguments.parse_args()
     if options.seed is not None:
         return replay(options.seed, options.mutant)
