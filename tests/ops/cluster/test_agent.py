@@ -102,15 +102,23 @@ def test_two_agents_make_one_cluster_that_grows_with_dns(records: Records) -> No
 
 @pytest.mark.peers
 @pytest.mark.slow
-def test_a_cluster_with_a_quorum_gains_and_loses_a_shard(records: Records) -> None:
+def test_a_cluster_with_a_quorum_gains_and_loses_shards_and_replicas(records: Records) -> None:
     def groups() -> list[str | None]:
         infos = [parse_info(node.value("INFO", "replication")) for node in nodes.nodes]
         return [info.get("quorum_members_online") for info in infos if info["quorum_state"] == "serving"]
 
-    def scale(shards: int) -> None:
+    def scale(shards: int, replicas: int) -> None:
         status, output, errors = run(
             words_for(
-                records, "--once", "--wait", "300", "--shards", str(shards), "--replicas", "2", "--scale-in"
+                records,
+                "--once",
+                "--wait",
+                "300",
+                "--shards",
+                str(shards),
+                "--replicas",
+                str(replicas),
+                "--scale-in",
             )
         )
         assert status == 0, output + errors
@@ -121,14 +129,14 @@ def test_a_cluster_with_a_quorum_gains_and_loses_a_shard(records: Records) -> No
         for index in range(len(ports)):
             nodes.call(index, "CONFIG", "SET", "cluster-announce-hostname", f"redis-{index}.redis.test")
         records.set(ports[:9])
-        scale(3)
+        scale(3, 2)
         for number in range(20):
             assert b"+OK\r\n" in [nodes.call(index, "SET", f"k{number}", "x") for index in range(9)]
         records.set(ports)
-        for shards in (4, 3):
-            scale(shards)
+        for shards, replicas in ((4, 2), (3, 3), (3, 2)):
+            scale(shards, replicas)
             assert "[OK] 20 keys in" in run(["info", f"127.0.0.1:{ports[0]}"])[1]
-            assert groups() == ["3"] * shards
+            assert groups() == [str(1 + replicas)] * shards
 
 
 def test_pods_come_back_with_other_addresses_and_are_one_cluster_again() -> None:

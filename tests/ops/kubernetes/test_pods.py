@@ -70,6 +70,22 @@ class Pods:
                     stdout=log, stderr=log, env={"PYTHONPATH": str(PACKAGE_ROOT)},
                 )  # fmt: skip
 
+    def start_shard(self):
+        """A cluster of one shard."""
+        self.topology, bus_port, primary = "cluster", free_port(), SERVERS[0]
+        self.configure(sentinels=0)
+        for ip in SERVERS:
+            with (self.directory / f"config-{ip}/server.conf").open("a") as file:
+                file.write(f"\ncluster-port {bus_port}\nbind-source-addr {ip}")
+        self.start(*SERVERS)
+        wait_until(lambda: all(self.accepts(ip, self.password) for ip in SERVERS), 120, "the nodes")
+        self.call(primary, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        node_id = self.call(primary, "CLUSTER", "MYID")
+        for ip in SERVERS[1:]:
+            self.call(ip, "CLUSTER", "MEET", primary, self.port, bus_port)
+            wait_until(lambda ip=ip: node_id in self.call(ip, "CLUSTER", "NODES"), 60, "the meeting")
+            self.call(ip, "CLUSTER", "REPLICATE", node_id)
+
     def stop(self, *ips):
         for ip in ips:
             self.processes[ip].terminate()
@@ -227,12 +243,16 @@ def test_the_volume_of_a_cluster_node_is_not_used_by_another_topology(pods):
 
 
 @pytest.mark.slow
-def test_running_servers_switch_the_durability_the_primary_first(pods):
+@pytest.mark.parametrize("topology", ["sentinel", "cluster"])
+def test_running_servers_switch_the_durability_the_primary_first(pods, topology):
     def states():
         infos = [info_fields(pods.call(ip, "INFO", "replication").decode()) for ip in SERVERS]
         return [(info.get("quorum_is_member"), info.get("quorum_is_saved")) for info in infos]
 
-    pods.start(*SERVERS, *SENTINELS)
+    if topology == "cluster":
+        pods.start_shard()
+    else:
+        pods.start(*SERVERS, *SENTINELS)
     pods.wait_ready()
     plain = {ip: (pods.directory / f"config-{ip}/server.conf").read_text() for ip in SERVERS}
     for line, state in (("\ndurability quorum", ("1", "1")), ("", (None, None))):

@@ -37,6 +37,7 @@ from gossamer.ops.cluster.steps import (
     Migrate,
     Promote,
     Release,
+    RemoveMember,
     State,
     Step,
     Succeed,
@@ -254,6 +255,8 @@ class Agent:
             by_id[step.replica].cluster("REPLICATE", step.primary)
         elif isinstance(step, Release):
             by_id[step.replica].cluster("RESET", "SOFT")
+        elif isinstance(step, RemoveMember):
+            by_id[step.primary].call("REPLCONF", "QUORUM", "REMOVE", step.member_id)
         elif isinstance(step, Promote):
             replica = by_id[step.replica]
             refuse_rejecting(replica)

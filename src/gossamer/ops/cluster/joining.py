@@ -21,7 +21,13 @@ from gossamer.base.copies import Copy, objection
 from gossamer.ops.cluster.create import interleave_hosts, knows_all
 from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
-from gossamer.ops.cluster.quorum_steps import found_groups, guarded, incomplete_quorum, replicas_of
+from gossamer.ops.cluster.quorum_steps import (
+    former_member,
+    found_groups,
+    guarded,
+    incomplete_quorum,
+    replicas_of,
+)
 from gossamer.ops.cluster.rebalance import Share, by_slots
 from gossamer.ops.cluster.steps import (
     Assign,
@@ -76,9 +82,11 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         or incomplete_quorum(state, members)
     )
     safe = guarded(state, members, step)
-    if isinstance(safe, Wait) and state.quorums:  # a group counts a dead member until it is forgotten
-        forget = long_dead(state, members, wanted)
-        return forget if isinstance(forget, Forget) else safe
+    if isinstance(safe, Wait) and state.quorums:  # a group may be incomplete because of a node that is gone
+        removal = (
+            long_dead(state, members, wanted) if absent_nodes(members) else former_member(state, members)
+        )
+        return safe if removal is None or isinstance(removal, Wait) else removal
     return safe
 
 

@@ -9,7 +9,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gossamer.ops.cluster.placement import attach_apart, serving, shards_of, staying
-from gossamer.ops.cluster.steps import Attach, DesiredLayout, Promote, Release, State, Step, Wait
+from gossamer.ops.cluster.steps import (
+    Attach,
+    DesiredLayout,
+    Promote,
+    Release,
+    RemoveMember,
+    State,
+    Step,
+    Wait,
+)
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.quorum import MEMBERS_MIN
 
@@ -18,13 +27,30 @@ def replicas_of(primary: Member, members: Sequence[Member]) -> list[Member]:
     return [member for member in members if not member.is_primary and member.me.primary == primary.node_id]
 
 
+def member_ids(state: State, members: Sequence[Member], primary: Member) -> set[str]:
+    """The member IDs of the nodes in this primary's shard."""
+    nodes = [primary, *replicas_of(primary, members)]
+    return {state.quorums[node.node_id].member_id for node in nodes if node.node_id in state.quorums}
+
+
+def former_member(state: State, members: Sequence[Member]) -> Step | None:
+    """Remove a member that has left its shard. Only call this while all nodes answer."""
+    for primary in members:
+        status = state.quorums.get(primary.node_id)
+        if status is not None and status.is_serving and len(status.members) > MEMBERS_MIN:
+            for each in status.members:
+                if each.state == "absent" and each.member_id not in member_ids(state, members, primary):
+                    why = f"{each.address}, which has left the shard of {primary}"
+                    return RemoveMember(why, primary.node_id, each.member_id)
+    return None
+
+
 def quorum_problem(state: State, members: Sequence[Member], primary: Member) -> str:
     """Why the group of this primary is not complete; empty if it is, or if the shard has no quorum."""
     status = state.quorums.get(primary.node_id)
     if status is None:
         return ""
-    nodes = [primary, *replicas_of(primary, members)]
-    wanted = {state.quorums[node.node_id].member_id for node in nodes if node.node_id in state.quorums}
+    wanted = member_ids(state, members, primary)
     if status.is_serving and not status.offline() and wanted == {each.member_id for each in status.members}:
         return ""
     return f"the quorum of {primary} is not complete: {status.summary()}"

@@ -107,6 +107,14 @@ class Forget(Step):
 
 
 @dataclass(frozen=True)
+class RemoveMember(Step):
+    """Remove a member from the quorum group of a primary, both given by id."""
+
+    primary: str = ""
+    member_id: str = ""
+
+
+@dataclass(frozen=True)
 class Promote(Step):
     """Fail over to a replica."""
 
