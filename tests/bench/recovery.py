@@ -324,9 +324,10 @@ class Recovery:
                 source.call("SET", "last", 1)
                 job.process.send_signal(signal.SIGCONT)
                 begun_s = time.perf_counter()
-                took_s = job.until(lambda: target.value("EXISTS", "last")) - begun_s
+                job.until(lambda: target.value("EXISTS", "last"))
                 job.process.send_signal(signal.SIGINT)
-                job.finish()
+                job.finish()  # it ends when the stale keys are copied too
+                took_s = time.perf_counter() - begun_s
             target.call("DEL", "last")
             self.check([target], "the catch-up of a live copy")
         yield Row("live copy: catching up on their writes", self.keys, took_s, self.pipe_s, None, job)

@@ -35,6 +35,7 @@ from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 FRAME: Final = struct.Struct("<QI")
 SEGMENT_BYTES: Final = 32 << 20  # from this size on, a segment is not extended further
+PIECE_BYTES: Final = 1 << 20
 JOINED_S: Final = 60.0  # how often short segments are merged
 UNENDING_MS: Final = 9999999999999  # a timestamp that stands for "no end"
 SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.zst(\.sealed)?$")
@@ -318,6 +319,7 @@ def frames_of(
                 yield data[max(0, offset - at) :]
                 offset = at + len(data)
             at += len(data)
+        del frames  # before the next segment is read
 
 
 def with_counts(frames: Iterable[bytes], offset: int, counts: list[KeyCount]) -> Iterator[bytes | KeyCount]:
@@ -344,17 +346,20 @@ def read_segment(store: Store, segment: Segment, key: bytes | None) -> tuple[int
         if not joined or joined[0] == segment or joined[0].end < segment.end:
             raise StoreError(f"{store.where(segment.file)}: the segment is missing") from None
         return read_segment(store, joined[0], key)
+    frames = []
+    data = bytearray()
     try:
         reader = SealedReader(raw, segment.file, key)
-        data = b"".join(iter(lambda: reader.read(SEGMENT_BYTES), b""))
+        while piece := reader.read(PIECE_BYTES):
+            data += piece
+            while len(data) >= FRAME.size:
+                at_ms, size = FRAME.unpack_from(data)
+                if len(data) < FRAME.size + size:
+                    break
+                frames.append((at_ms, bytes(data[FRAME.size : FRAME.size + size])))
+                del data[: FRAME.size + size]
     finally:
         raw.close()
-    frames = []
-    place = 0
-    while place + FRAME.size <= len(data):
-        at_ms, size = FRAME.unpack_from(data, place)
-        place += FRAME.size + size
-        frames.append((at_ms, data[place - size : place]))
-    if place != len(data) or place - FRAME.size * len(frames) != segment.end - segment.start:
+    if data or sum(len(frame) for _, frame in frames) != segment.end - segment.start:
         raise StoreError(f"{store.where(segment.file)}: damaged: its length does not match its name")
     return segment.start, frames

@@ -26,6 +26,7 @@ from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.format import TYPE_MODULE_2
 
 BATCH_KEYS: Final = 1000
 
@@ -99,9 +100,10 @@ class Mirror:
         self.shards.confirm_source()
         for (db_index, _), entry in KeyReader(self.reading).read(names):
             if entry is not None:
-                if not recover_rules(self.reading, entry):
-                    writer.ledger.losses.add(RULES.decode(), label(db_index, entry.key))
-                linked |= linked_keys(entry)
+                if entry.value_type == TYPE_MODULE_2:
+                    if not recover_rules(self.reading, entry):
+                        writer.ledger.losses.add(RULES.decode(), label(db_index, entry.key))
+                    linked |= linked_keys(entry)
                 entry.db_index = self.scope.target_db(db_index)
                 writer.add(entry)
         self.shards.confirm_source()
