@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from gossamer.engine.scripts.lua import source_of
+from gossamer.engine.scripts.lua import MEMORY_MAX_BYTES, source_of
 from gossamer.engine.scripts.lupa_modules import load_lupa
-from support.engines import new_client
+from support.engines import EngineClient, new_client, new_engine
 
 PIECES = [
     "a", "b", ".", "%a", "%d", "%W", "[ab]", "[^a]", "[%d-]", "[a-c]", "[]a]", "(", ")", "()", "%1", "%b()", "%f[%a]",
@@ -162,3 +162,13 @@ def test_a_cached_format_gives_the_same_text() -> None:
     client = new_client()
     for _ in range(2):
         assert client.answer("EVAL", body, "0") == [b"1:2", b'a   2.0% "b" 3', b"%"]
+
+
+def test_a_reply_that_cannot_fit_the_runtime_is_not_built():
+    client = EngineClient(new_engine())
+    writer = client.engine.scripts.client.reply
+    assert writer.limit(MEMORY_MAX_BYTES) and not writer.limit(MEMORY_MAX_BYTES + 1)
+    client.call("RPUSH", "l", *["x" * 100_000] * 30)
+    writer.set_limit(lambda length: length <= 1_000_000)
+    body = "return {redis.pcall('LPOP', 'l', 20).err, #redis.call('LRANGE', 'l', 0, -1)}"
+    assert client.answer("EVAL", body, "0") == [b"ERR not enough memory", 10]

@@ -18,14 +18,17 @@ POLICIES: Final = (b"flush", b"append", b"replace")
 
 def call_function(client: Caller, argv: list[bytes], read_only: bool) -> None:
     functions = client.engine.functions
-    if argv[1].lower() not in functions.functions:
+    function = functions.functions.get(argv[1])
+    if function is None:
+        function = functions.functions.get(argv[1].lower())
+    if function is None:
         raise CommandError(b"ERR Function not found")
     count: i64 = integer_argument_or(argv[2], b"ERR Bad number of keys provided")
     if count > len(argv) - 3:
         raise CommandError(b"ERR Number of keys can't be greater than number of args")
     if count < 0:
         raise CommandError(b"ERR Number of keys can't be negative")
-    functions.call(client, argv, count, read_only)
+    functions.call(client, function, argv, count, read_only)
 
 
 def fcall(client: Caller, argv: list[bytes]) -> None:

@@ -277,9 +277,10 @@ class Functions:
 
     # -- running ------------------------------------------------------------------------------------------
 
-    def call(self, caller: Client, argv: list[bytes], keys_count: i64, read_only: bool) -> None:
+    def call(
+        self, caller: Client, function: Function, argv: list[bytes], keys_count: i64, read_only: bool
+    ) -> None:
         """Run a function for a client and write its reply; `argv` is the FCALL request."""
-        function = self.functions[argv[1].lower()]
         name = function.name
         if read_only and function.flags & NO_WRITES == 0:
             raise CommandError(WRITES_IN_RO)

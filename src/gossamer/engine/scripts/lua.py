@@ -260,7 +260,7 @@ class LuaSandbox:
 
     def build_bridge(self, luajit: Any) -> Any:
         """Open the C fast path if it was built and lupa's library is compatible; return the sandbox's arguments."""
-        nothing = (False, False, False, False, False)
+        nothing = (False, False, False, False, False, False)
         try:
             from gossamer.engine.scripts import lua_bridge
         except ImportError:

@@ -1,4 +1,4 @@
-/* The part of Lua's C API used by lua_bridge.c and lua_watch.h. lupa ships no header, so the symbols are looked up
+/* The part of Lua's C API used by lua_bridge.c and its headers. lupa ships no header, so the symbols are looked up
    in its shared library. */
 #ifndef LUA_API_H
 #define LUA_API_H
@@ -23,6 +23,7 @@ enum { GC_COLLECT = 2, GC_COUNT = 3, HOOK_COUNT = 8, ALL_RESULTS = -1 };
     API(int, gethookmask, (lua_State *)) \
     API(int, gettop, (lua_State *)) \
     API(int, next, (lua_State *, int)) \
+    API(int, rawequal, (lua_State *, int, int)) \
     API(int, sethook, (lua_State *, lua_Hook, int, int)) \
     API(int, toboolean, (lua_State *, int)) \
     API(int, type, (lua_State *, int)) \
@@ -40,6 +41,7 @@ enum { GC_COLLECT = 2, GC_COUNT = 3, HOOK_COUNT = 8, ALL_RESULTS = -1 };
     API(void, pushnumber, (lua_State *, double)) \
     API(void, pushvalue, (lua_State *, int)) \
     API(void, rawgeti, (lua_State *, int, int)) \
+    API(void, rawset, (lua_State *, int)) \
     API(void, rawseti, (lua_State *, int, int)) \
     API(void, setfield, (lua_State *, int, const char *)) \
     API(void, settop, (lua_State *, int))

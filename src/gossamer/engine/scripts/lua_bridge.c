@@ -14,6 +14,10 @@
 #include <math.h>
 
 #include "lua_api.h"
+#include "lua_buffer.h"
+#include "lua_json.h"
+#include "lua_msgpack.h"
+#include "lua_struct.h"
 #include "lua_watch.h"
 
 enum { FIRST_WORD = 3, NESTED_MAX = 50, KNOWN = 64, WORD_MAX = 40, SLOTS = 10 };
@@ -26,8 +30,7 @@ typedef struct {
     PyObject *error_type;   /* raised for non-script errors (out of memory) */
     PyObject *reply;        /* the reply being passed to a script */
     PyObject *words;        /* the last command's argv, reused if unreferenced */
-    char *text;             /* buffer for a script's result */
-    size_t size, room;
+    Buffer buffer;          /* for a script's result, and for the libraries */
     const char *null;       /* null reply in the caller's protocol */
     PyObject *known[KNOWN]; /* cache of recent command names and keys */
     lua_State *state;       /* NULL until the bridge is open */
@@ -68,22 +71,6 @@ static PyObject *word_of(Bridge *bridge, const char *text, size_t size)
         Py_XSETREF(*place, word);
     }
     return Py_NewRef(word);
-}
-
-enum { DIGITS_MAX = 24 };
-
-/* Format an integer at the end of a buffer of DIGITS_MAX bytes; returns its first character. */
-static char *digits_of(long long whole, char *buffer)
-{
-    char *at = buffer + DIGITS_MAX;
-    unsigned long long rest = whole < 0 ? 0ULL - (unsigned long long)whole : (unsigned long long)whole;
-    do {
-        *--at = (char)('0' + rest % 10);
-        rest /= 10;
-    } while (rest != 0);
-    if (whole < 0)
-        *--at = '-';
-    return at;
 }
 
 static int is_whole(double number)
@@ -145,6 +132,10 @@ static PyObject *ask(lua_State *L, Bridge *bridge, int count)
         } else if (type == TYPE_NUMBER && is_whole(lua.tonumber(L, i + 1))) {
             char buffer[DIGITS_MAX], *digits = digits_of((long long)lua.tonumber(L, i + 1), buffer);
             word = PyBytes_FromStringAndSize(digits, buffer + DIGITS_MAX - digits);
+        } else if (type == TYPE_NUMBER && fabs(lua.tonumber(L, i + 1)) < 1e15) {
+            char *digits = PyOS_double_to_string(lua.tonumber(L, i + 1), 'g', 17, 0, NULL);
+            word = digits == NULL ? NULL : PyBytes_FromString(digits);
+            PyMem_Free(digits);
         } else {
             break;
         }
@@ -282,22 +273,7 @@ static int redis_pcall(lua_State *L)
 
 /* -- the result of a script --------------------------------------------------------------------------------------- */
 
-enum { LINE_MAX_BYTES = DIGITS_MAX + 3, TEXT_KEPT = 65536 };
-
-static int add(Bridge *bridge, const char *text, size_t size)
-{
-    if (bridge->room - bridge->size < size) {
-        size_t room = (bridge->size + size) * 2 + 256;
-        char *larger = realloc(bridge->text, room);
-        if (larger == NULL)
-            return 0;
-        bridge->text = larger;
-        bridge->room = room;
-    }
-    memcpy(bridge->text + bridge->size, text, size);
-    bridge->size += size;
-    return 1;
-}
+enum { LINE_MAX_BYTES = DIGITS_MAX + 3 };
 
 static int add_line(Bridge *bridge, char mark, long long number)
 {
@@ -306,14 +282,14 @@ static int add_line(Bridge *bridge, char mark, long long number)
     char *at = digits_of(number, line + 1);
     *--at = mark;
     memcpy(end, "\r\n", 2);
-    return add(bridge, at, (size_t)(end + 2 - at));
+    return add(&bridge->buffer, at, (size_t)(end + 2 - at));
 }
 
 static int add_string(Bridge *bridge, lua_State *L, int place)
 {
     size_t size;
     const char *text = lua.tolstring(L, place, &size);
-    return add_line(bridge, '$', (long long)size) && add(bridge, text, size) && add(bridge, "\r\n", 2);
+    return add_line(bridge, '$', (long long)size) && add(&bridge->buffer, text, size) && add(&bridge->buffer, "\r\n", 2);
 }
 
 /* Append a status reply for a single-field table, whose key and value are on top of the stack. */
@@ -326,7 +302,7 @@ static int add_status(Bridge *bridge, lua_State *L)
     if (size != 2 || memcmp(name, "ok", 2) != 0)
         return 0;
     const char *text = lua.tolstring(L, -1, &size);
-    if (strcspn(text, "\r\n") != size || !add(bridge, "+", 1) || !add(bridge, text, size) || !add(bridge, "\r\n", 2))
+    if (strcspn(text, "\r\n") != size || !add(&bridge->buffer, "+", 1) || !add(&bridge->buffer, text, size) || !add(&bridge->buffer, "\r\n", 2))
         return 0;
     lua.settop(L, -2);
     return !lua.next(L, -2);
@@ -344,7 +320,7 @@ static int add_value(Bridge *bridge, lua_State *L, int depth)
         return number > -1e15 && number < 1e15 && add_line(bridge, ':', (long long)number);
     }
     case TYPE_BOOLEAN:
-        return lua.toboolean(L, -1) ? add(bridge, ":1\r\n", 4) : add(bridge, bridge->null, strlen(bridge->null));
+        return lua.toboolean(L, -1) ? add(&bridge->buffer, ":1\r\n", 4) : add(&bridge->buffer, bridge->null, strlen(bridge->null));
     case TYPE_TABLE:
         break;
     default:
@@ -373,17 +349,9 @@ static int encode(lua_State *L)
     if (bridge == NULL)
         return 0;
     bridge->null = lua.tonumber(L, 2) == 3 ? "_\r\n" : "$-1\r\n";
-    bridge->size = 0;
+    bridge->buffer.size = 0;
     lua.settop(L, 1);
-    if (!add_value(bridge, L, 0))
-        return 0;
-    lua.pushlstring(L, bridge->text, bridge->size);
-    if (bridge->room > TEXT_KEPT) {
-        free(bridge->text);
-        bridge->text = NULL;
-        bridge->room = 0;
-    }
-    return 1;
+    return finish(L, &bridge->buffer, add_value(bridge, L, 0));
 }
 
 /* -- from the engine to Lua ------------------------------------------------------------------------------------- */
@@ -486,7 +454,37 @@ static void push_function(lua_State *L, lua_CFunction function)
     lua.pushcclosure(L, function, 2);
 }
 
-/* Entry point for package.loadlib: returns the functions for sandbox.lua, and the table that it must fill. */
+static const struct {
+    const char *name;
+    int (*run)(lua_State *L, Buffer *out);
+} codecs[] = {
+    {"json_decode", json_decode},       {"json_encode", json_encode}, {"msgpack_pack", msgpack_pack},
+    {"msgpack_unpack", msgpack_unpack}, {"struct_pack", struct_pack}, {"struct_unpack", struct_unpack},
+};
+
+static int run_codec(lua_State *L)
+{
+    Bridge *bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
+    if (bridge == NULL)
+        return 0;
+    bridge->buffer.size = 0;
+    return codecs[(int)lua.tonumber(L, SECOND_UPVALUE)].run(L, &bridge->buffer);
+}
+
+/* Push a table of the libraries' fast paths, by name. */
+static void push_codecs(lua_State *L)
+{
+    lua.createtable(L, 0, 0);
+    for (size_t i = 0; i < sizeof codecs / sizeof *codecs; i++) {
+        lua.pushvalue(L, 2);
+        lua.pushnumber(L, (double)i);
+        lua.pushcclosure(L, run_codec, 2);
+        lua.setfield(L, -2, codecs[i].name);
+    }
+}
+
+/* Entry point for package.loadlib: returns the functions for sandbox.lua, the table that it must fill, and the
+ * codecs. */
 __attribute__((visibility("default"))) int gossamer_lua_bridge(lua_State *L)
 {
     Bridge *bridge = opening;
@@ -503,11 +501,12 @@ __attribute__((visibility("default"))) int gossamer_lua_bridge(lua_State *L)
     push_function(L, encode);
     push_function(L, breathe);
     lua.pushvalue(L, 1);
+    push_codecs(L);
     lua.pushvalue(L, 1);
     bridge->table = lua.ref(L, REGISTRY);
     bridge->box = box;
     bridge->state = L;
-    return 5;
+    return 6;
 }
 
 static PyObject *bridge_open(Bridge *bridge, PyObject *opener)
@@ -546,7 +545,7 @@ static void bridge_dealloc(Bridge *bridge)
         Py_CLEAR(bridge->known[i]);
     Py_CLEAR(bridge->reply);
     Py_CLEAR(bridge->words);
-    free(bridge->text);
+    free(bridge->buffer.text);
     Py_CLEAR(bridge->command);
     Py_CLEAR(bridge->other);
     Py_CLEAR(bridge->error_type);

@@ -30,8 +30,10 @@ def evaluate_sha(client: Caller, argv: list[bytes], read_only: bool) -> None:
     scripts = client.engine.scripts
     if client.debug_mode != DEBUG_OFF:
         raise CommandError(b"ERR Please use EVAL instead of EVALSHA for debugging")
-    digest = argv[1].lower()
+    digest = argv[1]
     script = scripts.known.get(digest) if len(digest) == SHA1_LENGTH else None
+    if script is None and len(digest) == SHA1_LENGTH:
+        script = scripts.known.get(digest.lower())
     if script is None:
         if len(digest) == SHA1_LENGTH:
             keys_of(argv)

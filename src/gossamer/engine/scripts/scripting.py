@@ -221,6 +221,11 @@ class EngineLuaHost(LuaHost):
             running.replication = int(flags)
 
 
+def fits_runtime(reply_bytes: int) -> bool:
+    """The limit for the reply that a script receives. As in Redis, its caller's output limits do not apply."""
+    return reply_bytes <= MEMORY_MAX_BYTES
+
+
 def sha1_of(text: bytes) -> bytes:
     return sha1(text).hex().encode()
 
@@ -263,6 +268,7 @@ class Scripts:
         self.load_until_us: i64 = 0  # deadline for the library being loaded
         self.client: Client = client  # runs the scripts' commands
         self.client.deny_blocking = True
+        self.client.reply.set_limit(fits_runtime)
 
     def world(self) -> LuaSandbox:
         """The runtime, created on first use."""
@@ -451,9 +457,13 @@ class Scripts:
             mark: i64 = len(self.calls.effects.waiting)
             self.calls.call(client, command, argv)
             self.calls.effects.restrict(mark, running.replication)
-        out = client.reply.out
-        reply = out.getvalue()
-        out.truncate(0)
+        writer = client.reply
+        reply = NO_ROOM if writer.is_discarding else writer.out.getvalue()
+        if writer.is_discarding or len(reply) > LARGE_BYTES:
+            writer.renew()
+            writer.set_limit(fits_runtime)
+        else:
+            writer.out.truncate(0)
         if debugger is not None:
             debugger.record_reply(reply)
         return reply

@@ -11,7 +11,7 @@ local byte, find, format, gmatch, gsub, match, rep, sub =
   string.byte, string.find, string.format, string.gmatch, string.gsub, string.match, string.rep, string.sub
 local error, pcall, select, tonumber, tostring, type, unpack = error, pcall, select, tonumber, tostring, type, unpack
 local concat, floor, insert, sort = table.concat, math.floor, table.insert, table.sort
-local collectgarbage, next = collectgarbage, next
+local collectgarbage, getmetatable, next = collectgarbage, getmetatable, next
 
 local STEPS_MAX = 3e7 -- steps of the C matcher, a few nanoseconds each
 local QUANTIFIERS_MAX = 150 -- each is a level of recursion in C
@@ -65,6 +65,22 @@ local function is_text(value)
   return kind == "string" or kind == "number"
 end
 
+-- By pattern, the longest text so far for which is_cheap() was true.
+local CHEAP_MAX = 500
+local cheap_sizes, cheap_count = {}, 0
+
+local function remember_cheap(pattern, size)
+  if not cheap_sizes[pattern] then
+    if cheap_count >= CHEAP_MAX then
+      cheap_sizes, cheap_count = {}, 0
+    end
+    cheap_count = cheap_count + 1
+  end
+  if size > (cheap_sizes[pattern] or -1) then
+    cheap_sizes[pattern] = size
+  end
+end
+
 -- Whether the C matcher may search `size` bytes for this pattern.
 local function is_cheap(pattern, size)
   local known = analyse(pattern)
@@ -77,6 +93,9 @@ local function is_cheap(pattern, size)
   end
   for _ = 1, known.loops do
     steps = steps * size
+  end
+  if steps <= STEPS_MAX and #pattern < 200 then
+    remember_cheap(pattern, size)
   end
   return steps <= STEPS_MAX
 end
@@ -152,6 +171,11 @@ end
 
 function bounds.string.find(...)
   local text, pattern, init, literally = ...
+  if literally and type(text) == "string" and type(pattern) == "string" then
+    if (init == nil or type(init) == "number") and #text * #pattern <= COMPARED_MAX then
+      return find(text, pattern, init, true)
+    end
+  end
   if not is_text(text) then
     wrong(1, "find", "string", select("#", ...), text)
   elseif not is_text(pattern) then
@@ -173,6 +197,9 @@ end
 
 function bounds.string.match(...)
   local text, pattern, init = ...
+  if init == nil and type(text) == "string" and #text <= (cheap_sizes[pattern] or -1) then
+    return match(text, pattern)
+  end
   if not is_text(text) then
     wrong(1, "match", "string", select("#", ...), text)
   elseif not is_text(pattern) then
@@ -275,6 +302,11 @@ end
 
 function bounds.string.gsub(...)
   local text, pattern, replacement, most = ...
+  if most == nil and type(text) == "string" and #text <= (cheap_sizes[pattern] or -1) then
+    if type(replacement) == "string" and #text * (#replacement + 1) <= REPLACED_MAX then
+      return rethrow(pcall(gsub, text, pattern, replacement))
+    end
+  end
   if not is_text(text) then
     wrong(1, "gsub", "string", select("#", ...), text)
   elseif not is_text(pattern) then
@@ -420,6 +452,8 @@ function bounds.unpack(...)
   local t, first, last = ...
   if type(t) ~= "table" then
     wrong(1, "unpack", "table", select("#", ...), t)
+  elseif first == nil and last == nil and #t <= WHOLE_MAX then
+    return unpack(t)
   elseif first ~= nil and tonumber(first) == nil then
     wrong(2, "unpack", "number", select("#", ...), first)
   elseif last ~= nil and tonumber(last) == nil then
@@ -532,6 +566,10 @@ end
 function bounds.table.insert(...)
   local t, position = ...
   local count = select("#", ...)
+  if count == 2 and type(t) == "table" and getmetatable(t) == nil then -- read-only tables have one
+    t[#t + 1] = position
+    return
+  end
   if type(t) ~= "table" then
     wrong(1, "insert", "table", count, t)
   elseif bounds.protected[t] then

@@ -1,7 +1,9 @@
 -- The `cjson` library: values <-> JSON, with the rules, limits and error messages of Redis's cjson. A table whose
 -- keys are positive integers is an array (rejected if too sparse); any other is an object.
 
-local ordered, worked = ... -- from bounds.lua
+local ordered, worked, -- from bounds.lua
+  codecs = ... -- from lua_json.h, where it was built
+local quick_decode, quick_encode = codecs.json_decode, codecs.json_encode
 local byte, char, concat, find, floor, format, gsub, sub =
   string.byte, string.char, table.concat, string.find, math.floor, string.format, string.gsub, string.sub
 local error, lower, next, pcall, select, tonumber, tostring, type =
@@ -532,6 +534,11 @@ local spare -- reusable buffer; a metamethod may re-enter
 
 function cjson.encode(...)
   only_argument("encode", ...)
+  local quick = quick_encode and settings.precision == 14 and quick_encode((...), null, settings.encode_depth)
+  if quick then
+    worked(#quick)
+    return quick
+  end
   local out = spare or new_buffer()
   spare = nil
   local ok, problem = pcall(encode_value, (...), out, 0)
@@ -564,6 +571,11 @@ function cjson.decode(...)
     text = tostring(text)
   elseif type(text) ~= "string" then
     error(format("bad argument #1 to 'decode' (string expected, got %s)", type(text)), 2)
+  end
+  local quick = quick_decode and quick_decode(text, null, settings.decode_depth)
+  if quick then
+    worked(#text)
+    return quick
   end
   if #text >= 2 and (byte(text, 1) == 0 or byte(text, 2) == 0) then
     error("JSON parser does not support UTF-16 or UTF-32", 2)
@@ -643,6 +655,11 @@ end
 
 function cjson.new()
   return cjson
+end
+
+if quick_encode then -- a trace would end at the call into C
+  jit.off(cjson.encode)
+  jit.off(cjson.decode)
 end
 
 return cjson

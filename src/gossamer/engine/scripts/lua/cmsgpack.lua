@@ -1,7 +1,9 @@
 -- The `cmsgpack` library: values <-> MessagePack, with the rules of Redis's cmsgpack. A table whose keys are 1..n
 -- is an array, any other a map. Tables nested deeper than 16 become nil.
 
-local ordered, worked = ... -- from bounds.lua
+local ordered, worked, -- from bounds.lua
+  codecs = ... -- from lua_msgpack.h, where it was built
+local quick_pack, quick_unpack = codecs.msgpack_pack, codecs.msgpack_unpack
 local byte, ceil, char, concat, floor, format, sub =
   string.byte, math.ceil, string.char, table.concat, math.floor, string.format, string.sub
 local error, ldexp, log, next, pcall, select, tonumber, tostring, type, unpack_values =
@@ -227,6 +229,11 @@ function cmsgpack.pack(...)
   if count == 0 then
     error("bad argument #0 to 'pack' (MessagePack pack needs input.)", 2)
   end
+  local quick = quick_pack and quick_pack(...)
+  if quick then
+    worked(#quick)
+    return quick
+  end
   local out = spare or new_buffer()
   spare = nil
   for i = 1, count do
@@ -440,6 +447,11 @@ local function unpack_some(data, limit, offset, wants_offset, level)
 end
 
 function cmsgpack.unpack(...)
+  local quick = quick_unpack and quick_unpack((...))
+  if quick then
+    worked(#(...))
+    return quick
+  end
   return unpack_some(text_argument("unpack", select("#", ...), ...), 0, 0, false, 2)
 end
 
@@ -454,6 +466,11 @@ function cmsgpack.unpack_limit(...)
   limit = integer_argument("unpack_limit", 2, count, limit)
   offset = offset == nil and 0 or integer_argument("unpack_limit", 3, count, offset)
   return unpack_some(text_argument("unpack_limit", count, data), limit, offset, true, 2)
+end
+
+if quick_pack then -- a trace would end at the call into C
+  jit.off(cmsgpack.pack)
+  jit.off(cmsgpack.unpack)
 end
 
 return cmsgpack

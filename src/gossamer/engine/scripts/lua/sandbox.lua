@@ -22,7 +22,7 @@ local decode, encode, fits, -- from replies.lua
   host_source, host_call, host_call_many, host_call_joined, host_log, host_sha1, host_tick, host_acl, host_setresp, host_set_repl, host_register,
   host_accepts,
   constants, for_functions,
-  bridge_call, bridge_pcall, bridge_encode, breathe, bridge = ... -- from lua_bridge.c; false if not built
+  bridge_call, bridge_pcall, bridge_encode, breathe, bridge, codecs = ... -- from lua_bridge.c; false if not built
 local error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall =
   error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall
 local setfenv, loadstring, getinfo, sethook = setfenv, loadstring, debug.getinfo, debug.sethook
@@ -114,7 +114,9 @@ end
 
 function world.pairs(...)
   local t = ...
-  expect_table(t, "pairs", select("#", ...))
+  if type(t) ~= "table" then
+    expect_table(t, "pairs", select("#", ...))
+  end
   local real = proxied[t]
   if real == nil then
     return next, t, nil
@@ -676,9 +678,7 @@ local function run_function(f, protocol, keys, arguments)
   is_ended, script_protocol = false, 2
   bounds.begin()
   entered = f
-  return answer(protocol, xpcall(function()
-    return f(keys, arguments)
-  end, describe))
+  return answer(protocol, xpcall(f, describe, keys, arguments))
 end
 
 -- The same for a host that passes the values one by one.
@@ -869,7 +869,7 @@ end
 
 -- Add a library to the sandbox. Its chunk returns a table, and may use all of Lua to build it.
 local function add_library(name, chunk)
-  world[name] = protect(chunk(bounds.ordered, bounds.worked))
+  world[name] = protect(chunk(bounds.ordered, bounds.worked, codecs or {}))
 end
 
 -- Final step: empty the runtime's real globals, which no script should ever see.

@@ -5,6 +5,8 @@
 --   s           a string that ends in a zero byte     cN c0    N bytes; c0 takes its length from the number before
 --   ' '         nothing
 
+local _, _, codecs = ... -- from lua_struct.h, where it was built
+local quick_pack, quick_unpack = codecs.struct_pack, codecs.struct_unpack
 local byte, char, concat, find, floor, format, sub = string.byte, string.char, table.concat, string.find, math.floor, string.format, string.sub
 local error, frexp, ldexp, rep, select, tonumber, tostring, type, unpack =
   error, math.frexp, math.ldexp, string.rep, select, tonumber, tostring, type, unpack
@@ -209,6 +211,10 @@ end
 local struct = {}
 
 function struct.pack(...)
+  local quick = quick_pack and quick_pack(...)
+  if quick then
+    return quick
+  end
   local pattern = string_argument((...), 1, "pack")
   local state = { little = true, align = 1 }
   local pieces, total, place, at = {}, 0, 2, 1
@@ -249,6 +255,10 @@ function struct.pack(...)
 end
 
 function struct.unpack(...)
+  local quick = quick_unpack and quick_unpack(...)
+  if quick then
+    return unpack(quick)
+  end
   local pattern = string_argument((...), 1, "unpack")
   local data = string_argument((select(2, ...)), 2, "unpack")
   local position = 0
@@ -331,6 +341,11 @@ function struct.size(...)
     end
   end
   return total
+end
+
+if quick_pack then -- a trace would end at the call into C
+  jit.off(struct.pack)
+  jit.off(struct.unpack)
 end
 
 return struct
