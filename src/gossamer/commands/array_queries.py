@@ -3,13 +3,15 @@
 from collections.abc import Callable
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
+from gossamer.base.intrinsics import detached, lent, same_bytes
 from gossamer.base.numbers import (
     INT64_MAX,
     NotANumber,
+    format_int,
     is_infinite_long_double,
     parse_int64,
     parse_long_double,
@@ -24,6 +26,8 @@ from gossamer.datatypes.arrays import ArrayWalk
 from gossamer.resp.errors import SYNTAX, wrong_arity
 
 _PREDICATES_MAX: Final = 250
+_SEARCHED_BY_LOOP_BYTES: Final = 128
+_SMALL_INTEGER: Final = i64(1 << 61)  # two of them add up without overflow
 _LAST: Final = -1  # what `+` stands for
 _TWO_TO_63: Final = 1 << 63
 
@@ -33,7 +37,8 @@ class Predicate:
     """One condition of ARGREP; `kind` is exact, match, glob or re."""
 
     def __init__(self, kind: bytes, text: bytes, nocase: bool) -> None:
-        self.kind: bytes = kind
+        self.is_glob: bool = kind == b"glob"
+        self.is_exact: bool = kind == b"exact"
         self.text: bytes = text.lower() if nocase and kind != b"glob" else text
         self.nocase: bool = nocase
         self.search: Callable[[bytes], object] | None = (
@@ -43,12 +48,45 @@ class Predicate:
     def holds(self, value: bytes) -> bool:
         search = self.search
         if search is not None:
-            return search(value) is not None
-        if self.kind == b"glob":
+            return search(detached(value)) is not None
+        if self.is_glob:
             return match(self.text, value, self.nocase)
-        if self.nocase:
-            value = value.lower()
-        return value == self.text if self.kind == b"exact" else self.text in value
+        return self.has_text(detached(value).lower()) if self.nocase else self.has_text(value)
+
+    def has_text(self, value: bytes) -> bool:
+        return is_equal(value, self.text) if self.is_exact else contains(value, self.text)
+
+
+def is_equal(value: bytes, text: bytes) -> bool:
+    size: i64 = len(text)
+    if len(value) != size:
+        return False
+    return size == 0 or (value[size - 1] == text[size - 1] and same_bytes(value, 0, text, 0, size))
+
+
+def contains(value: bytes, text: bytes) -> bool:
+    size: i64 = len(text)
+    if size == 0 or len(value) > _SEARCHED_BY_LOOP_BYTES:
+        return detached(value).find(text) >= 0
+    for at in range(i64(len(value)) - size + 1):
+        if (
+            value[at] == text[0]
+            and value[at + size - 1] == text[size - 1]
+            and same_bytes(value, at, text, 0, size)
+        ):
+            return True
+    return False
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Found:
+    """A selected element: its index, and where it is stored."""
+
+    def __init__(self, index: int, elements: list[bytes], place: i64) -> None:
+        self.index: int = index
+        self.elements: list[bytes] = elements
+        self.place: i64 = place
 
 
 @final
@@ -71,17 +109,18 @@ class Query:
         return self.needs_all or not self.predicates
 
     def reply(self, session: Session, walk: ArrayWalk) -> None:
-        found: list[tuple[int, bytes]] = []
-        while len(found) < self.limit and walk.next():
-            if self.selects(walk.value):
-                found.append((walk.index, walk.value))
-        session.reply.array(len(found))
-        for index, value in found:
+        reply = session.reply
+        found: list[Found] = []
+        while len(found) < self.limit and walk.advance():
+            if self.selects(lent(walk.elements[walk.place])):
+                found.append(Found(walk.current_index(), walk.elements, walk.place))
+        reply.array(len(found))
+        for each in found:
             if self.with_values:
-                session.reply.array(2)
-            reply_index(session, index)
+                reply.array(2)
+            reply_index(session, each.index)
             if self.with_values:
-                session.reply.bulk(value)
+                reply.bulk(lent(each.elements[each.place]))
 
 
 def arscan(session: Session, argv: list[bytes]) -> None:
@@ -160,11 +199,7 @@ def arop(session: Session, argv: list[bytes]) -> None:
         raise CommandError(wrong_arity(b"arop"))
     walk = ArrayWalk(lookup_array(session, argv[1], False), min(first, last), max(first, last))
     if operation == b"match" or operation == b"used":
-        count: i64 = 0
-        while walk.next():
-            if operation == b"used" or walk.value == argv[5]:
-                count += 1
-        session.reply.integer(count)
+        session.reply.integer(walk.count() if operation == b"used" else count_equal(walk, argv[5]))
     elif operation in (b"sum", b"min", b"max"):
         session.reply.bulk_or_null(aggregate(walk, operation))
     else:
@@ -173,6 +208,14 @@ def arop(session: Session, argv: list[bytes]) -> None:
             session.reply.null()
         else:
             session.reply.integer(bits)
+
+
+def count_equal(walk: ArrayWalk, text: bytes) -> i64:
+    count: i64 = 0
+    while walk.advance():
+        if is_equal(lent(walk.elements[walk.place]), text):
+            count += 1
+    return count
 
 
 def long_double_of(text: bytes) -> tuple[bool, int, int]:
@@ -189,40 +232,77 @@ def long_double_of(text: bytes) -> tuple[bool, int, int]:
 
 def combine_bits(walk: ArrayWalk, operation: bytes) -> int | None:
     """AND, OR or XOR of the numbers that fit 64 bits once their fractions are cut off."""
-    result = -1 if operation == b"and" else 0
+    result: i64 = -1 if operation == b"and" else 0
     found = False
-    while walk.next():
-        is_number, significand, exponent = long_double_of(walk.value)
-        number = abs(significand) << exponent if exponent >= 0 else abs(significand) >> -exponent
-        if significand < 0:
-            number = -number
-        if is_number and -_TWO_TO_63 <= number < _TWO_TO_63:
+    is_and, is_or = operation == b"and", operation == b"or"
+    while walk.advance():
+        is_number, number = parse_int64(lent(walk.elements[walk.place]))
+        if not is_number:
+            is_number, number = integer_part(detached(walk.elements[walk.place]))
+        if is_number:
             found = True
-            if operation == b"and":
+            if is_and:
                 result &= number
             else:
-                result = result | number if operation == b"or" else result ^ number
-    return result if found else None
+                result = result | number if is_or else result ^ number
+    return int(result) if found else None
+
+
+def integer_part(text: bytes) -> tuple[bool, i64]:
+    """Whether an element is a number whose integer part fits 64 bits, and that part."""
+    is_number, significand, exponent = long_double_of(text)
+    number = abs(significand) << exponent if exponent >= 0 else abs(significand) >> -exponent
+    if significand < 0:
+        number = -number
+    if is_number and -_TWO_TO_63 <= number < _TWO_TO_63:
+        return True, i64(number)
+    return False, 0
+
+
+def aggregate_integers(walk: ArrayWalk, operation: bytes) -> tuple[bool, i64, bool]:
+    """Aggregate the leading elements while they and the result are small integers, for which i64 is exact.
+
+    Returns whether there were any, their result, and whether the walk stands on an element that is left.
+    """
+    is_sum, is_min = operation == b"sum", operation == b"min"
+    found = False
+    result: i64 = 0
+    while walk.advance():
+        is_integer, number = parse_int64(lent(walk.elements[walk.place]))
+        if not (
+            is_integer
+            and -_SMALL_INTEGER < number < _SMALL_INTEGER
+            and -_SMALL_INTEGER < result < _SMALL_INTEGER
+        ):
+            return found, result, True
+        if is_sum:
+            result += number
+        elif not found or (number < result) == is_min:
+            result = number
+        found = True
+    return found, result, False
 
 
 def aggregate(walk: ArrayWalk, operation: bytes) -> bytes | None:
     """SUM, MIN or MAX of the numbers, in long double arithmetic."""
-    result = (0, 0)
-    found = False
+    found, leading, has_more = aggregate_integers(walk, operation)
+    result = (int(leading), 0)
     is_negative_zero = False
     direction = 1 if operation == b"min" else -1
     infinities: set[bytes] = set()
-    while walk.next():
-        is_number, significand, exponent = long_double_of(walk.value)
+    while has_more:
+        value = detached(walk.elements[walk.place])
+        has_more = walk.advance()
+        is_number, significand, exponent = long_double_of(value)
         if not is_number:
             continue
-        if exponent > 0 and is_infinite_long_double(walk.value):
+        if exponent > 0 and is_infinite_long_double(value):
             infinities.add(b"inf" if significand > 0 else b"-inf")
             continue
         if operation == b"sum":
             result = sum_long_double(result, (significand, exponent))
         elif not found or sum_long_double(result, (-significand, exponent))[0] * direction > 0:
-            is_negative_zero = significand == 0 and walk.value.startswith(b"-")
+            is_negative_zero = significand == 0 and value.startswith(b"-")
             result = (significand, exponent)
         found = True
     extreme = b"-inf" if operation == b"min" else b"inf"
@@ -237,6 +317,8 @@ def aggregate(walk: ArrayWalk, operation: bytes) -> bytes | None:
 
 def format_17_digits(significand: int, exponent: int) -> bytes:
     """A long double as C's %.17Lg prints it."""
+    if exponent == 0 and abs(significand) < 10**17:
+        return format_int(significand)
     import decimal
 
     context = decimal.Context(prec=17)

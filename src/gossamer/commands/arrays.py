@@ -5,13 +5,15 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import lent
 from gossamer.commands.arguments import integer_argument_or
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.arrays import INDEX_LIMIT, Array
+from gossamer.datatypes.arrays import INDEX_LIMIT, Array, ArrayWalk
 from gossamer.datatypes.stream_ids import NotAnId, format_number, parse_number
 from gossamer.keyspace.events import NOTIFY_ARRAY, NOTIFY_GENERIC
 from gossamer.resp.errors import NO_SUCH_KEY, SYNTAX, WRONGTYPE, wrong_arity
+from gossamer.resp.writer import ReplyWriter
 
 _INVALID_INDEX: Final = b"ERR invalid array index"
 _RANGE_MAX: Final = 1_000_000
@@ -31,7 +33,7 @@ def index_argument(argument: bytes, is_cursor: bool = False) -> int:
 
 
 def reply_index(session: Session, index: int) -> None:
-    if index > _LARGEST_INTEGER_REPLY:
+    if index >= 1 << 61 and index > _LARGEST_INTEGER_REPLY:
         session.reply.big_number(format_number(index))
     else:
         session.reply.integer(index)
@@ -117,8 +119,22 @@ def argetrange(session: Session, argv: list[bytes]) -> None:
     if count > _RANGE_MAX:
         raise CommandError(b"ERR range exceeds maximum of %d items" % _RANGE_MAX)
     session.reply.array(count)
-    for i in range(count):
-        session.reply.bulk_or_null(array.get(first + i if first <= last else first - i))
+    reply_range(session.reply, array, first, last)
+
+
+def reply_range(reply: ReplyWriter, array: Array, first: int, last: int) -> None:
+    """The element at each index from `first` to `last`, with null for gaps."""
+    walk = ArrayWalk(array, first, last)
+    written: i64 = 0
+    while walk.advance():
+        position: i64 = abs(walk.current_index() - first)
+        while written < position:
+            reply.null()
+            written += 1
+        reply.bulk(lent(walk.elements[walk.place]))
+        written += 1
+    for _ in range(written, i64(abs(last - first) + 1)):
+        reply.null()
 
 
 def ardel(session: Session, argv: list[bytes]) -> None:
@@ -211,9 +227,18 @@ def arlastitems(session: Session, argv: list[bytes]) -> None:
     if len(argv) == 4 and argv[3].lower() != b"rev":
         raise CommandError(SYNTAX)
     array = lookup_array(session, argv[1], False)
+    wanted = int(min(count, array.count))
+    if 0 < wanted <= array.cursor:  # it does not wrap around
+        oldest, newest = array.cursor - wanted, array.cursor - 1
+        session.reply.array(wanted)
+        is_reversed = len(argv) == 4
+        reply_range(
+            session.reply, array, newest if is_reversed else oldest, oldest if is_reversed else newest
+        )
+        return
     indexes: list[int] = []
     index = array.cursor
-    while len(indexes) < min(count, array.count):
+    while len(indexes) < wanted:
         index = (index or array.end()) - 1
         indexes.append(index)
     if len(argv) == 3:

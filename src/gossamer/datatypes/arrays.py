@@ -7,7 +7,6 @@ one with more than `array-sparse-kmax` is a window that is indexed directly (den
 Invariants: no slice is empty; `numbers` is the sorted keys of `slices`; a dense window ends with an element.
 """
 
-from bisect import bisect_left, bisect_right, insort
 from typing import Any, Final, cast, final
 
 from mypy_extensions import i64
@@ -20,6 +19,19 @@ INDEX_LIMIT: Final = (1 << 64) - 1  # the first invalid index
 
 _ARRAY_BYTES: Final = 2 * OBJECT_BYTES + 300
 _SLICE_BYTES: Final = OBJECT_BYTES + 260
+
+
+def rank_in(numbers: list[int], number: int) -> i64:
+    """How many items of a sorted list are below `number`."""
+    low: i64 = 0
+    high: i64 = len(numbers)
+    while low < high:
+        middle: i64 = (low + high) >> 1
+        if numbers[middle] < number:
+            low = middle + 1
+        else:
+            high = middle
+    return low
 
 
 @final
@@ -37,7 +49,7 @@ class Slice:
         """The first position in `values` whose offset is not below this one."""
         if self.is_dense:
             return min(max(offset - self.start, 0), len(self.values))
-        return bisect_left(self.offsets, offset)
+        return rank_in(self.offsets, offset)
 
     def offset_at(self, place: int) -> int:
         return self.start + place if self.is_dense else self.offsets[place]
@@ -48,9 +60,16 @@ class Slice:
         elements = cast(list[bytes], self.values)
         return detached(elements[place])
 
+    def find(self, offset: int) -> i64:
+        """The position in `values` of the element at an offset; -1 if there is none."""
+        place: i64 = self.place(offset)
+        if place < len(self.values) and self.offset_at(place) == offset and self.values[place] is not None:
+            return place
+        return -1
+
     def get(self, offset: int) -> bytes | None:
-        place = self.place(offset)
-        return self.at(place) if place < len(self.values) and self.offset_at(place) == offset else None
+        place = self.find(offset)
+        return None if place < 0 else self.at(place)
 
     def add(self, offset: int, value: bytes) -> None:
         """Fill a gap."""
@@ -92,6 +111,9 @@ class Slice:
 
     def overhead_bytes(self) -> i64:
         return 0 if self.count == 0 else _SLICE_BYTES + 8 * len(self.values) + 40 * len(self.offsets)
+
+
+_NO_SLICE: Final = Slice()
 
 
 @final
@@ -156,7 +178,7 @@ class Array(Value):
         if part is None:
             part = Slice()
             self.slices[number] = part
-            insort(self.numbers, number)
+            self.numbers.insert(rank_in(self.numbers, number), number)
         old = part.get(offset)
         if old is not None:
             part.values[part.place(offset)] = value
@@ -204,7 +226,7 @@ class Array(Value):
         part.remove(index % self.slice_size)
         if part.count == 0:
             del self.slices[number]
-            del self.numbers[bisect_left(self.numbers, number)]
+            del self.numbers[rank_in(self.numbers, number)]
         elif part.is_dense and part.count <= self.limits.array_sparse_kmin:
             part = part.rebuilt(False)
             self.slices[number] = part
@@ -216,8 +238,8 @@ class Array(Value):
         """Remove the elements between two indexes, both included; returns their number."""
         indexes: list[int] = []
         walk = ArrayWalk(self, max(first, last), min(first, last))
-        while walk.next():
-            indexes.append(walk.index)
+        while walk.advance():
+            indexes.append(walk.current_index())
         for index in indexes:
             self.remove(index)
         return len(indexes)
@@ -231,41 +253,70 @@ class ArrayWalk:
         self.array: Array = array
         self.low: int = min(first, last)
         self.high: int = max(first, last)
-        self.step: int = 1 if first <= last else -1
-        begin = bisect_left(array.numbers, self.low // array.slice_size)
-        end = bisect_right(array.numbers, self.high // array.slice_size)
-        self.slices_left: int = end - begin
-        self.next_slice: int = begin if first <= last else end - 1
-        self.part: Slice = Slice()
+        self.step: i64 = 1 if first <= last else -1
+        begin = rank_in(array.numbers, self.low // array.slice_size)
+        end = rank_in(array.numbers, self.high // array.slice_size + 1)
+        self.slices_left: i64 = end - begin
+        self.next_slice: i64 = begin if first <= last else end - 1
+        self.part: Slice = _NO_SLICE
         self.base: int = 0
-        self.place: int = 0
-        self.places_left: int = 0
+        self.place: i64 = 0  # of the current element in `part`
+        self.places_left: i64 = 0
+        self.elements: list[bytes] = cast(
+            list[bytes], _NO_SLICE.values
+        )  # of `part`; only `place` is sure to be no gap
         self.index: int = 0
         self.value: bytes = b""
 
-    def next(self) -> bool:
-        """Set `index` and `value` to the next element; False where there is none."""
-        while self.places_left > 0 or self.slices_left > 0:
-            if self.places_left == 0:
-                self._open_slice()
-                continue
-            place = self.place
+    def advance(self) -> bool:
+        """Move to the next element, which is then elements[place]; False where there is none."""
+        while self.places_left > 0 or self._open_slice():
             self.place += self.step
             self.places_left -= 1
-            value = self.part.at(place)
-            if value is not None:
-                self.index = self.base + self.part.offset_at(place)
-                self.value = value
+            if self.part.values[self.place] is not None:
                 return True
         return False
 
-    def _open_slice(self) -> None:
-        number = self.array.numbers[self.next_slice]
-        self.next_slice += self.step
-        self.slices_left -= 1
-        self.part = self.array.slices[number]
-        self.base = number * self.array.slice_size
-        begin = self.part.place(self.low - self.base)
-        end = self.part.place(self.high - self.base + 1)
-        self.places_left = end - begin
-        self.place = begin if self.step > 0 else end - 1
+    def current_index(self) -> int:
+        return self.base + self.part.offset_at(self.place)
+
+    def next(self) -> bool:
+        """advance(), and set `index` and `value`."""
+        if not self.advance():
+            return False
+        self.index = self.current_index()
+        self.value = detached(self.elements[self.place])
+        return True
+
+    def count(self) -> i64:
+        """The number of elements, in place of iterating over them."""
+        count: i64 = 0
+        while self._open_slice():
+            part = self.part
+            if self.places_left == len(part.values):
+                count += part.count
+            elif part.count == len(part.values):
+                count += self.places_left
+            else:
+                for _ in range(self.places_left):
+                    self.place += self.step
+                    if part.values[self.place] is not None:
+                        count += 1
+        return count
+
+    def _open_slice(self) -> bool:
+        """Move in front of the next slice that has places in the range; False where there is none."""
+        while self.slices_left > 0:
+            number = self.array.numbers[self.next_slice]
+            self.next_slice += self.step
+            self.slices_left -= 1
+            self.part = self.array.slices[number]
+            self.elements = cast(list[bytes], self.part.values)
+            self.base = number * self.array.slice_size
+            begin: i64 = self.part.place(self.low - self.base)
+            end: i64 = self.part.place(self.high - self.base + 1)
+            self.places_left = end - begin
+            self.place = begin - 1 if self.step > 0 else end
+            if end > begin:
+                return True
+        return False
