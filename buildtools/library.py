@@ -17,6 +17,7 @@ from pathlib import Path
 
 from buildtools.cache import build_if_stale, digest
 from buildtools.inputs import collect_inputs
+from buildtools.rewriting import without_reply_tracebacks
 from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SIMD, SOURCES, modules_named, source_of
 from buildtools.toolchain import CORES, compiler_command, compiler_error, linker_command, python_flags, run
 from buildtools.translation import GROUP, LIBRARY, Translation, translate, translation_key
@@ -103,7 +104,8 @@ class CompiledModules:
         )
         runtime = [Path(path) for path in translation.sources if not Path(path).name.startswith("__native_")]
         with ThreadPoolExecutor(CORES) as pool:
-            fast_jobs = [pool.submit(self.compile, "runtime", read_all(runtime), fast_flags, headers)]
+            runtime_text = without_reply_tracebacks(read_all(runtime))
+            fast_jobs = [pool.submit(self.compile, "runtime", runtime_text, fast_flags, headers)]
             other_units = []
             for unit in make_units(c_dir, GROUP, self.modules, fast, self.intrinsics, self.simd):
                 if unit.fast:

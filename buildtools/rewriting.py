@@ -98,6 +98,19 @@ static __attribute__((noinline, unused)) void TypeError_{module}(
     const char *function, int line, const char *type, PyObject *value)
 {{ CPy_TypeErrorTraceback({file}, function, line, {scope}, type, value); }}
 """
+# mypyc makes a code object and a frame for each function that an exception leaves, which costs more than most commands.
+# A CommandError becomes a reply, so nobody reads its traceback.
+RUNTIME = """\
+#define CPy_AddTraceback add_traceback
+{source}
+#undef CPy_AddTraceback
+void CPy_AddTraceback(const char *file, const char *function, int line, PyObject *globals)
+{{
+    PyObject *type = PyErr_Occurred();
+    if (type == NULL || strcmp(((PyTypeObject *)type)->tp_name, "CommandError") != 0)
+        add_traceback(file, function, line, globals);
+}}
+"""
 INITIALIZER = re.compile(r"\n *(?=char CPyDef_\w+__top_level__\(void\) \{|PyObject \*CPyInit_\w+\(void\)\n)")
 ACCESSOR = re.compile(r"\nstatic (?=(?:int|PyObject \*)\n\w+\(.*void \*closure\)\n)")
 WRAPPER = re.compile(r"\n *PyObject \*CPyPy_(\w+)\(.*\{(?=\n)")
@@ -144,6 +157,11 @@ def shorten_tracebacks(source: str) -> str:
         return f"{call[1]}_{scope}({call[3]}, {call[4]}" if (call[2], call[5]) == (file, scope) else call[0]
 
     return TRACEBACK_HELPERS.format(module=scope, file=file, scope=scope) + TRACEBACK.sub(shorten, source)
+
+
+def without_reply_tracebacks(runtime: str) -> str:
+    """mypyc's run-time library, changed to record no traceback for a CommandError."""
+    return RUNTIME.format(source=runtime)
 
 
 def names_looked_up(source: str) -> set[str]:
