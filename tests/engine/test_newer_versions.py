@@ -9,7 +9,7 @@ from support.engines import EngineClient, new_client
 
 def client_as(compat: Compat) -> EngineClient:
     client = new_client(compat)
-    client.engine.backends.info_sources.append(EngineInfo(client.engine).add_info_fields)
+    client.engine.backends.info_sources.append(EngineInfo(client.engine).source())
     return client
 
 

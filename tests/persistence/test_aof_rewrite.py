@@ -13,6 +13,7 @@ from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
+from gossamer.engine.observation.info_values import INFO_ALL
 from gossamer.persistence.aof_rewrite import ON
 from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import Persistence
@@ -61,7 +62,7 @@ class Host:
             self.engine, config, log, self.disk, self.processes, self.background, give_up
         )
         self.engine.backends.hooks = Hooks(self)
-        self.engine.backends.info_sources.append(PersistenceInfo(self.persistence).add_info_fields)
+        self.engine.backends.add_info_source(INFO_ALL, PersistenceInfo(self.persistence).add_info_fields)
         self.config = config
         self.persistence.begin_loading()
         if loads_at_once:

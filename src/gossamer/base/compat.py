@@ -49,6 +49,7 @@ class Compat:
         self.version: bytes = RELEASES[at][1]
         self.dump_version: int = RELEASES[at][2]
         self.reports_valkey: bool = self.server == b"valkey" and not poses_as_redis
+        self.known_marks: dict[str, bool] = {}  # results of has()
         # fmt: off
 
         # Release ranges, used to mark commands, directives and INFO fields.
@@ -209,10 +210,14 @@ class Compat:
 
     def has(self, marks: str) -> bool:
         """Whether a table entry with these marks belongs to this release."""
-        for mark in marks.split():
-            if not any(getattr(self, word.lstrip("!")) != word.startswith("!") for word in mark.split("|")):
-                return False
-        return True
+        known = self.known_marks.get(marks)
+        if known is None:
+            known = all([self.has_any(mark.split("|")) for mark in marks.split()])
+            self.known_marks[marks] = known
+        return known
+
+    def has_any(self, words: list[str]) -> bool:
+        return any([getattr(self, word.lstrip("!")) != word.startswith("!") for word in words])
 
     def includes(self, version: str) -> bool:
         """Whether this release is at least `version` of its own product."""

@@ -115,6 +115,8 @@ class Node:
         self.slots: bytes = NO_SLOTS  # never changed in place, since packets carry the same object
         self.formatted_slots: bytes = b""  # the bitmap for which slots_text was built
         self.slots_text: bytes = b""
+        self.ranged_slots: bytes = NO_SLOTS  # the bitmap for which `ranges` was built
+        self.ranges: list[tuple[int, int]] = []
         self.primary: Node | None = None
         self.replicas: list[Node] = []
         # health and protocol state
@@ -173,6 +175,13 @@ class Node:
             if replica.flags & FAILED == 0:
                 count += 1
         return count
+
+    def slot_ranges(self) -> list[tuple[int, int]]:
+        """Its slots as ranges (first, last). Do not change the list."""
+        if self.ranged_slots is not self.slots:
+            self.ranged_slots = self.slots
+            self.ranges = ranges_in(self.slots)
+        return self.ranges
 
 
 def ranges_in(bitmap: bytes) -> list[tuple[int, int]]:

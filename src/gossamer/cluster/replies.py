@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from mypy_extensions import i64
 
-from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Link, Node, State, ranges_in
+from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.routing import (
     ENDPOINT_HOSTNAME,
     ENDPOINT_IP,
@@ -23,16 +22,10 @@ from gossamer.resp.writer import ReplyWriter
 def owned_ranges(state: State) -> list[tuple[int, int, Node]]:
     """The runs of consecutive slots with one owner, in order."""
     found: list[tuple[int, int, Node]] = []
-    owners = state.owners
-    first: i64 = 0
-    while first < SLOT_COUNT:
-        owner = owners[first]
-        last: i64 = first
-        while last + 1 < SLOT_COUNT and owners[last + 1] is owner:
-            last += 1
-        if owner is not None:
-            found.append((int(first), int(last), owner))
-        first = last + 1
+    for node in state.order:
+        for first, last in node.slot_ranges():
+            found.append((first, last, node))
+    found.sort()  # no two ranges begin at the same slot
     return found
 
 
@@ -111,7 +104,7 @@ def put_shards(core: Core, router: Router, client: Client) -> None:
         ranges: list[tuple[int, int]] = []
         for node in nodes:
             if node.slot_count:
-                ranges = ranges_in(node.slots)
+                ranges = node.slot_ranges()
                 break
         reply.array(2 * len(ranges))
         for first, last in ranges:

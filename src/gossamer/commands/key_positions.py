@@ -36,7 +36,7 @@ def has_keys(command: Command) -> bool:
     if command.key_finder is not None:
         return True
     for spec in command.keys:
-        if "not_key" not in spec.flags:
+        if spec.is_key:
             return True
     return False
 
@@ -50,18 +50,19 @@ def find_keys(command: Command, argv: list[bytes], with_channels: bool = False) 
         return [KeyReference(position, flags) for position, flags in command.key_finder(argv)]
     found: list[KeyReference] = []
     for spec in command.keys:
-        if "not_key" in spec.flags and not with_channels:
+        if not spec.is_key and not with_channels:
             continue
         if spec.unknown_begin or spec.unknown_find:
             continue
         first = begin_of(spec, argv)
         if first <= 0:
             continue
-        positions = range_of(spec, first, argv)
-        if positions is None:
+        first, last = range_of(spec, first, argv)
+        if last < first:
             return []
-        for position in positions:
-            found.append(KeyReference(position, spec.flags))
+        while first <= last:
+            found.append(KeyReference(first, spec.flags))
+            first += spec.step
     return found
 
 
@@ -81,17 +82,17 @@ def begin_of(spec: KeySpec, argv: list[bytes]) -> int:
     return 0
 
 
-def range_of(spec: KeySpec, first: int, argv: list[bytes]) -> range | None:
-    """The positions of a specification's keys from `first` on; None where they do not fit the request."""
+def range_of(spec: KeySpec, first: int, argv: list[bytes]) -> tuple[int, int]:
+    """The first and last position of a specification's keys from `first` on; (1, 0) if they do not fit."""
     size = len(argv)
     if spec.count_at >= 0:
         count_position = first + spec.count_at
         if count_position >= size or not is_int64(argv[count_position]):
-            return None
+            return 1, 0
         count = to_int64(argv[count_position])
         first += spec.first
         if count < 1 or count > size:
-            return None
+            return 1, 0
         last = first + (count - 1) * spec.step
     elif spec.last >= 0:
         last = first + spec.last
@@ -100,8 +101,8 @@ def range_of(spec: KeySpec, first: int, argv: list[bytes]) -> range | None:
     else:
         last = first + (size - first) // spec.limit + spec.last
     if last < first or last >= size or first >= size:
-        return None
-    return range(first, last + 1, spec.step)
+        return 1, 0
+    return first, last
 
 
 def is_range(spec: KeySpec) -> bool:

@@ -277,8 +277,8 @@ def mget(session: Session, argv: list[bytes]) -> None:
     while i < n:
         db.prefetch_at(argv, i, 1)
         key = argv[i]
-        if db.find_read(key) and db.found_type_name(key) == b"string":
-            db.reply_found_string(key, reply, False)
+        if db.find_read(key):
+            db.reply_found_or_null(key, reply)
         else:
             reply.null()
         i += 1

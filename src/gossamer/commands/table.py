@@ -48,6 +48,22 @@ ALLOW_BUSY: Final = 1 << 20
 PROTECTED: Final = 1 << 22
 
 
+# What an ACL key pattern grants.
+KEY_READ: Final = 1
+KEY_WRITE: Final = 2
+
+
+def needed_permission(flags: tuple[str, ...]) -> i64:
+    """The key permission required by a key specification's flags."""
+    needed: i64 = 0
+    for flag in flags:
+        if flag == "access":
+            needed |= KEY_READ
+        elif flag in ("insert", "delete", "update"):
+            needed |= KEY_WRITE
+    return needed
+
+
 class KeySpec:
     """Where keys are in the arguments and what is done with them (Redis: "Command key specifications").
 
@@ -72,6 +88,8 @@ class KeySpec:
         notes: bytes = b"",
     ) -> None:
         self.flags: tuple[str, ...] = tuple(flags.split())
+        self.is_key: bool = "not_key" not in self.flags
+        self.permission: i64 = needed_permission(self.flags)
         self.index = index
         self.keyword = keyword
         self.start_from = start_from
@@ -135,7 +153,9 @@ class Command:
             self.subcommands[sub.name] = sub
         self.single_key: i64 = single_key_of(keys)  # the position of the only key; 0: use the specifications
         # Statistics of the running server (INFO commandstats, latencystats).
+        self.was_requested: bool = False
         self.calls: i64 = 0
+        self.reruns: i64 = 0  # after blocking: counted in `histogram`, but not in `calls`
         self.rejected_calls: i64 = 0
         self.failed_calls: i64 = 0
         self.total_us: i64 = 0

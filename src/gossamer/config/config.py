@@ -19,6 +19,7 @@ from mypy_extensions import mypyc_attr
 from gossamer.base.compat import COMPATS, REDIS_72, Compat
 from gossamer.base.errors import ConfigError
 from gossamer.base.glob import match
+from gossamer.base.intrinsics import find_byte
 from gossamer.base.limits import Limits
 from gossamer.config.directives import DIRECTIVES, directives_of
 from gossamer.config.kinds import (
@@ -119,6 +120,8 @@ class Config:
         self.directives: list[Directive] = directives_of(compat)
         self.names: dict[str, Directive] = {}
         self.values: dict[str, object] = {}
+        self.shown: dict[bytes, ShownValue] = {}  # by name; filled by the first get()
+        self.listings: int = 0  # calls of get()
         self.listeners: dict[str, list[Listener]] = {}
         self.settings: Settings = Settings()
         self.limits: Limits | None = None
@@ -197,22 +200,29 @@ class Config:
         A name without wildcards is returned as it was spelled, hidden directives included.
         """
         found: list[tuple[bytes, bytes]] = []
-        seen: set[str] = set()
+        if not self.shown:
+            self.shown = {name.encode(): ShownValue(name.encode(), self.names[name]) for name in self.names}
+        self.listings += 1
         for pattern in patterns:
-            if is_glob(pattern):
-                names = [name for name in self.names if match(pattern, name.encode(), True)]
-                names = [name for name in names if not self.names[name].flags & HIDDEN]
-            else:
-                name = pattern.decode("latin-1").lower()
-                names = [name] if name in self.names else []
-            for name in names:
-                if name in seen:
-                    continue
-                seen.add(name)
-                directive = self.names[name]
-                shown = name.encode() if is_glob(pattern) else pattern
-                found.append((shown, directive.spell(self.values[directive.name])))
+            if not is_glob(pattern):
+                named = self.shown.get(pattern.lower())
+                if named is not None and named.listing != self.listings:
+                    found.append((pattern, self.listed(named)))
+                continue
+            for each in self.shown.values():
+                if each.listing != self.listings and not each.directive.flags & HIDDEN:
+                    if match(pattern, each.name, True):
+                        found.append((each.name, self.listed(each)))
         return found
+
+    def listed(self, shown: ShownValue) -> bytes:
+        """The text of a directive's value, which the current listing now includes."""
+        shown.listing = self.listings
+        value = self.values[shown.directive.name]
+        if value is not shown.value:
+            shown.value = value
+            shown.text = shown.directive.spell(value)
+        return shown.text
 
     # -- changing -----------------------------------------------------------------------------------------
 
@@ -401,8 +411,19 @@ def split_words(word: bytes) -> list[bytes]:
     return word.split(b" ") if word else []
 
 
+class ShownValue:
+    """One name of a directive, with the text of the value that CONFIG GET last showed. Values are immutable."""
+
+    def __init__(self, name: bytes, directive: Directive) -> None:
+        self.name: bytes = name
+        self.directive: Directive = directive
+        self.value: object = None
+        self.text: bytes = b""
+        self.listing: int = 0  # the last call of Config.get() that included it
+
+
 def is_glob(pattern: bytes) -> bool:
-    return b"*" in pattern or b"?" in pattern or b"[" in pattern
+    return find_byte(pattern, 42) >= 0 or find_byte(pattern, 63) >= 0 or find_byte(pattern, 91) >= 0  # * ? [
 
 
 def find_in_any_version(name: bytes) -> Directive | None:

@@ -875,24 +875,6 @@ def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[byte
     return earliest
 
 
-def average_expire_ms(table: PackedTable, wanted_buckets: i64) -> i64:
-    """The mean expire time, sampled from the first `wanted_buckets` buckets that have one; NEVER if none has."""
-    total: float = 0.0
-    count: i64 = 0
-    index: i64 = 0
-    while index < i64(len(table.earliest)) and wanted_buckets > 0:
-        if table.earliest[index] != NEVER:
-            wanted_buckets -= 1
-            there: bool = table.cursor_to_first(index)
-            while there:
-                if table.at_expire != 0:
-                    total += float(table.at_expire)
-                    count += 1
-                there = table.cursor_to_next()
-        index += 1
-    return i64(total / float(count)) if count else NEVER
-
-
 def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> None:
     """Append those keys of bucket `index` whose expire time is not before now."""
     there: bool = table.cursor_to_first(index)

@@ -14,8 +14,7 @@ from gossamer.base.errors import CommandError, GossamerError
 from gossamer.base.event_log import EventLog
 from gossamer.commands.table import Command
 from gossamer.engine.client import Client
-
-InfoFields = dict[bytes, bytes | int]  # INFO field name -> value
+from gossamer.engine.observation.info_values import InfoFields, InfoSource
 
 TARGET_AOF: Final = 1  # the values of redis.REPL_AOF and REPL_REPLICA
 TARGET_REPLICAS: Final = 2
@@ -409,8 +408,8 @@ class Backends:
     def __init__(self) -> None:
         self.log: EventLog = EventLog()
         self.hooks: EngineHooks = EngineHooks()
-        # Each callback adds its own INFO fields.
-        self.info_sources: list[Callable[[InfoFields], None]] = []
+        self.info_sources: list[InfoSource] = []  # a later one overrides an earlier one's values
+        self.collected: InfoFields = InfoFields()
         self.snapshots: SnapshotBackend = SnapshotBackend()
         self.request_rewrite: Callable[[bool], bool] = no_rewrite
         # Returns the error for a write (client, request, flags) if the disk is too full for it.
@@ -422,9 +421,16 @@ class Backends:
         self.migration_targets: MigrationTargets = MigrationTargets()
         self.debugger: DebuggerBackend = DebuggerBackend()
 
-    def info_fields(self) -> InfoFields:
-        """The values of all INFO fields."""
-        info_fields: InfoFields = {}
-        for add_info_fields in self.info_sources:
-            add_info_fields(info_fields)
+    def add_info_source(self, sections: i64, add_info_fields: Callable[[InfoFields], None]) -> None:
+        self.info_sources.append(InfoSource(sections, add_info_fields))
+
+    def info_fields(self, sections: i64) -> InfoFields:
+        """The values of the INFO fields in these sections, valid until the next call."""
+        info_fields = self.collected
+        info_fields.begin(sections)
+        for source in self.info_sources:
+            if source.sections & sections:
+                info_fields.declared = source.sections
+                add_info_fields = source.add_info_fields
+                add_info_fields(info_fields)
         return info_fields

@@ -22,6 +22,7 @@ from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes import listpack
 from gossamer.datatypes.arena import charged_bytes
+from gossamer.datatypes.arrays import Array
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
     META_ARENA,
@@ -40,7 +41,6 @@ from gossamer.datatypes.packed_table import (
     PackedTable,
     TableStatistics,
     all_keys,
-    average_expire_ms,
     find_random,
     keys_in,
     live_keys_in,
@@ -64,6 +64,7 @@ from gossamer.datatypes.value import (
 )
 from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.access import lfu_touched
+from gossamer.keyspace.average_ttl import ExpireSample
 from gossamer.keyspace.entries import (
     decode_packed,
     embstr_max_bytes,
@@ -89,9 +90,10 @@ from gossamer.resp.writer import ReplyWriter
 NO_EXPIRE: Final = 0
 KEEP_EXPIRE: Final = -1
 BUCKET_SHARE_BYTES: Final = 6  # a key's share of its bucket's header and list slot
-AVERAGE_TTL_BUCKETS: Final = 100
 FEW_STREAMS: Final = 512
 FEW_MODULE_VALUES: Final = 1024
+FEW_ARRAYS: Final = 512
+SHORT_ARRAY_ELEMENTS: Final = 4
 QUIET_MAX_ADDED: Final = 64  # stream entries
 
 
@@ -113,6 +115,8 @@ class Database:
         self.values_bytes: i64 = 0  # total size of the Values in the overflow store
         self.held_streams: i64 = 0
         self.held_module_values: i64 = 0
+        self.held_arrays: i64 = 0
+        self.expire_sample: ExpireSample = ExpireSample()
         self.packed_arrays: i64 = 0  # affects the snapshot's RDB version
         self.timed_hashes: TimedHashes = TimedHashes()  # hashes with expiring fields
         self.field_expiry: FieldExpiry = FieldExpiry(self)
@@ -240,6 +244,18 @@ class Database:
         else:
             table.write_found(reply.out)
         reply.end_bulk()
+
+    def reply_found_or_null(self, key: bytes, reply: ReplyWriter) -> None:
+        """Copy the string at the cursor into a reply; a value of another type gives null."""
+        if is_interpreted():
+            self.check_cursor(key)
+        table = self.table
+        if table.at_meta & META_KIND <= KIND_LAST_STRING and not table.at_meta & (META_ARENA | META_OBJECT):
+            reply.bulk_span(lent(table.buckets[table.at_bucket]), table.at_payload, table.at_end)
+        elif table.at_meta & META_KIND <= KIND_LAST_STRING or self.found_type_name(key) == b"string":
+            self.reply_found_string(key, reply, False)
+        else:
+            reply.null()
 
     def get_string_write(self, key: bytes) -> bytes | None:
         """The string at key, about to be changed; raises WRONGTYPE."""
@@ -744,7 +760,9 @@ class Database:
             table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
     def encoded(self, value: Value) -> tuple[i64, bytes]:
-        """Like encode_packed(), but the first FEW_MODULE_VALUES module values stay objects: unpacking is slow."""
+        """Like encode_packed(), but the first few module values and arrays stay objects: unpacking is slow."""
+        if isinstance(value, Array) and value.count > SHORT_ARRAY_ELEMENTS and self.held_arrays < FEW_ARRAYS:
+            return KIND_OBJECT, b""
         if isinstance(value, ModuleValue):
             if value.data_type.state_class.path:
                 self.state.listener.on_state_needed(value.data_type.state_class)
@@ -841,6 +859,8 @@ class Database:
             self.state.lazyfree.make_room(value.accounted)
         if isinstance(value, Stream):
             self.held_streams += 1
+        if isinstance(value, Array):
+            self.held_arrays += 1
         if isinstance(value, ModuleValue):
             self.held_module_values += 1
             value.settle()
@@ -854,6 +874,8 @@ class Database:
             self.timed_hashes.unschedule(self.table.found_key(), value)
         if isinstance(value, Stream):
             self.held_streams -= 1
+        if isinstance(value, Array):
+            self.held_arrays -= 1
         if isinstance(value, ModuleValue):
             self.held_module_values -= 1
         self.values_bytes -= value.accounted
@@ -927,6 +949,7 @@ class Database:
         self.values_bytes = 0
         self.held_streams = 0
         self.held_module_values = 0
+        self.held_arrays = 0
         self.packed_arrays = 0
         self.timed_hashes.clear()
 
@@ -1011,12 +1034,18 @@ class Database:
         return self.expiring() if with_expire else self.size()
 
     def average_ttl_ms(self) -> i64:
-        """Mean TTL, sampled from the first few buckets with expiring keys; 0 if there are none."""
-        for table in self.tables():
-            if table.expires_count:
-                left_ms: i64 = average_expire_ms(table, AVERAGE_TTL_BUCKETS) - self.state.now_ms
-                return left_ms if left_ms > 0 else 0
-        return 0
+        """Mean TTL of a sample of the expiring keys; 0 if there are none."""
+        if self.expiring() == 0:
+            return 0
+        sample = self.expire_sample
+        version = self.state.version(self.expiring())
+        if version != sample.version:
+            sample.version = version
+            for table in [self.table] if self.by_slot is None else self.by_slot.all:
+                if table.expires_count:
+                    sample.measure(table)
+                    break
+        return max(sample.mean_ms - self.state.now_ms, i64(0))
 
     def count_in_slot(self, slot: i64) -> i64:
         """Number of keys in a hash slot (cluster mode)."""

@@ -84,4 +84,5 @@ def exchange_tables(a: Database, b: Database) -> None:
     a.by_slot, b.by_slot = b.by_slot, a.by_slot
     a.held_streams, b.held_streams = b.held_streams, a.held_streams
     a.held_module_values, b.held_module_values = b.held_module_values, a.held_module_values
+    a.held_arrays, b.held_arrays = b.held_arrays, a.held_arrays
     a.packed_arrays, b.packed_arrays = b.packed_arrays, a.packed_arrays

@@ -49,6 +49,7 @@ class KeyspaceState:
         self.hidden_slots: frozenset[int] = frozenset()  # slots being imported, still owned by another node
         self.lazyfree: LazyFree = LazyFree()
         self.dirty: i64 = 0  # changes since the last save
+        self.forgotten_changes: i64 = 0
         self.scratch: BytesWriter = BytesWriter()  # for short strings; valid within one call
         self.hits: i64 = 0
         self.misses: i64 = 0
@@ -87,6 +88,19 @@ class KeyspaceState:
     def record_unnamed_write(self, db_index: i64, key: bytes) -> None:
         for places in self.unnamed_writes:
             places.add((int(db_index), key))
+
+    def forget_changes(self, changes: i64) -> None:
+        """Take changes out of `dirty`: they were saved, or the data set was replaced."""
+        self.dirty -= changes
+        self.forgotten_changes += changes + 1
+
+    def version(self, keys: i64) -> tuple[i64, i64, i64]:
+        """A value that changes with the data set, for statistics derived from it; `keys` is how many they cover.
+
+        It also changes every second, since a load or a slot import in progress counts no changes.
+        """
+        changes: i64 = self.dirty + self.forgotten_changes + self.expired_fields
+        return changes, keys, self.now_ms // 1000
 
     def set_time(self, now_ms: i64) -> None:
         """Set the current time and the LRU/LFU clock."""

@@ -300,7 +300,7 @@ class AofLoading:
     def end(self) -> None:
         self.done = True
         self.close()
-        self.engine.state.dirty = 0
+        self.engine.state.forget_changes(self.engine.state.dirty)
         elapsed_s = (self.engine.clock.now_us() - self.since_us) / 1_000_000
         if self.files:
             self.log.notice(f"DB loaded from append only file: {elapsed_s:.3f} seconds")

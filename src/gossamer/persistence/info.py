@@ -5,7 +5,7 @@ Owns the names and values of these fields; it changes nothing.
 
 from typing import final
 
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import INFO_PERSISTENCE, InfoFields
 from gossamer.persistence.aof_loading import AofLoading
 from gossamer.persistence.aof_rewrite import OFF
 from gossamer.persistence.loading import SnapshotLoading
@@ -21,6 +21,9 @@ class PersistenceInfo:
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
         persistence = self.persistence
+        info_fields[b"mem_aof_buffer"] = int(persistence.rewrites.aof.buffered_bytes())
+        if not info_fields.wants(INFO_PERSISTENCE):
+            return
         snapshots = persistence.snapshots
         now_s = int(persistence.engine.loop_state.now_us // 1_000_000)
         steps_s = int(persistence.engine.clock.steps_us // 1_000_000)
@@ -60,7 +63,6 @@ class PersistenceInfo:
         info_fields[b"aof_rewrites_consecutive_failures"] = int(rewrites.failures)
         info_fields[b"aof_last_write_status"] = b"err" if aof.write_error_text() else b"ok"
         info_fields[b"aof_last_cow_size"] = int(rewrites.last_copied_bytes)
-        info_fields[b"mem_aof_buffer"] = int(aof.buffered_bytes())
         if rewrites.state != OFF:
             info_fields[b"aof_current_size"] = int(rewrites.current_bytes())
             info_fields[b"aof_base_size"] = int(rewrites.size_after_rewrite)

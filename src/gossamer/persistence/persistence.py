@@ -279,7 +279,7 @@ class Persistence:
         report = loading.report()
         self.snapshots.record_loaded(report)
         self.loaded_aux = report.aux
-        self.engine.state.dirty = 0
+        self.engine.state.forget_changes(self.engine.state.dirty)
         elapsed_s = (self.engine.clock.now_us() - self.loading_since_us) / 1_000_000
         self.log.notice(
             f"Done loading RDB, keys loaded: {report.keys_loaded}, keys expired: {report.keys_expired}."

@@ -327,7 +327,7 @@ class Snapshots(SnapshotBackend):
 
     def record_success(self, dirty: i64) -> None:
         """A snapshot that contains `dirty` changes is on disk."""
-        self.content.keyspace.state.dirty -= dirty
+        self.content.keyspace.state.forget_changes(dirty)
         self.last_save_s = self.now_s()
         self.last_background_ok = True
         self.consecutive_failures = 0

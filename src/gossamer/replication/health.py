@@ -10,7 +10,7 @@ from mypy_extensions import i64
 
 from gossamer.base.disk import Disk
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.persistence.replay_errors import printable
 
 FIRST_PAUSE_US: Final = 500_000

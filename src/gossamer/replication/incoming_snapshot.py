@@ -416,7 +416,7 @@ class IncomingSnapshot(LinkBackend):
         self.persistence.snapshots.record_loaded(report)
         if self.arriving is None:
             self.remove_sync_file()
-        engine.state.dirty = 0
+        engine.state.forget_changes(engine.state.dirty)
         self.end_loading("")
         self.inherit_moves(report.aux)
         self.link.replicas.quorum.on_snapshot_loaded(report.aux)

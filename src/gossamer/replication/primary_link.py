@@ -16,7 +16,7 @@ from gossamer.base.errors import ProtocolError
 from gossamer.base.event_log import EventLog
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_READ_ONLY, SERVER_STALE
 from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed

@@ -20,7 +20,8 @@ from gossamer.config.config import bounded
 from gossamer.engine.client import CLIENT_REPLY_SUPPRESSED, Client
 from gossamer.engine.clients.pausing import BY_MIGRATION
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields, ReplicationBackend
+from gossamer.engine.interfaces import ReplicationBackend
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.capabilities import Capabilities, explanation
 from gossamer.replication.key_count import KeyCountRequest

@@ -13,7 +13,13 @@ from gossamer.base.event_log import EventLog
 from gossamer.config.config import REPLICA
 from gossamer.engine.clients.listing import closing_text
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import (
+    INFO_MEMORY,
+    INFO_PERSISTENCE,
+    INFO_REPLICATION,
+    INFO_STATS,
+    InfoFields,
+)
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING
 from gossamer.persistence.info import add_loading_info_fields
 from gossamer.persistence.persistence import Persistence
@@ -57,7 +63,9 @@ class Replication:
             no_cluster_primary  # in cluster mode: the node that this one replicates
         )
         engine.backends.replication = self.replicas
-        engine.backends.info_sources.append(self.add_info_fields)
+        engine.backends.add_info_source(
+            INFO_REPLICATION | INFO_STATS | INFO_MEMORY | INFO_PERSISTENCE, self.add_info_fields
+        )
         persistence.snapshots.content.find_replication_aux = self.history_aux
         persistence.when_loaded.append(self.begin)
         for name in ("replica-read-only", "replica-serve-stale-data"):

@@ -22,7 +22,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.engine.clients.pausing import BY_SAFE_START
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_GUARDED, SERVER_LOADING, SERVER_OUTDATED
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import OFFSET_MAX, is_replication_id

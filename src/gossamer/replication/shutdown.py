@@ -17,7 +17,7 @@ from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.clients.pausing import BY_SHUTDOWN
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import INFO_SERVER, InfoFields
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.replica import ONLINE, STATE_NAMES, Replica
 from gossamer.replication.replicas import Replicas
@@ -49,7 +49,7 @@ class Shutdown:
         self.until_ms: i64 = 0
         self.save: bool | None = None  # None: save if save points are configured
         self.force: bool = False
-        engine.backends.info_sources.append(self.add_info_fields)
+        engine.backends.add_info_source(INFO_SERVER, self.add_info_fields)
 
     def request_end(self, save: bool | None, now: bool, force: bool) -> bytes | None:
         """Start a shutdown, or join the pending one; `now` skips the wait. Returns the error if it failed."""

@@ -12,7 +12,7 @@ from mypy_extensions import i64
 
 from gossamer.base.copies import BEHIND, Copy, relation
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.key_count import add_keys
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of

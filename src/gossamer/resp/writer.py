@@ -15,7 +15,7 @@ from librt.strings import BytesWriter, write_i16_le
 from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, Compat
-from gossamer.base.intrinsics import write_number, write_span
+from gossamer.base.intrinsics import find_byte, write_number, write_span
 from gossamer.base.numbers import format_double, format_int, write_decimal
 from gossamer.resp.doubles import write_double
 
@@ -93,7 +93,7 @@ class ReplyWriter:
     def error(self, message: bytes) -> None:
         """An error reply; line breaks in the message become spaces."""
         out = self.out
-        if message.find(b"\n") >= 0 or message.find(b"\r") >= 0:
+        if find_byte(message, 10) >= 0 or find_byte(message, 13) >= 0:
             message = message.replace(b"\r", b" ").replace(b"\n", b" ")
         out.append(45)
         out.write(message)
@@ -136,6 +136,14 @@ class ReplyWriter:
             write_span(self.out, value, 0, n)
             write_number(self.out, 2, _LINE_END)
 
+    def bulk_span(self, data: bytes, start: i64, end: i64) -> None:
+        """A range of `data` as a bulk string."""
+        n: i64 = end - start
+        if i64(len(self.out)) + n <= self.unchecked_bytes or self.check_limit(n):
+            self.write_head(36, n)
+            write_span(self.out, data, start, end)
+            write_number(self.out, 2, _LINE_END)
+
     def begin_bulk(self, length: i64) -> bool:
         """Write a bulk string's header. The caller appends the content to `out`, unless this returns False."""
         if i64(len(self.out)) + length <= self.unchecked_bytes or self.check_limit(length):
@@ -159,7 +167,7 @@ class ReplyWriter:
         return pieces
 
     def end_bulk(self) -> None:
-        write_i16_le(self.out, _LINE_END)
+        write_number(self.out, 2, _LINE_END)
 
     def bulk_or_null(self, value: bytes | None) -> None:
         if value is None:

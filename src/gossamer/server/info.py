@@ -2,17 +2,27 @@
 
 import os
 import sys
+import time
 from typing import Final
 
 from gossamer import __version__
 from gossamer.base.build import compiled
-from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.memory import MemoryAccount
-from gossamer.engine.observation.info import human_bytes, ratio
+from gossamer.engine.observation.info_values import (
+    INFO_CPU,
+    INFO_MEMORY,
+    INFO_SERVER,
+    InfoFields,
+    InfoSource,
+    fixed,
+    human_bytes,
+    ratio,
+)
 from gossamer.server.network.listener import Listener, describe_listeners
 from gossamer.server.process.system import processor_times, resident_bytes, system_memory_bytes, system_name
 
-PAGE_BYTES: Final = 4096
+LISTENER_FIELDS: Final = [b"listener0", b"listener1", b"listener2"]
+RESIDENT_VALID_S: Final = 0.001  # reading it from /proc takes longer than the rest of INFO memory
 
 
 def new_identity() -> bytes:
@@ -28,35 +38,65 @@ class ProcessInfo:
         self.listeners = listeners
         self.port = port
         self.run_id = run_id
+        self.described: list[Listener] = []  # the listeners that `descriptions` describes
+        self.descriptions: list[bytes] = []
+        self.resident = 0
+        self.resident_until_s = 0.0
+        self.system_bytes = 0
+        self.constants: list[tuple[bytes, bytes | int]] = [
+            (b"gossamer_version", __version__.encode()),
+            (b"gossamer_compiled", b"yes" if compiled() else b"no"),
+            (b"redis_build_id", b"gossamer-" + __version__.encode()),
+            (b"os", system_name().encode()),
+            (b"arch_bits", 64 if sys.maxsize > 1 << 32 else 32),
+            (b"monotonic_clock", b"POSIX clock_gettime"),
+            (b"multiplexing_api", b"epoll" if sys.platform.startswith("linux") else b"select"),
+        ]
+        self.executable = b""
+        self.allocator = f"cpython-{sys.version.split()[0]}".encode()
+
+    def source(self) -> InfoSource:
+        return InfoSource(INFO_SERVER | INFO_MEMORY | INFO_CPU, self.add_info_fields)
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
-        info_fields[b"gossamer_version"] = __version__.encode()
-        info_fields[b"gossamer_compiled"] = b"yes" if compiled() else b"no"
-        info_fields[b"redis_build_id"] = b"gossamer-" + __version__.encode()
-        info_fields[b"os"] = system_name().encode()
-        info_fields[b"arch_bits"] = 64 if sys.maxsize > 1 << 32 else 32
-        info_fields[b"monotonic_clock"] = b"POSIX clock_gettime"
-        info_fields[b"multiplexing_api"] = b"epoll" if sys.platform.startswith("linux") else b"select"
+        if info_fields.wants(INFO_SERVER):
+            self.add_identity(info_fields)
+        if info_fields.wants(INFO_MEMORY):
+            self.add_memory(info_fields)
+        if info_fields.wants(INFO_CPU):
+            self.add_processor_time(info_fields)
+
+    def add_identity(self, info_fields: InfoFields) -> None:
+        for name, value in self.constants:
+            info_fields[name] = value
+        if not self.executable:
+            self.executable = os.fsencode(os.path.abspath(sys.argv[0]))
+        if self.described != self.listeners:
+            self.described = self.listeners.copy()
+            self.descriptions = describe_listeners(self.listeners)
         info_fields[b"process_id"] = os.getpid()
         info_fields[b"run_id"] = self.run_id
         info_fields[b"tcp_port"] = self.port
-        info_fields[b"executable"] = os.fsencode(os.path.abspath(sys.argv[0]))
-        for number, description in enumerate(describe_listeners(self.listeners)):
-            info_fields[b"listener%d" % number] = description
-        info_fields[b"mem_allocator"] = f"cpython-{sys.version.split()[0]}".encode()
-        self.add_memory(info_fields)
-        self.add_processor_time(info_fields)
+        info_fields[b"executable"] = self.executable
+        for number, description in enumerate(self.descriptions):
+            info_fields[LISTENER_FIELDS[number]] = description
 
     def add_memory(self, info_fields: InfoFields) -> None:
         memory = self.memory
         memory.measure()
         used = int(memory.used_bytes())
-        resident = resident_bytes()
+        now_s = time.monotonic()
+        if not self.resident_until_s - RESIDENT_VALID_S < now_s < self.resident_until_s:
+            self.resident = resident_bytes()
+            self.system_bytes = system_memory_bytes()
+            self.resident_until_s = now_s + RESIDENT_VALID_S
+        resident = self.resident
         startup = int(memory.startup_bytes)
         clients = int(memory.engine.client_memory.held_bytes)
         overhead = startup + clients
         dataset = max(0, used - overhead)
-        system = system_memory_bytes()
+        system = self.system_bytes
+        info_fields[b"mem_allocator"] = self.allocator
         info_fields[b"used_memory"] = used
         info_fields[b"used_memory_human"] = human_bytes(used)
         info_fields[b"used_memory_rss"] = resident
@@ -84,12 +124,7 @@ class ProcessInfo:
 
     def add_processor_time(self, info_fields: InfoFields) -> None:
         system_s, user_s, children_system_s, children_user_s = processor_times()
-        for name, seconds in (
-            (b"used_cpu_sys", system_s),
-            (b"used_cpu_user", user_s),
-            (b"used_cpu_sys_children", children_system_s),
-            (b"used_cpu_user_children", children_user_s),
-            (b"used_cpu_sys_main_thread", system_s),
-            (b"used_cpu_user_main_thread", user_s),
-        ):
-            info_fields[name] = f"{seconds:.6f}".encode()
+        info_fields[b"used_cpu_sys"] = info_fields[b"used_cpu_sys_main_thread"] = fixed(system_s, 6)
+        info_fields[b"used_cpu_user"] = info_fields[b"used_cpu_user_main_thread"] = fixed(user_s, 6)
+        info_fields[b"used_cpu_sys_children"] = fixed(children_system_s, 6)
+        info_fields[b"used_cpu_user_children"] = fixed(children_user_s, 6)

@@ -21,6 +21,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.info import EngineInfo
+from gossamer.engine.observation.info_values import INFO_MEMORY, INFO_PERSISTENCE, INFO_STATS, INFO_TLS
 from gossamer.engine.server_flags import SERVER_BUSY, SERVER_LOADING, SERVER_NO_QUORUM
 from gossamer.keyspace.eviction import Evictor
 from gossamer.persistence.info import PersistenceInfo
@@ -172,7 +173,9 @@ class Server:
             self.host.new_background(),
             self.host.give_up,
         )
-        self.engine.backends.info_sources.append(PersistenceInfo(self.persistence).add_info_fields)
+        self.engine.backends.add_info_source(
+            INFO_PERSISTENCE | INFO_MEMORY, PersistenceInfo(self.persistence).add_info_fields
+        )
         self.persistence.call_soon = self.call_soon
         self.cron: Cron = Cron(self.engine, config, self.memory)
         self.acceptor: Acceptor = Acceptor(self.engine, self.loop, config, log)
@@ -207,9 +210,9 @@ class Server:
         self.cron.tasks.append(self.debugger.on_cron)
         self.migration_targets: SocketTargets = SocketTargets(config, self.engine.state.rng)
         self.engine.backends.migration_targets = self.migration_targets
-        self.engine.backends.info_sources.append(self.migration_targets.add_info_fields)
+        self.engine.backends.add_info_source(INFO_STATS, self.migration_targets.add_info_fields)
         self.cron.tasks.append(self.migration_targets.on_cron)
-        self.engine.backends.info_sources.append(self.acceptor.add_info_fields)
+        self.engine.backends.add_info_source(INFO_TLS, self.acceptor.add_info_fields)
         self.acceptor.follow_config()
         for name in ("oom-score-adj", "oom-score-adj-values"):
             config.on_change(name, self.oom_score.apply)
@@ -225,8 +228,8 @@ class Server:
         )
         self.info_fields = info_fields
         self.engine.backends.info_sources = [
-            EngineInfo(self.engine).add_info_fields,
-            info_fields.add_info_fields,
+            EngineInfo(self.engine).source(),
+            info_fields.source(),
             *self.engine.backends.info_sources,
         ]
         if self.cluster is not None:

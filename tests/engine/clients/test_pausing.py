@@ -7,6 +7,7 @@ import pytest
 from gossamer.base.clock import ManualClock
 from gossamer.engine.engine import Caller
 from gossamer.engine.observation.info import EngineInfo
+from gossamer.engine.observation.info_values import InfoFields
 from support.engines import new_engine
 from support.fakes import Tape
 
@@ -51,7 +52,7 @@ def test_a_paused_client_counts_as_blocked() -> None:
     client, other = engine.new_client(), engine.new_client()
     call(client, "CLIENT", "PAUSE", "100000", "WRITE")
     assert call(other, "SET", "k", "v") == b""
-    info_fields: dict[bytes, bytes | int] = {}
+    info_fields = InfoFields()
     EngineInfo(engine).add_info_fields(info_fields)
     assert info_fields[b"blocked_clients"] == 1
     call(client, "CLIENT", "UNPAUSE")

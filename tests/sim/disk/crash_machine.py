@@ -36,6 +36,7 @@ from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import Persistence
 from gossamer.server.command_table import all_commands
@@ -470,9 +471,9 @@ class Machine:
 
     # -- the append only file -----------------------------------------------------------------------------
 
-    def info_fields(self) -> dict[bytes, bytes | int]:
+    def info_fields(self) -> InfoFields:
         """The fields of INFO persistence."""
-        info_fields: dict[bytes, bytes | int] = {}
+        info_fields = InfoFields()
         PersistenceInfo(self.persistence).add_info_fields(info_fields)
         return info_fields
 

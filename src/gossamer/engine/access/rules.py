@@ -19,11 +19,19 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.errors import GossamerError
 from gossamer.base.glob import match
+from gossamer.base.intrinsics import same_bytes
 from gossamer.commands.key_positions import KeyReference
-from gossamer.commands.table import CATEGORY_ORDER, MODULE_CATEGORIES, Command
+from gossamer.commands.table import (
+    CATEGORY_ORDER,
+    KEY_READ,
+    KEY_WRITE,
+    MODULE_CATEGORIES,
+    Command,
+    needed_permission,
+)
 
-READ: Final = 1
-WRITE: Final = 2
+READ: Final = KEY_READ
+WRITE: Final = KEY_WRITE
 READ_WRITE: Final = READ | WRITE
 
 SYNTAX: Final = b"Syntax error"
@@ -39,7 +47,6 @@ AFTER_ALL_CHANNELS: Final = (
 )
 DATABASE_OUT_OF_RANGE: Final = b"The provided database ID is out of range"
 DATABASE_MAX: Final = 2**31 - 1
-_WRITING_FLAGS: Final = ("insert", "delete", "update")
 
 
 class RuleError(GossamerError):
@@ -105,6 +112,14 @@ class KeyPattern:
     def __init__(self, glob: bytes, permission: i64) -> None:
         self.glob: bytes = glob
         self.permission: i64 = permission
+        is_prefix = len(glob) > 1 and glob.endswith(b"*") and glob[:-1].translate(None, b"*?[\\") == glob[:-1]
+        self.prefix_bytes: i64 = len(glob) - 1 if is_prefix else 0  # for the usual form, `prefix*`
+
+    def matches(self, key: bytes) -> bool:
+        size: i64 = self.prefix_bytes
+        if size == 0:
+            return match(self.glob, key, False)
+        return len(key) >= size and key[0] == self.glob[0] and same_bytes(key, 0, self.glob, 0, size)
 
     def text(self) -> bytes:
         if self.permission == READ_WRITE:
@@ -158,11 +173,12 @@ class Selector:
 
     def allows_key(self, key: bytes, flags: tuple[str, ...]) -> bool:
         """Whether the access described by a key specification's flags is allowed on the key."""
-        if self.all_keys:
-            return True
-        needed = needed_permission(flags)
+        return self.all_keys or self.grants(key, needed_permission(flags))
+
+    def grants(self, key: bytes, needed: i64) -> bool:
+        """Whether one of the patterns gives these permissions on the key."""
         for pattern in self.patterns:
-            if pattern.permission & needed == needed and match(pattern.glob, key, False):
+            if pattern.permission & needed == needed and pattern.matches(key):
                 return True
         return False
 
@@ -394,17 +410,6 @@ def everything(catalogue: Catalogue) -> set[Command]:
         found.add(command)
         found.update(command.subcommands.values())
     return found
-
-
-def needed_permission(flags: tuple[str, ...]) -> i64:
-    """The key permission required by a key specification's flags."""
-    needed: i64 = 0
-    for flag in flags:
-        if flag == "access":
-            needed |= READ
-        elif flag in _WRITING_FLAGS:
-            needed |= WRITE
-    return needed
 
 
 def permission_of(letters: bytes) -> i64:

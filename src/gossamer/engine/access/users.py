@@ -21,6 +21,7 @@ from gossamer.commands.key_positions import KeyReference, find_keys, has_keys
 from gossamer.commands.table import NO_AUTH, Command
 from gossamer.engine.access.acl_log import AclLog
 from gossamer.engine.access.databases import first_denied_database
+from gossamer.engine.access.fast_path import is_plainly_allowed
 from gossamer.engine.access.rules import NO_SUCH_COMMAND, Catalogue, RuleError, Selector, has_blanks
 
 DENIED_DATABASE: Final = 0
@@ -193,8 +194,11 @@ class User:
         A request needs one selector that allows all of it. If every selector denies it, the denial from the latest
         stage of checking is returned.
         """
-        if self.unrestricted:
+        if self.unrestricted or is_plainly_allowed(self.root, command, argv):
             return None
+        return self.check_fully(command, argv, database)
+
+    def check_fully(self, command: Command, argv: list[bytes], database: i64) -> Denial | None:
         keys: list[KeyReference] | None = find_keys(command, argv) if has_keys(command) else None
         worst = refusal(self.root, command, argv, keys, database)
         if worst is None:

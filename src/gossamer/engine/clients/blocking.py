@@ -352,6 +352,7 @@ class Blocking:
                 command.rejected_calls += 1
                 if command.calls > 0:
                     command.calls -= 1  # already counted when it blocked
+                    command.reruns += 1
         except CommandError as error:
             client.reply.out.truncate(mark)
             client.reply.error(error.message)

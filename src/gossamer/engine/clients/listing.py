@@ -2,8 +2,11 @@
 
 from typing import Final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import write_number, write_span
+from gossamer.base.numbers import write_decimal
 from gossamer.engine.client import CLIENT_CAPA_REDIRECT, CLIENT_NO_TOUCH, Client
 from gossamer.engine.clients.eviction import client_bytes, request_bytes
 
@@ -65,30 +68,42 @@ def client_capabilities(client: Client) -> bytes:
     return b"r" if client.flags & CLIENT_CAPA_REDIRECT else b""
 
 
-def buffer_fields(client: Client) -> list[tuple[bytes, bytes | int]]:
+def write_text(out: BytesWriter, label: bytes, text: bytes) -> None:
+    write_span(out, label, 0, len(label))
+    write_span(out, text, 0, len(text))
+
+
+def write_count(out: BytesWriter, label: bytes, count: i64) -> None:
+    write_span(out, label, 0, len(label))
+    if 0 <= count <= 9:
+        write_number(out, 1, 48 + count)
+    else:
+        write_decimal(out, count)
+
+
+def write_buffers(out: BytesWriter, client: Client) -> None:
+    pending: i64 = len(client.reply.out)
     queued = client.queued
     overhead = QUEUED_BYTES if client.limits.compat.multi_mem_counts_overhead else 0
-    pending: i64 = len(client.reply.out)
     unsent: i64 = client.transport.unsent_bytes()
     buffered: i64 = client.transport.input_bytes()
-    fields: list[tuple[bytes, bytes | int]] = [
-        (b"qbuf", buffered),
-        (b"qbuf-free", max(int(client.transport.announced_bytes()), 16384 - int(buffered))),
-        (b"argv-mem", 0 if client.blocked_argv is None else request_bytes(client.blocked_argv)),
-        (b"multi-mem", client.queued_bytes + (0 if queued is None else overhead * len(queued))),
-        (b"rbs", 16384),
-        (b"rbp", pending),
-        (b"obl", pending),
-        (b"oll", 1 if unsent else 0),
-        (b"omem", unsent),
-    ]
+    write_count(out, b" qbuf=", buffered)
+    write_count(out, b" qbuf-free=", max(client.transport.announced_bytes(), 16384 - buffered))
+    write_count(
+        out, b" argv-mem=", i64(0) if client.blocked_argv is None else request_bytes(client.blocked_argv)
+    )
+    write_count(out, b" multi-mem=", client.queued_bytes + (0 if queued is None else overhead * len(queued)))
+    write_count(out, b" rbs=16384 rbp=", pending)
+    write_count(out, b" obl=", pending)
+    write_count(out, b" oll=1 omem=" if unsent else b" oll=0 omem=", unsent)
     if client.limits.compat.client_info_pipeline:
-        fields += [(b"omem-shared", 0), (b"omem-unshared", unsent)]
-    return [*fields, (b"tot-mem", client_bytes(client)), (b"events", b"rw" if unsent else b"r")]
+        write_count(out, b" omem-shared=0 omem-unshared=", unsent)
+    write_count(out, b" tot-mem=", client_bytes(client))
+    write_text(out, b" events=", b"rw" if unsent else b"r")
 
 
-def client_line(client: Client, now_us: i64) -> bytes:
-    """A client's fields, in the order of the emulated release."""
+def write_client(out: BytesWriter, client: Client, now_us: i64) -> None:
+    """Append a client's fields, in the order of the emulated release."""
     compat = client.limits.compat
     command = b"NULL" if client.last_command is None else client.last_command.full_name
     queued = client.queued
@@ -96,49 +111,50 @@ def client_line(client: Client, now_us: i64) -> bytes:
     if client.executing > 0:
         command = b"exec"
         multi = client.executing
-    fields: list[tuple[bytes, bytes | int]] = [
-        (b"id", client.client_id),
-        (b"addr", client.address),
-        (b"laddr", client.local_address),
-        (b"fd", client.descriptor),
-        (b"name", client.name),
-        (b"age", (now_us - client.created_us) // 1_000_000),
-        (b"idle", (now_us - client.last_interaction_us) // 1_000_000),
-        (b"flags", client_flags(client)),
-    ]
+    write_count(out, b"id=", client.client_id)
+    write_text(out, b" addr=", client.address)
+    write_text(out, b" laddr=", client.local_address)
+    write_count(out, b" fd=", client.descriptor)
+    write_text(out, b" name=", client.name)
+    write_count(out, b" age=", (now_us - client.created_us) // 1_000_000)
+    write_count(out, b" idle=", (now_us - client.last_interaction_us) // 1_000_000)
+    write_text(out, b" flags=", client_flags(client))
     if compat.client_info_capa:
-        fields.append((b"capa", client_capabilities(client)))
-    fields += [
-        (b"db", client.db.index),
-        (b"sub", len(client.channels)),
-        (b"psub", len(client.patterns)),
-        (b"ssub", len(client.shard_channels)),
-        (b"multi", multi),
-    ]
+        write_text(out, b" capa=", client_capabilities(client))
+    write_count(out, b" db=", client.db.index)
+    write_count(out, b" sub=", len(client.channels))
+    write_count(out, b" psub=", len(client.patterns))
+    write_count(out, b" ssub=", len(client.shard_channels))
+    write_count(out, b" multi=", multi)
     if compat.client_info_watch:
-        fields.append((b"watch", len(client.watches)))
-    fields += [
-        *buffer_fields(client),
-        (b"cmd", command),
-        (b"user", client.user.name),
-        (b"redir", -1 if client.tracking is None else client.tracking.redirect),
-        (b"resp", client.reply.protocol),
-    ]
+        write_count(out, b" watch=", len(client.watches))
+    write_buffers(out, client)
+    write_text(out, b" cmd=", command)
+    write_text(out, b" user=", client.user.name)
+    write_count(out, b" redir=", i64(-1) if client.tracking is None else client.tracking.redirect)
+    write_count(out, b" resp=", client.reply.protocol)
     if compat.since_72:
-        fields += [(b"lib-name", client.library_name), (b"lib-ver", client.library_version)]
+        write_text(out, b" lib-name=", client.library_name)
+        write_text(out, b" lib-ver=", client.library_version)
     if compat.shows_io_thread:
-        fields.append((b"io-thread", 0))
+        write_count(out, b" io-thread=", 0)
     if compat.client_info_totals:
-        fields += [
-            (b"tot-net-in", client.input_total_bytes),
-            (b"tot-net-out", client.output_total_bytes),
-            (b"tot-cmds", client.commands_processed),
-        ]
+        write_count(out, b" tot-net-in=", client.input_total_bytes)
+        write_count(out, b" tot-net-out=", client.output_total_bytes)
+        write_count(out, b" tot-cmds=", client.commands_processed)
     if compat.client_info_pipeline:
-        fields += [
-            (b"read-events", client.read_events),
-            (b"avg-pipeline-len-sum", client.commands_processed),
-            (b"avg-pipeline-len-cnt", client.read_events),
-        ]
-    words = [name + b"=" + (value if isinstance(value, bytes) else b"%d" % value) for name, value in fields]
-    return b" ".join(words) + b"\n"
+        write_count(out, b" read-events=", client.read_events)
+        write_count(out, b" avg-pipeline-len-sum=", client.commands_processed)
+        write_count(out, b" avg-pipeline-len-cnt=", client.read_events)
+    out.append(10)
+
+
+def client_lines(clients: list[Client], now_us: i64) -> bytes:
+    out = BytesWriter()
+    for client in clients:
+        write_client(out, client, now_us)
+    return out.getvalue()
+
+
+def client_line(client: Client, now_us: i64) -> bytes:
+    return client_lines([client], now_us)

@@ -11,6 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import key_slot
 from gossamer.base.glob import match
 from gossamer.base.intrinsics import write_span
+from gossamer.base.numbers import format_int
 from gossamer.engine.client import CLIENT_PUBSUB, Client
 from gossamer.keyspace.events import (
     NOTIFY_KEYEVENT,
@@ -31,40 +32,49 @@ class PubSub:
         self.channels: dict[bytes, dict[Client, None]] = {}
         self.patterns: dict[bytes, dict[Client, None]] = {}
         self.shard_channels: dict[bytes, dict[Client, None]] = {}
+        self.subscribed_clients: i64 = 0
+
+    def update_subscribed_flag(self, client: Client) -> None:
+        is_subscribed = bool(client.channels or client.patterns or client.shard_channels)
+        if is_subscribed != client.is_subscribed():
+            self.subscribed_clients += 1 if is_subscribed else -1
+            client.set_flag(CLIENT_PUBSUB, is_subscribed)
 
     def subscribe(self, client: Client, channel: bytes) -> None:
         add_subscriber(self.channels, client.channels, channel, client)
-        update_subscribed_flag(client)
+        self.update_subscribed_flag(client)
 
     def subscribe_pattern(self, client: Client, pattern: bytes) -> None:
         add_subscriber(self.patterns, client.patterns, pattern, client)
-        update_subscribed_flag(client)
+        self.update_subscribed_flag(client)
 
     def subscribe_shard(self, client: Client, channel: bytes) -> None:
         add_subscriber(self.shard_channels, client.shard_channels, channel, client)
-        update_subscribed_flag(client)
+        self.update_subscribed_flag(client)
 
     def unsubscribe(self, client: Client, channel: bytes) -> None:
         remove_subscriber(self.channels, client.channels, channel, client)
-        update_subscribed_flag(client)
+        self.update_subscribed_flag(client)
 
     def unsubscribe_pattern(self, client: Client, pattern: bytes) -> None:
         remove_subscriber(self.patterns, client.patterns, pattern, client)
-        update_subscribed_flag(client)
+        self.update_subscribed_flag(client)
 
     def unsubscribe_shard(self, client: Client, channel: bytes) -> None:
         remove_subscriber(self.shard_channels, client.shard_channels, channel, client)
-        update_subscribed_flag(client)
+        self.update_subscribed_flag(client)
 
     def forget(self, client: Client) -> None:
         """Remove all of a client's subscriptions without notifying it."""
+        if not client.is_subscribed():
+            return
         for channel in list(client.channels):
             remove_subscriber(self.channels, client.channels, channel, client)
         for pattern in list(client.patterns):
             remove_subscriber(self.patterns, client.patterns, pattern, client)
         for channel in list(client.shard_channels):
             remove_subscriber(self.shard_channels, client.shard_channels, channel, client)
-        update_subscribed_flag(client)
+        self.update_subscribed_flag(client)
 
     def publish(self, channel: bytes, message: bytes) -> i64:
         """Send a message to the subscribers of a channel and of patterns that match it; returns how many got it."""
@@ -108,10 +118,12 @@ class PubSub:
 
     def keyspace_event(self, mask: i64, event: bytes, key: bytes, db_index: i64) -> None:
         """Publish a keyspace event on the channels that the mask selects."""
+        if not (self.channels or self.patterns):
+            return
         if mask & NOTIFY_KEYSPACE:
-            self.publish(b"__keyspace@%d__:" % db_index + key, event)
+            self.publish(b"".join([b"__keyspace@", format_int(db_index), b"__:", key]), event)
         if mask & NOTIFY_KEYEVENT:
-            self.publish(b"__keyevent@%d__:" % db_index + event, key)
+            self.publish(b"".join([b"__keyevent@", format_int(db_index), b"__:", event]), key)
 
     def subkey_event(self, mask: i64, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
         """Publish an event with the hash fields that it touched. Names are length-prefixed, as in `4:name`."""
@@ -150,10 +162,6 @@ def remove_subscriber(
     del subscribers[client]
     if not subscribers:
         del table[name]
-
-
-def update_subscribed_flag(client: Client) -> None:
-    client.set_flag(CLIENT_PUBSUB, bool(client.channels or client.patterns or client.shard_channels))
 
 
 def send_message(subscribers: dict[Client, None], kind: bytes, channel: bytes, message: bytes) -> i64:

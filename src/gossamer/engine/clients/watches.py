@@ -19,6 +19,7 @@ class Watches:
         self.keyspace: Keyspace = keyspace
         self.watched_keys: list[dict[bytes, dict[Client, Watch]]] = [{} for _ in keyspace.databases]
         self.count: i64 = 0
+        self.watching_clients: i64 = 0
 
     def add(self, client: Client, key: bytes) -> None:
         """Watch a key: the client's next EXEC fails if the key changes first."""
@@ -31,6 +32,8 @@ class Watches:
         elif client in watching:
             return
         watch = Watch(client, db_index, key, self.is_stale(db_index, key))
+        if not client.watches:
+            self.watching_clients += 1
         client.watches.append(watch)
         watching[client] = watch
         self.count += 1
@@ -53,6 +56,7 @@ class Watches:
             self.count -= 1
         if client.watches:
             client.watches = []
+            self.watching_clients -= 1
         client.watch_dirty = False
 
     def touch(self, key: bytes, db_index: i64) -> None:

@@ -9,7 +9,7 @@ from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command
 from gossamer.commands.timeouts import parse_integer_timeout_ms
 from gossamer.engine.client import CLIENT_CAPA_REDIRECT, REPLY_OFF, REPLY_ON, REPLY_SKIP, Client
-from gossamer.engine.clients.listing import client_line
+from gossamer.engine.clients.listing import client_line, client_lines
 from gossamer.engine.commands.client_filters import ClientFilter
 from gossamer.engine.commands.connection import checked_client_name
 from gossamer.engine.commands.tracking import (
@@ -55,9 +55,7 @@ def client_list(client: Caller, argv: list[bytes]) -> None:
         clients = found
     elif len(argv) != 2:
         raise CommandError(SYNTAX)
-    client.reply.verbatim(
-        b"txt", b"".join([client_line(other, engine.loop_state.now_us) for other in clients])
-    )
+    client.reply.verbatim(b"txt", client_lines(clients, engine.loop_state.now_us))
 
 
 def client_getname(client: Caller, argv: list[bytes]) -> None:

@@ -105,6 +105,7 @@ def reset_statistics(engine: Engine) -> None:
 
 def reset_command(command: Command) -> None:
     command.calls = 0
+    command.reruns = 0
     command.rejected_calls = 0
     command.failed_calls = 0
     command.total_us = 0

@@ -27,10 +27,11 @@ def module_list(client: Caller, argv: list[bytes]) -> None:
     reply.array(len(client.engine.module_versions))
     for name, version in client.engine.module_versions.items():
         reply.map(4)
-        reply.bulks([b"name", name, b"ver"])
+        reply.raw(b"$4\r\nname\r\n")
+        reply.bulk(name)
+        reply.raw(b"$3\r\nver\r\n")
         reply.integer(version)
-        reply.bulks([b"path", b"", b"args"])
-        reply.array(0)
+        reply.raw(b"$4\r\npath\r\n$0\r\n\r\n$4\r\nargs\r\n*0\r\n")
 
 
 def module_load(client: Caller, argv: list[bytes]) -> None:

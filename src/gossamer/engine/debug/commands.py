@@ -98,7 +98,7 @@ def debug_loadaof(client: Caller, argv: list[bytes]) -> None:
     refusal = client.engine.backends.hooks.reload_aof()
     if refusal is not None:
         raise CommandError(refusal)
-    client.state.dirty = 0
+    client.state.forget_changes(client.state.dirty)
     client.reply.ok()
 
 

@@ -25,6 +25,8 @@ class CommandTable:
         # Cache of recent names and their commands, indexed by a hash of the name (name_place): faster than a dict.
         self.recent_names: list[bytes] = [b""] * RECENT_NAMES
         self.recent: list[Command | None] = [None] * RECENT_NAMES
+        self.found: list[Command] | None = None  # the result of requested(), until another command is found
+        self.descriptions: dict[Command, list[bytes]] = {}  # see observation/command_commands.py
 
     def add(self, commands: tuple[Command, ...], compat: Compat) -> None:
         """Add those commands of a group that the emulated release has."""
@@ -41,10 +43,34 @@ class CommandTable:
             command = self.by_name.get(name.lower())
             if command is None:
                 return None
-            if command.subcommands:
-                return command if len(argv) < 2 else command.subcommands.get(argv[1].lower())
             if len(self.spelled) < SPELLINGS_MAX:
                 self.spelled[name] = command
+            self.mark_requested(command)
+        if command.subcommands:
+            return command if len(argv) < 2 else self.find_subcommand(command, argv[1])
         self.recent_names[place] = name
         self.recent[place] = command
         return command
+
+    def find_subcommand(self, container: Command, name: bytes) -> Command | None:
+        command = container.subcommands.get(name.lower())
+        if command is not None:
+            self.mark_requested(command)
+        return command
+
+    def mark_requested(self, command: Command) -> None:
+        if not command.was_requested:
+            command.was_requested = True
+            self.found = None
+
+    def requested(self) -> list[Command]:
+        """The commands and subcommands that were ever found, in the table's order. No other has statistics."""
+        found = self.found
+        if found is None:
+            found = []
+            for command in self.by_name.values():
+                if command.was_requested:
+                    found.append(command)
+                    found += [each for each in command.subcommands.values() if each.was_requested]
+            self.found = found
+        return found

@@ -33,7 +33,7 @@ def command(client: Caller, argv: list[bytes]) -> None:
     table = client.engine.commands.by_name
     client.reply.array(len(table))
     for entry in table.values():
-        write_command(client.reply, entry)
+        client.reply.raw(description(client, entry, False))
 
 
 def command_count(client: Caller, argv: list[bytes]) -> None:
@@ -52,7 +52,7 @@ def command_info(client: Caller, argv: list[bytes]) -> None:
         if entry is None:
             client.reply.null()
         else:
-            write_command(client.reply, entry)
+            client.reply.raw(description(client, entry, False))
 
 
 def command_docs(client: Caller, argv: list[bytes]) -> None:
@@ -65,9 +65,28 @@ def command_docs(client: Caller, argv: list[bytes]) -> None:
         entries = [entry for entry in asked if entry is not None]
     client.reply.map(len(entries))
     for entry in entries:
-        client.reply.bulk(entry.full_name)
-        subs = [sub.full_name for sub in entry.subcommands.values()]
-        write_docs(client.reply, entry.full_name, subs, client.limits.compat)
+        client.reply.raw(description(client, entry, True))
+
+
+def description(client: Caller, entry: Command, is_docs: bool) -> bytes:
+    """A command's encoded part of COMMAND or of COMMAND DOCS. It never changes, so it is built once per protocol."""
+    descriptions = client.engine.commands.descriptions
+    forms = descriptions.get(entry)
+    if forms is None:
+        forms = [b""] * 4
+        descriptions[entry] = forms
+    form = client.reply.protocol - (0 if is_docs else 2)
+    if not forms[form]:
+        writer = ReplyWriter(client.reply.compat)
+        writer.protocol = client.reply.protocol
+        if is_docs:
+            writer.bulk(entry.full_name)
+            subs = [sub.full_name for sub in entry.subcommands.values()]
+            write_docs(writer, entry.full_name, subs, client.limits.compat)
+        else:
+            write_command(writer, entry)
+        forms[form] = writer.out.getvalue()
+    return forms[form]
 
 
 def command_list(client: Caller, argv: list[bytes]) -> None:
@@ -145,7 +164,8 @@ def all_commands(table: dict[bytes, Command]) -> list[Command]:
     everything: list[Command] = []
     for entry in table.values():
         everything.append(entry)
-        everything.extend(entry.subcommands.values())
+        if entry.subcommands:
+            everything.extend(entry.subcommands.values())
     return everything
 
 

@@ -8,6 +8,7 @@ from gossamer.commands.table import Command
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.command_commands import container_help
 from gossamer.engine.observation.hot_keys import HotKeys, Metric
+from gossamer.engine.observation.info_values import INFO_CPU
 from gossamer.engine.server_flags import SERVER_HOT_KEYS
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.writer import ReplyWriter
@@ -56,8 +57,8 @@ def parse_slots(client: Caller, session: HotKeys, arguments: list[bytes]) -> Non
 
 
 def process_cpu_ms(engine: Engine) -> list[int]:
-    info_fields = engine.backends.info_fields()
-    return [int(float(info_fields.get(name, 0)) * 1000) for name in (b"used_cpu_user", b"used_cpu_sys")]
+    info_fields = engine.backends.info_fields(INFO_CPU)
+    return [int(float(info_fields.get(name) or 0) * 1000) for name in (b"used_cpu_user", b"used_cpu_sys")]
 
 
 def hotkeys_start(client: Caller, argv: list[bytes]) -> None:

@@ -400,3 +400,19 @@ def fields_of(section: bytes, compat: Compat) -> list[Field]:
             default = None if words[1] == "-" else words[1].encode()
             fields.append(Field(words[0].encode(), default))
     return fields
+
+
+_SECTION_OF_FIELD: Final[dict[bytes, bytes]] = {}
+
+
+def section_of_field(name: bytes) -> bytes:
+    """The section that lists a field; empty if none does."""
+    if not _SECTION_OF_FIELD:
+        _SECTION_OF_FIELD.update(
+            {
+                line.split()[0].encode(): section
+                for section, text in SECTIONS.items()
+                for line in text.strip().splitlines()
+            }
+        )
+    return _SECTION_OF_FIELD.get(name, b"")

@@ -1,18 +1,21 @@
 """INFO keysizes: how many values of each type fall into each power of two.
 
-It adds no cost to writes. INFO starts a scan, which completes immediately for a small data set. For a large one,
-cron continues the scan and INFO shows the last complete result in the meantime.
+It adds no cost to writes. If the data set has changed, INFO starts a scan, which completes immediately for a small data
+set. For a large one, cron continues the scan and INFO shows the last complete result in the meantime.
 """
 
 from typing import Final, final
 
+from librt.vecs import vec
 from mypy_extensions import i64
 
+from gossamer.base.numbers import format_int
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 
 WORK_PER_STEP: Final = 2000  # keys and buckets
-_TYPES: Final = [b"string", b"list", b"set", b"zset", b"hash"]
+_TYPES: Final = {b"string": 0, b"list": 1, b"set": 2, b"zset": 3, b"hash": 4}
+_BIT_LENGTHS: Final = 64
 _NAMES: Final = [b"strings_sizes", b"lists_items", b"sets_items", b"zsets_items", b"hashes_items"]
 
 
@@ -33,16 +36,24 @@ class KeySizes:
         self.is_scanning: bool = False
         self.db_index: int = 0
         self.cursor: i64 = 0
-        self.counts: dict[tuple[int, int], dict[int, int]] = {}  # by database and type, then by bit length
-        self.result: list[bytes] = []
+        self.counts: vec[i64] = vec[i64]()  # of the current database: by type, then by bit length
+        self.lines: list[bytes] = []  # of the databases that are done
+        self.result: bytes = b""
+        self.version: tuple[i64, i64, i64] = (-1, -1, -1)  # of the data set, when the last scan began
 
-    def lines(self) -> list[bytes]:
-        if not self.is_scanning or self.keyspace.size() <= WORK_PER_STEP // 2:
+    def text(self) -> bytes:
+        size: i64 = self.keyspace.size()
+        is_small = size <= WORK_PER_STEP // 2
+        version = self.keyspace.state.version(size)
+        if (version != self.version and not self.is_scanning) or (self.is_scanning and is_small):
+            self.version = version
             self.is_scanning = True
             self.db_index = 0
             self.cursor = 0
-            self.counts = {}
-            self.step()
+            self.counts = vec[i64]()
+            self.lines = []
+            if size < WORK_PER_STEP:
+                self.step()
         return self.result
 
     def step(self) -> None:
@@ -56,22 +67,35 @@ class KeySizes:
                 self.count(database, key)
             work += 1 + len(keys)
             if self.cursor == 0:
-                self.db_index += 1
-            if self.db_index == len(self.keyspace.databases):
-                self.finish()
+                self.finish_database()
 
     def count(self, database: Database, key: bytes) -> None:
-        kind = database.found_type_name(key) if database.locate(key) else b""
-        if kind not in _TYPES:
+        kind = _TYPES.get(database.found_type_name(key)) if database.locate(key) else None
+        if kind is None:
             return
-        value = b"" if kind == b"string" else database.found_value(key)
-        size = int(database.found_string_length(key) if isinstance(value, bytes) else value.length())
-        counts = self.counts.setdefault((self.db_index, _TYPES.index(kind)), {})
-        counts[size.bit_length()] = counts.get(size.bit_length(), 0) + 1
+        value = b"" if kind == 0 else database.found_value(key)
+        size: i64 = database.found_string_length(key) if isinstance(value, bytes) else value.length()
+        place: i64 = kind * _BIT_LENGTHS
+        while size > 0:
+            size >>= 1
+            place += 1
+        if len(self.counts) == 0:
+            self.counts = vec[i64]([0] * (len(_NAMES) * _BIT_LENGTHS))
+        counts = self.counts
+        counts[place] = counts[place] + 1
 
-    def finish(self) -> None:
-        self.is_scanning = False
-        self.result = []
-        for place in sorted(self.counts):
-            cells = [size_label(bits) + b"=%d" % count for bits, count in sorted(self.counts[place].items())]
-            self.result.append(b"db%d_distrib_" % place[0] + _NAMES[place[1]] + b":" + b",".join(cells))
+    def finish_database(self) -> None:
+        counts = self.counts
+        for kind in range(len(counts) // _BIT_LENGTHS):
+            cells: list[bytes] = []
+            for bits in range(_BIT_LENGTHS):
+                count = counts[kind * _BIT_LENGTHS + bits]
+                if count != 0:
+                    cells.append(size_label(bits) + b"=" + format_int(count))
+            if cells:
+                self.lines.append(b"db%d_distrib_%b:%b\r\n" % (self.db_index, _NAMES[kind], b",".join(cells)))
+        self.counts = vec[i64]()
+        self.db_index += 1
+        if self.db_index == len(self.keyspace.databases):
+            self.is_scanning = False
+            self.result = b"".join(self.lines)

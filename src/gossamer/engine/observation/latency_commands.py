@@ -7,9 +7,8 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Command
 from gossamer.engine.engine import Caller
-from gossamer.engine.observation.info import command_lines_wanted
 from gossamer.engine.observation.latency import LatencySeries
-from gossamer.engine.observation.statistics import histogram_of, slot_value_us
+from gossamer.engine.observation.statistics import cumulative_powers, measured_commands
 
 GRAPH_COLUMNS: Final = 80
 GRAPH_ROWS: Final = 4
@@ -95,7 +94,7 @@ def latency_graph(client: Caller, argv: list[bytes]) -> None:
 
 
 def latency_histogram(client: Caller, argv: list[bytes]) -> None:
-    commands = command_lines_wanted(client.engine.commands.by_name, [])
+    commands = measured_commands(client.engine.commands.requested())
     if len(argv) > 2:
         commands = [each for word in argv[2:] for each in named(commands, word.lower())]
     reply = client.reply
@@ -106,43 +105,16 @@ def latency_histogram(client: Caller, argv: list[bytes]) -> None:
         reply.bulk(b"calls")
         reply.integer(command.calls)
         reply.bulk(b"histogram_usec")
-        bounds, counts = cumulative_powers(histogram_of(command))
-        reply.map(len(bounds))
-        for i in range(len(bounds)):
-            reply.integer(bounds[i])
-            reply.integer(counts[i])
+        counts = cumulative_powers(command)
+        reply.map(len(counts))
+        for bound, count in counts.items():
+            reply.integer(bound)
+            reply.integer(count)
 
 
 def named(commands: list[Command], name: bytes) -> list[Command]:
     """The commands with this name. The name of a container selects all its subcommands."""
     return [each for each in commands if name in (each.full_name, each.full_name.partition(b"|")[0])]
-
-
-def bound_us(power: int) -> int:
-    """Upper bound in microseconds of a power-of-two bucket, as in Redis's histograms (unit 1.024 us, two
-    significant digits)."""
-    return (power * 1024 + power * 1024 // 128 - 1) // 1000
-
-
-def cumulative_powers(histogram: list[int]) -> tuple[list[int], list[int]]:
-    """Cumulative call counts up to each power of two in microseconds, omitting unchanged counts."""
-    bounds: list[int] = []
-    counts: list[int] = []
-    bound = 1
-    seen = 0
-    for slot in range(len(histogram)):
-        if not histogram[slot]:
-            continue
-        value = slot_value_us(slot)
-        while value > bound_us(bound):
-            bound *= 2
-        seen += histogram[slot]
-        if bounds and bounds[-1] == bound_us(bound):
-            counts[-1] = seen
-        else:
-            bounds.append(bound_us(bound))
-            counts.append(seen)
-    return bounds, counts
 
 
 def latency_doctor(client: Caller, argv: list[bytes]) -> None:

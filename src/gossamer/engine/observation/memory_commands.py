@@ -8,7 +8,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command, KeySpec
 from gossamer.engine.engine import Caller
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import INFO_MEMORY, InfoFields
 from gossamer.resp.errors import SYNTAX
 
 
@@ -31,11 +31,11 @@ def memory_usage(client: Caller, argv: list[bytes]) -> None:
 
 def memory_stats(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
-    info_fields = engine.backends.info_fields()
+    info_fields = engine.backends.info_fields(INFO_MEMORY)
     has_hashtables: bool = engine.limits.compat.memory_stats_hashtables
     databases = [database for database in engine.keyspace.databases if database.size() > 0]
     before, behind = memory_rows(info_fields, int(engine.keyspace.size()))
-    before = [row for row in before if engine.limits.compat.has(ROW_MARKS.get(row[0], ""))]
+    before = [row for row in before if row[0] not in ROW_MARKS or engine.limits.compat.has(ROW_MARKS[row[0]])]
     leading = len(before)
     if has_hashtables:
         # Tables never rehash here; the look-up table overhead is the bucket lists.
@@ -128,12 +128,12 @@ def memory_rows(info_fields: InfoFields, keys: int) -> tuple[MemoryRows, MemoryR
 
 
 def number(info_fields: InfoFields, name: bytes) -> int:
-    value = info_fields.get(name, 0)
+    value = info_fields.get(name)
     return value if isinstance(value, int) else 0
 
 
 def memory_doctor(client: Caller, argv: list[bytes]) -> None:
-    info_fields = client.engine.backends.info_fields()
+    info_fields = client.engine.backends.info_fields(INFO_MEMORY)
     used = number(info_fields, b"used_memory")
     resident = number(info_fields, b"allocator_resident")
     findings: list[str] = []

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64
 
+from gossamer.base.decimals import write_padded
+from gossamer.base.numbers import write_decimal
 from gossamer.base.quoting import quote
 from gossamer.commands.table import Command
 from gossamer.engine.access.enforcing import without_secrets
@@ -51,7 +54,16 @@ def monitor_line(now_us: i64, client: Client, argv: list[bytes]) -> bytes:
         source = b"lua"
     elif client.over_unix_socket:
         source = b"unix:" + client.address.rpartition(b":")[0]
-    parts = [b"+%d.%06d [%d %s]" % (now_us // 1_000_000, now_us % 1_000_000, client.db.index, source)]
+    out = BytesWriter()
+    out.write(b"+")
+    write_decimal(out, now_us // 1_000_000)
+    out.write(b".")
+    write_padded(out, now_us % 1_000_000, 6)
+    out.write(b" [")
+    write_decimal(out, client.db.index)
+    out.write(b" " + source + b"]")
     for argument in argv:
-        parts.append(quote(argument))
-    return b" ".join(parts) + b"\r\n"
+        out.write(b" ")
+        out.write(quote(argument))
+    out.write(b"\r\n")
+    return out.getvalue()

@@ -8,8 +8,9 @@ from typing import Final, final
 
 from librt.strings import BytesWriter
 from librt.vecs import vec
-from mypy_extensions import i64
+from mypy_extensions import i64, u8
 
+from gossamer.base.intrinsics import truncated
 from gossamer.commands.table import Command
 
 HISTOGRAM_SLOTS: Final = 1408
@@ -48,15 +49,14 @@ def slot_value_us(slot: i64) -> i64:
 
 def first_word(out: BytesWriter, start: i64) -> bytes:
     """An error's code (its first word); ERR if it has none of a reasonable length."""
-    letters: list[int] = []
-    size: i64 = min(i64(len(out)), start + LONGEST_ERROR_WORD + 1)
-    for position in range(start, size):
+    word = BytesWriter()
+    for position in range(start, min(i64(len(out)), start + LONGEST_ERROR_WORD + 1)):
         c: i64 = i64(out[position])
         if c == 32:
-            return bytes(letters)
+            return word.getvalue()
         if c == 13:
             break
-        letters.append(c)
+        word.append(u8(c))
     return b"ERR"
 
 
@@ -69,21 +69,55 @@ def record_latency(command: Command, elapsed_us: i64) -> None:
     histogram[slot] = histogram[slot] + 1
 
 
-def histogram_of(command: Command) -> list[int]:
-    """Calls by slot; empty for a command that was not called."""
-    return [int(count) for count in command.histogram]
+def measured_commands(commands: list[Command]) -> list[Command]:
+    """Those that have a histogram."""
+    return [command for command in commands if len(command.histogram) > 0]
 
 
-def percentile_us(histogram: list[int], percentile: float) -> int:
-    """The duration at the given percentile."""
-    total = sum(histogram)
-    wanted = max(1, int(total * percentile / 100.0 + 0.5))
-    seen = 0
-    for slot in range(len(histogram)):
+def measured_calls(command: Command) -> i64:
+    """The number of calls in a command's histogram."""
+    histogram = command.histogram
+    total: i64 = 0
+    slot: i64 = 0
+    while slot < len(histogram) and total < command.calls + command.reruns:
+        total += histogram[slot]
+        slot += 1
+    return total
+
+
+def percentile_us(command: Command, calls: i64, percentile: float) -> i64:
+    """The duration at the given percentile of a histogram that has `calls` calls."""
+    histogram = command.histogram
+    wanted: i64 = max(i64(1), truncated(float(calls) * percentile / 100.0 + 0.5))
+    seen: i64 = 0
+    for slot in range(i64(len(histogram))):
         seen += histogram[slot]
         if seen >= wanted:
             return slot_value_us(slot)
     return 0
+
+
+def bound_us(power: i64) -> i64:
+    """Upper bound in microseconds of a power-of-two bucket, as in Redis's histograms (unit 1.024 us, two
+    significant digits)."""
+    return (power * 1024 + power * 1024 // 128 - 1) // 1000
+
+
+def cumulative_powers(command: Command) -> dict[int, int]:
+    """Cumulative call counts up to each power of two in microseconds, omitting unchanged counts."""
+    histogram = command.histogram
+    counts: dict[int, int] = {}
+    power: i64 = 1
+    seen: i64 = 0
+    slot: i64 = 0
+    while slot < len(histogram) and seen < command.calls + command.reruns:
+        if histogram[slot] != 0:
+            while slot_value_us(slot) > bound_us(power):
+                power *= 2
+            seen += histogram[slot]
+            counts[bound_us(power)] = seen
+        slot += 1
+    return counts
 
 
 class Meter:
@@ -91,6 +125,7 @@ class Meter:
 
     def __init__(self) -> None:
         self.samples: list[int] = []
+        self.mean = 0
         self.last_count = 0
         self.last_us = 0
 
@@ -101,11 +136,12 @@ class Meter:
                 self.samples.append((count - self.last_count) * 1_000_000 // elapsed)
                 if len(self.samples) > SAMPLES:
                     self.samples.pop(0)
+                self.mean = sum(self.samples) // len(self.samples)
         self.last_count = count
         self.last_us = now_us
 
     def rate(self) -> int:
-        return sum(self.samples) // len(self.samples) if self.samples else 0
+        return self.mean
 
 
 @final

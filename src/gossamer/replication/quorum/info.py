@@ -2,7 +2,7 @@
 
 from mypy_extensions import i64
 
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.replication.quorum.machine import Quorum
 from gossamer.replication.quorum.messages import FOLLOWER, PENDING, Member
 from gossamer.replication.quorum.service import QuorumService

@@ -26,7 +26,14 @@ from gossamer.cluster.wire import Message
 from gossamer.config.config import Config
 from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields, WriteFeed
+from gossamer.engine.interfaces import WriteFeed
+from gossamer.engine.observation.info_values import (
+    INFO_CLIENTS,
+    INFO_CLUSTER,
+    INFO_MEMORY,
+    INFO_STATS,
+    InfoFields,
+)
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.server.cluster.bus import Bus, BusConnection
@@ -257,7 +264,9 @@ class ClusterNode:
         engine.mode = b"cluster"
         engine.keyspace.keep_by_slot()
         engine.tracking.by_slot = {}
-        engine.backends.info_sources.append(self.add_info_fields)
+        engine.backends.add_info_source(
+            INFO_CLIENTS | INFO_MEMORY | INFO_STATS | INFO_CLUSTER, self.add_info_fields
+        )
         self.follow_config()
         self.machine.start(self.now_ms())
         former_shard.update(self.machine.core)

@@ -12,16 +12,16 @@ from mypy_extensions import i64
 from gossamer.base.errors import ConfigError, TlsConfigError
 from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.server.log import Log
 from gossamer.server.loop import EARLY_FLUSH_BYTES, GATHER_BYTES, Loop
 from gossamer.server.network.certificate_reload import CertificateReload
 from gossamer.server.network.connection import FREE_REPLY_BYTES, TlsError, Transport, adopt
 from gossamer.server.network.output_limits import OutputLimits
+from gossamer.server.network.tcp_options import has_inherited, tune
 from gossamer.server.process.system import UNIX_FAMILY
 
 DESCRIPTORS_RESERVED: Final = 32
-KEEPALIVE_MAX_S: Final = 32767  # the largest value that Linux accepts
 TLS_DIRECTIVES: Final = (
     "tls-port", "tls-cert-file", "tls-key-file", "tls-key-file-pass", "tls-dh-params-file", "tls-ca-cert-file",
     "tls-ca-cert-dir", "tls-auth-clients", "tls-cluster", "tls-replication", "tls-protocols", "tls-ciphers",
@@ -150,7 +150,7 @@ class Acceptor:
                 sock.close()
                 return
         statistics.connections_received += 1
-        if not is_unix:
+        if not is_unix and not has_inherited(sock, self.tcp_keepalive_s):
             tune(sock, self.tcp_keepalive_s)
         connection = adopt(self.loop, sock, peer, local)
         connection.tls = transport
@@ -205,25 +205,6 @@ def refuse(sock: socket.socket, message: bytes) -> None:
 
 def is_loopback(peer: bytes) -> bool:
     return peer.startswith((b"127.", b"[::1]", b"[::ffff:127."))
-
-
-def tune(sock: socket.socket, keepalive_s: int) -> None:
-    """Set TCP_NODELAY, and keepalive unless it is 0. Either may fail."""
-    try:
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if keepalive_s:
-            set_keepalive(sock, min(keepalive_s, KEEPALIVE_MAX_S))
-    except OSError:
-        return  # its peer may be gone already
-
-
-def set_keepalive(sock: socket.socket, interval_s: int) -> None:
-    """Enable TCP keepalive: after `interval_s` idle seconds, send three probes `interval_s` / 3 apart."""
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    if hasattr(socket, "TCP_KEEPIDLE"):
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, interval_s)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, interval_s // 3))
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
 
 
 def wants_tls(config: Config) -> bool:

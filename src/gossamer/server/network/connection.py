@@ -141,7 +141,9 @@ class Connection(ClientEndpoint):
         self.socket: socket.socket = sock
         self.descriptor: int = sock.fileno()
         # The descriptor for direct system calls; -1 for the test kit's sockets.
-        self.direct: i64 = self.descriptor if type(sock) is socket.socket else -1
+        self.direct: i64 = (
+            self.descriptor if type(sock) is socket.SocketType or type(sock) is socket.socket else -1
+        )
         self.has_sendmsg: bool = self.direct >= 0 and hasattr(sock, "sendmsg")
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()

@@ -5,13 +5,15 @@ import os
 import socket
 import stat
 from collections.abc import Callable
-from typing import Final
+from typing import Final, cast
 
 from gossamer.base.errors import GossamerError
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.process.system import UNIX_FAMILY
 
 ACCEPTS_PER_ITERATION: Final = 1000
+BARE_SOCKET: Final = socket.SocketType  # the base class of socket.socket, written in C
+STREAM: Final = int(socket.SOCK_STREAM)
 EVERYWHERE: Final = {"0.0.0.0": "*", "::": "-::*"}  # as written in the `bind` directive
 
 
@@ -32,11 +34,24 @@ class Listener(Endpoint):
         self.descriptor = sock.fileno()
         self.over_tls = over_tls
         self.accept_connection = accept_connection
+        # socket.socket's accept() and `family` are Python code, which costs more than the system calls.
+        self.accept_descriptor: Callable[[], tuple[int, object]] | None = None
+        self.family: int = 0
+        if type(sock) is socket.socket:
+            self.accept_descriptor = getattr(sock, "_accept", None)
+            self.family = int(sock.family)
+        self.local: object = None  # the last connection's local address, and its text
+        self.local_text = b""
 
     def on_readable(self) -> None:
         for _ in range(ACCEPTS_PER_ITERATION):
             try:
-                accepted, peer = self.socket.accept()
+                accept_descriptor = self.accept_descriptor
+                if accept_descriptor is None:
+                    accepted, peer = self.socket.accept()
+                else:
+                    descriptor, peer = accept_descriptor()
+                    accepted = cast(socket.socket, BARE_SOCKET(self.family, STREAM, 0, descriptor))
             except (BlockingIOError, InterruptedError):
                 return
             except ConnectionError:
@@ -49,11 +64,11 @@ class Listener(Endpoint):
             except OSError:
                 accepted.close()
                 continue
+            if local != self.local:
+                self.local = local
+                self.local_text = printable_address(family, local, local)
             self.accept_connection(
-                accepted,
-                printable_address(family, peer, local),
-                printable_address(family, local, local),
-                self.over_tls,
+                accepted, printable_address(family, peer, local), self.local_text, self.over_tls
             )
 
     def close(self) -> None:

@@ -14,6 +14,7 @@ from gossamer.config.config import Config
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
 from gossamer.server.network.listener import Listener, ListenError, listen_unix, set_group
+from gossamer.server.network.tcp_options import tune_listener
 
 Welcome = Callable[[socket.socket, bytes, bytes, bool], None]
 Place = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
@@ -43,6 +44,7 @@ class Listening:
                 set_group(self.unix_path, os.fsdecode(config.settings.unixsocketgroup))
         config.on_change("bind", self.apply_bind)
         config.on_change("port", self.apply_port)
+        config.on_change("tcp-keepalive", self.apply_keepalive)
         config.on_change("tls-port", self.apply_port)
 
     def close(self) -> None:
@@ -82,6 +84,8 @@ class Listening:
                 continue
             # As in Redis, a duplicate address is bound twice, which the system rejects.
             sockets = self.loop.host.listen([address], port, self.config.settings.tcp_backlog)
+            for sock in sockets:
+                tune_listener(sock, self.config.settings.tcp_keepalive)
             seen.add(place)
             self.places.setdefault(place, []).extend([self.add(sock, over_tls) for sock in sockets])
 
@@ -95,6 +99,11 @@ class Listening:
         self.listeners.remove(listener)
         self.loop.remove(listener.descriptor)
         listener.close()
+
+    def apply_keepalive(self) -> None:
+        for listeners in self.places.values():
+            for listener in listeners:
+                tune_listener(listener.socket, self.config.settings.tcp_keepalive)
 
     def apply_bind(self) -> None:
         self.apply("Failed to bind to specified addresses.")

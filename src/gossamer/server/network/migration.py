@@ -17,7 +17,8 @@ from mypy_extensions import i64
 from gossamer.base.numbers import leading_integer
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config
-from gossamer.engine.interfaces import InfoFields, MigrationTarget, MigrationTargets, TargetLost
+from gossamer.engine.interfaces import MigrationTarget, MigrationTargets, TargetLost
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.server.network.connection import TlsError
 
 TARGETS_MAX: Final = 64

@@ -11,7 +11,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
-from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.server.process.children import unshared_bytes
 
 FIELDS: Final = struct.Struct(

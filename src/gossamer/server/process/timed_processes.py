@@ -8,6 +8,7 @@ from mypy_extensions import i64
 
 from gossamer.base.processes import Job, Processes
 from gossamer.engine.engine import Engine
+from gossamer.engine.observation.info_values import INFO_PERSISTENCE
 from gossamer.server.process.child_progress import ChildProgress
 
 
@@ -19,7 +20,7 @@ class TimedProcesses(Processes):
         self.engine: Engine = engine
         self.inner: Processes = inner
         self.progress: ChildProgress = ChildProgress(engine.clock)
-        engine.backends.info_sources.append(self.progress.add_info_fields)
+        engine.backends.add_info_source(INFO_PERSISTENCE, self.progress.add_info_fields)
 
     def own_id(self) -> i64:
         return self.inner.own_id()

@@ -7,6 +7,8 @@ commands are in sentinel/commands.py.
 from collections.abc import Callable
 from typing import Final, final
 
+from librt.strings import BytesWriter
+
 from gossamer.commands.table import Command
 from gossamer.engine.access import commands as acl_commands
 from gossamer.engine.client import Client
@@ -16,7 +18,8 @@ from gossamer.engine.commands import pubsub as pubsub_commands
 from gossamer.engine.commands import server as server_commands
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation import command_commands
-from gossamer.engine.observation.info import section_lines
+from gossamer.engine.observation.info import write_section
+from gossamer.engine.observation.info_values import INFO_ALL
 from gossamer.sentinel import commands as machine_commands
 from gossamer.sentinel import settings
 from gossamer.sentinel.info import sentinel_lines
@@ -72,17 +75,18 @@ class SentinelInfo:
         wanted = [word.lower() for word in words]
         if not wanted or any([word in ALL_SECTIONS for word in wanted]):
             wanted = list(SECTIONS)
-        info_fields = self.engine.backends.info_fields()
+        info_fields = self.engine.backends.info_fields(INFO_ALL)
         parts: list[bytes] = []
         for name in SECTIONS:
             if name not in wanted:
                 continue
+            out = BytesWriter()
             if name == b"sentinel":
-                lines = sentinel_lines(self.machine, self.now_ms())
+                out.write(b"".join([line + b"\r\n" for line in sentinel_lines(self.machine, self.now_ms())]))
             else:
-                lines = section_lines(self.engine, name, info_fields)
+                write_section(out, self.engine, name, info_fields)
             title = b"CPU" if name == b"cpu" else name.capitalize()
-            parts.append(b"# " + title + b"\r\n" + b"".join([line + b"\r\n" for line in lines]))
+            parts.append(b"# " + title + b"\r\n" + out.getvalue())
         return b"\r\n".join(parts)
 
 

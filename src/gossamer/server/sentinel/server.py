@@ -134,8 +134,8 @@ class SentinelServer:
             self.memory, self.listening.listeners, self.config.settings.port, self.run_id
         )
         self.engine.backends.info_sources = [
-            EngineInfo(self.engine).add_info_fields,
-            info_fields.add_info_fields,
+            EngineInfo(self.engine).source(),
+            info_fields.source(),
         ]
 
     def start(self) -> None:

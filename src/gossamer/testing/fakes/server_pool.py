@@ -62,7 +62,8 @@ class Reusable:
                 database.clear()
         engine.keyspace.modules.reset()
         reset_statistics(engine)
-        engine.state.dirty = inside.memory.peak_bytes = 0
+        engine.state.forget_changes(engine.state.dirty)
+        inside.memory.peak_bytes = 0
         engine.next_client_id = 1
 
     def renew(self) -> None:

@@ -1,0 +1,29 @@
+"""The usual outcome of an ACL check, reached without allocating: the user's root selector allows the request.
+
+Invariant: whatever is allowed here, the full check in users.py allows too. That check decides every other request.
+"""
+
+from gossamer.commands.key_positions import begin_of, range_of
+from gossamer.commands.table import PUBSUB, Command
+from gossamer.engine.access.rules import READ_WRITE, Selector
+
+
+def is_plainly_allowed(selector: Selector, command: Command, argv: list[bytes]) -> bool:
+    if selector.databases is not None or not (selector.all_commands or command in selector.allowed):
+        return False
+    if command.flags & PUBSUB and not selector.all_channels:
+        return False
+    if selector.all_keys:
+        return True
+    if command.key_finder is not None:  # with a single key, only the kind of access depends on the request
+        return 0 < command.single_key < len(argv) and selector.grants(argv[command.single_key], READ_WRITE)
+    for spec in command.keys:
+        first = begin_of(spec, argv)
+        if first <= 0 or spec.unknown_begin or spec.unknown_find or not spec.is_key:
+            continue
+        first, last = range_of(spec, first, argv)
+        while first <= last:
+            if not selector.grants(argv[first], spec.permission):
+                return False
+            first += spec.step
+    return True

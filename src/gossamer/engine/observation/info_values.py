@@ -1,0 +1,204 @@
+"""The values of INFO's fields: subsystems set them by name, and a section is written in the order of info_fields.py.
+
+A set of sections is a mask of INFO_* bits. Each source of values declares the sections that it contributes to, and
+runs only if one of them is requested.
+
+Invariant: a value is visible only until the next begin(), so no reply shows the value of an earlier one.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from librt.strings import BytesWriter
+from mypy_extensions import i64
+
+from gossamer.base.compat import Compat
+from gossamer.base.decimals import write_padded
+from gossamer.base.intrinsics import address_of, is_interpreted, truncated, write_number, write_span
+from gossamer.base.numbers import format_int, write_decimal
+from gossamer.engine.observation.info_fields import SECTIONS, fields_of, section_of_field
+
+SECTION_BITS: Final = {name: 2**place for place, name in enumerate(SECTIONS)}
+INFO_ALL: Final = -1
+INFO_SERVER: Final[i64] = SECTION_BITS[b"server"]
+INFO_TLS: Final[i64] = SECTION_BITS[b"tls"]
+INFO_CLIENTS: Final[i64] = SECTION_BITS[b"clients"]
+INFO_MEMORY: Final[i64] = SECTION_BITS[b"memory"]
+INFO_PERSISTENCE: Final[i64] = SECTION_BITS[b"persistence"]
+INFO_THREADS: Final[i64] = SECTION_BITS[b"threads"]
+INFO_STATS: Final[i64] = SECTION_BITS[b"stats"]
+INFO_REPLICATION: Final[i64] = SECTION_BITS[b"replication"]
+INFO_CPU: Final[i64] = SECTION_BITS[b"cpu"]
+INFO_HOTKEYS: Final[i64] = SECTION_BITS[b"hotkeys"]
+INFO_CLUSTER: Final[i64] = SECTION_BITS[b"cluster"]
+INFO_ENGINES: Final[i64] = SECTION_BITS[b"scriptingengines"]
+INFO_DEBUG: Final[i64] = SECTION_BITS[b"debug"]
+
+RECENT_SLOTS: Final = 2048
+LINE_END: Final = 0x0A0D
+
+
+def write_fixed(out: BytesWriter, value: float, places: i64) -> None:
+    """Append a number with 2, 3 or 6 decimal places, exactly as printf rounds it."""
+    unit: i64 = i64(100) if places == 2 else i64(1000) if places == 3 else i64(1_000_000)
+    scaled = value * float(unit)
+    if 0.0 <= scaled < 1e13:
+        units: i64 = truncated(scaled + 0.5)
+        if -0.49 < scaled - float(units) < 0.49:  # near a tie, the product's own rounding could decide
+            write_decimal(out, units // unit)
+            out.append(46)
+            write_padded(out, units % unit, places)
+            return
+    out.write(format(value, f".{places}f").encode())
+
+
+def fixed(value: float, places: i64, suffix: bytes = b"") -> bytes:
+    """The text of write_fixed(), followed by a unit."""
+    out = BytesWriter()
+    write_fixed(out, value, places)
+    write_span(out, suffix, 0, len(suffix))
+    return out.getvalue()
+
+
+def ratio(part: float, whole: float) -> bytes:
+    return fixed(part / whole, 2) if part != 0.0 and whole != 0.0 else b"0.00"
+
+
+def human_bytes(amount: int) -> bytes:
+    """A size in INFO's human-readable format: 1.50M."""
+    if amount < 1024:
+        return b"0B" if amount == 0 else format_int(amount) + b"B"
+    value = float(amount) / 1024.0
+    power: i64 = 0
+    while value >= 1024.0 and power < 4:
+        value /= 1024.0
+        power += 1
+    return fixed(value, 2, b"KMGTP"[power : power + 1])
+
+
+@final
+class Slot:
+    """One field's value."""
+
+    def __init__(self, name: bytes) -> None:
+        self.name: bytes = name
+        self.value: bytes | int = 0
+        self.generation: i64 = -1  # the InfoFields.generation in which it was set
+
+
+@final
+class Line:
+    """One line of a section, or with `is_numbered` a run of lines: slave0, slave1 and so on."""
+
+    def __init__(self, slot: Slot, default: bytes | None) -> None:
+        self.slot: Slot = slot
+        self.is_numbered: bool = slot.name.endswith(b"*")
+        self.prefix: bytes = slot.name + b":"
+        self.default: bytes = b"" if default is None else self.prefix + default + b"\r\n"
+
+
+@final
+class InfoFields:
+    """Field name -> value, for the sections that were last requested."""
+
+    def __init__(self) -> None:
+        self.sections: i64 = INFO_ALL
+        self.generation: i64 = 0
+        self.slots: dict[bytes, Slot] = {}
+        self.recent: list[Slot] = []  # by the address of the name, which is nearly always a literal
+        self.layouts: dict[bytes, list[Line]] = {}  # by section, for `compat`
+        self.compat: Compat | None = None
+        self.declared: i64 = INFO_ALL  # the sections of the running source
+
+    def begin(self, sections: i64) -> None:
+        """Forget all values."""
+        self.sections = sections
+        self.generation += 1
+
+    def wants(self, sections: i64) -> bool:
+        """Whether any of these sections is requested."""
+        return self.sections & sections != 0
+
+    def __setitem__(self, name: bytes, value: bytes | int) -> None:
+        if is_interpreted():
+            section = section_of_field(name)
+            assert not section or self.declared & SECTION_BITS[section], f"undeclared section of {name!r}"
+        slot = self.slot_of(name)
+        slot.value = value
+        slot.generation = self.generation
+
+    def __getitem__(self, name: bytes) -> bytes | int:
+        value = self.get(name)
+        if value is None:
+            raise KeyError(name)
+        return value
+
+    def get(self, name: bytes) -> bytes | int | None:
+        slot = self.slot_of(name)
+        return slot.value if slot.generation == self.generation else None
+
+    def slot_of(self, name: bytes) -> Slot:
+        place: i64 = address_of(name) >> 4 & (RECENT_SLOTS - 1)
+        if place < len(self.recent):
+            slot = self.recent[place]
+            if slot.name is name:
+                return slot
+        return self.find_slot(name, place)
+
+    def find_slot(self, name: bytes, place: i64) -> Slot:
+        slot = self.slots.get(name)
+        if slot is None:
+            slot = Slot(name)
+            self.slots[name] = slot
+        if not self.recent:
+            self.recent = [slot] * RECENT_SLOTS
+        slot.name = name
+        self.recent[place] = slot
+        return slot
+
+    def layout_of(self, section: bytes, compat: Compat) -> list[Line]:
+        if compat is not self.compat:
+            self.compat = compat
+            self.layouts = {}
+        lines = self.layouts.get(section)
+        if lines is None:
+            lines = [Line(self.slot_of(field.name), field.default) for field in fields_of(section, compat)]
+            self.layouts[section] = lines
+        return lines
+
+    def write_section(self, out: BytesWriter, section: bytes, compat: Compat) -> None:
+        """Append the lines of a section's fields."""
+        for line in self.layout_of(section, compat):
+            if line.slot.generation == self.generation:
+                write_span(out, line.prefix, 0, len(line.prefix))
+                value = line.slot.value
+                if isinstance(value, bytes):
+                    write_span(out, value, 0, len(value))
+                elif -(1 << 61) < value < 1 << 61:
+                    write_decimal(out, i64(value))
+                else:
+                    out.write(b"%d" % value)
+                write_number(out, 2, LINE_END)
+            elif line.is_numbered:
+                self.write_numbered(out, line.prefix[:-2])
+            else:
+                write_span(out, line.default, 0, len(line.default))
+
+    def write_numbered(self, out: BytesWriter, stem: bytes) -> None:
+        number: i64 = 0
+        while True:
+            name = stem + format_int(number)
+            text = self.get(name)
+            if not isinstance(text, bytes):
+                return
+            out.write(name + b":" + text + b"\r\n")
+            number += 1
+
+
+@final
+class InfoSource:
+    """A callback that sets fields of the given sections."""
+
+    def __init__(self, sections: i64, add_info_fields: Callable[[InfoFields], None]) -> None:
+        self.sections: i64 = sections
+        self.add_info_fields: Callable[[InfoFields], None] = add_info_fields
