@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 import gossamer
+from gossamer.ops.browse.decoding import decode
 from gossamer.ops.cluster.dns_lookup import Lookup
 from support.object_store import seaweedfs_server, use_s3
 from support.servers import ServerProcess
@@ -39,6 +40,11 @@ def test_the_server_itself(call):
     assert call("EVAL", "return redis.call('INCRBY', 'n', cjson.decode('[7]')[1])", 0) == 7
     call("RESTORE copy 0", call("DUMP n"))
     assert call("DIGEST copy") == call("DIGEST n")
+
+
+def test_extra_ops_decodes_browsed_values():
+    zstd_frame = b"\x28\xb5\x2f\xfd\x20\x02\x11\x00\x00"
+    assert decode(zstd_frame + b"\x91\x07", True)["tree"] == ["array", [["number", "7"]]]
 
 
 def test_extra_regex(call):

@@ -63,7 +63,7 @@ def main():
     parser.add_argument("--keys", type=int, default=5_000_000, help="the hash has a fifth as many fields")
     parser.add_argument("--server", default="redis-server-8.8")
     parser.add_argument(
-        "--scan-seconds", type=float, default=130, help="stop waiting for the scan after this"
+        "--scan-seconds", type=float, default=145, help="stop waiting for the scan after this"
     )
     arguments = parser.parse_args()
     settings = (
@@ -104,9 +104,9 @@ def main():
             begun_s = time.monotonic()
             measure(VIEWS)
             page("keys/stop", id=page("keys", pattern="*user:4242*")["scan"]["id"])
-            tab.open(page, "keys")
+            browser.open("about:blank")  # on two cores, drawing would preempt the server within its commands
             quarter = 1
-            while (scan := page("keys", folders=[])["scan"])["state"] == "running":
+            while (scan := page("keys")["scan"])["state"] == "running":
                 if scan["keys"] >= arguments.keys * quarter / 4 and quarter < 4:
                     report(f"The scan, at {scan['keys']:,} keys", time.monotonic() - begun_s, float("inf"))
                     quarter += 1

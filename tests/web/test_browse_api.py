@@ -235,6 +235,46 @@ def test_elements_are_added_replaced_and_removed_without_losing_a_ttl(server, ap
         assert server.value("HPEXPIRETIME", "hash", "FIELDS", 1, "f") == [4_000_000_000_123]
 
 
+def test_json_and_arrays_are_edited_exactly():
+    with (
+        ServerProcess("gossamer", ["--compat", "redis:8.8"]) as server,
+        Browse(f"127.0.0.1:{server.port}", "--allow-actions") as api,
+    ):
+        document = {"key": "json", "type": "ReJSON-RL"}
+        api(
+            "change/add",
+            **document,
+            value=cell('{"id": 9007199254740993, "a": [1]}'),
+            creates=True,
+            ttl_ms=600_000,
+        )
+        root, part = (api("value/editable", **document, name=cell(path)) for path in ("$", "$.a"))
+        assert (root["cell"]["text"], part["cell"]["text"]) == ('{"id":9007199254740993,"a":[1]}', "[1]")
+        edit = {**document, "name": cell("$.a"), "version": part["version"]}
+        refused("Not valid JSON", api, "change/edit", **edit, value=cell("[2"))
+        api("change/edit", **edit, value=cell("[2]"))
+        refused(
+            "changed or deleted",
+            api,
+            "change/edit",
+            **document,
+            name=cell("$"),
+            version=root["version"],
+            value=cell("{}"),
+        )
+        assert (
+            server.value("JSON.GET", "json") == b'{"id":9007199254740993,"a":[2]}'
+            and server.value("TTL", "json") > 0
+        )
+        server.value("ARSET", "array", 7, "a", "b")
+        first, second = (
+            {"key": "array", "type": "array", **row} for row in api("value", key="array")["rows"]
+        )
+        api("change/edit", **first, value=cell("c"))
+        api("change/remove", **second)
+        assert server.value("ARMGET", "array", 7, 8) == [b"c", None]
+
+
 def test_rename_ttl_and_delete_update_the_tree_and_never_overwrite(server, api):
     server.value("MSET", "a", 1, "b", 2)
     api.scan()

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-CACHE_KIB: Final = 24 << 10
+CACHE_KIB: Final = 48 << 10
 DEPTH_MAX: Final = 16  # deeper keys are listed in their folder at this depth
 LARGE_FOLDER_KEYS: Final = 500
 LARGE_FOLDERS_MAX: Final = 20_000

@@ -99,10 +99,11 @@ class KeyWalk:
             if not waiting:
                 return
             for shard in waiting:
+                begun_s, self.busy_s = time.monotonic(), 0.0
                 if step := self.try_step(shard):
                     yield shard.address, *step
-                self.job.pause(self.busy_s * (1 / SERVER_SHARE - 1) if len(waiting) == 1 else 0)
-                self.busy_s = 0.0
+                idle_s = begun_s + self.busy_s / SERVER_SHARE - time.monotonic()
+                self.job.pause(max(idle_s, 0))
             if all(shard.problem for shard in waiting):
                 self.job.pause(RETRY_S)
                 self.router.refresh()
