@@ -18,6 +18,7 @@ from typing import Any
 from support.servers import wait_until
 
 TIMEOUT_S = 60.0
+DURING_NAVIGATION = ("target navigated", "context was destroyed", "find default execution context")
 
 
 class BrowserAbsent(Exception):
@@ -86,6 +87,9 @@ class Browser:
         while True:
             message = self.receive()
             if message.get("id") == self.number:
+                reason = message.get("error", {}).get("message", "")
+                if method == "Runtime.evaluate" and any(each in reason for each in DURING_NAVIGATION):
+                    return self.call(method, **parameters)  # in the new document
                 assert "error" not in message, message
                 result: dict[str, Any] = message["result"]
                 return result
