@@ -10,6 +10,7 @@ from mypy.nodes import ARG_POS, CallExpr, RefExpr
 from mypyc.ir import ops, rtypes
 from mypyc.irbuild.builder import IRBuilder
 from mypyc.irbuild.specialize import specialize_function
+from mypyc.primitives.registry import binary_op, method_op
 
 from buildtools.sources import INTRINSICS, SIMD, source_of
 
@@ -53,7 +54,17 @@ def translate_call(
     )
 
 
+def register_bytes_operations() -> None:
+    """Direct calls for the operations on `bytes` that mypyc would look up at run time."""
+    data = rtypes.bytes_rprimitive
+    for operator, name in (("<", "below"), ("<=", "at_most"), (">", "above"), (">=", "at_least")):
+        binary_op(operator, [data, data], rtypes.bool_rprimitive, ops.ERR_NEVER, f"bytes_{name}")
+    method_op("upper", [data], data, "intrinsic_upper", ops.ERR_MAGIC)
+    method_op("lower", [data], data, "bytes_lower", ops.ERR_MAGIC)
+
+
 def register_intrinsics() -> None:
+    register_bytes_operations()
     for module in (INTRINSICS, SIMD):
         for node in ast.parse(source_of(module).read_text(encoding="utf-8")).body:
             if isinstance(node, ast.FunctionDef):

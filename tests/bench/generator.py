@@ -39,10 +39,12 @@ def program() -> Path:
     target = source.parents[2] / "build" / "load-generator"
     if not target.exists() or target.stat().st_mtime < source.stat().st_mtime:
         target.parent.mkdir(exist_ok=True)
-        if subprocess.run(["cc", "-O2", source, "-o", target, "-lssl", "-lm"], check=False).returncode:
+        built = target.with_suffix(f".{os.getpid()}")  # another run may be using the target
+        if subprocess.run(["cc", "-O2", source, "-o", built, "-lssl", "-lm"], check=False).returncode:
             raise SystemExit(
                 "The load generator needs Linux, a C compiler and OpenSSL's headers (libssl-dev)."
             )
+        built.replace(target)
     return target
 
 

@@ -367,9 +367,9 @@ def test_sort_does_not_see_an_expired_field(caller: Caller) -> None:
     caller.line("HPEXPIRE w1 10 FIELDS 1 f")
     caller.session.db.set_string(b"x", b"1", 0, False)
     later(caller, 11)
-    value = sort.lookup_by_pattern(caller.session.db, sort.SortRequest(), b"w*->f", b"1")
+    value = sort.lookup_by_pattern(caller.session.db, sort.SortRequest(), sort.Pattern(b"w*->f"), b"1")
     assert value is None
-    assert sort.lookup_by_pattern(caller.session.db, sort.SortRequest(), b"w*->g", b"1") == b"1"
+    assert sort.lookup_by_pattern(caller.session.db, sort.SortRequest(), sort.Pattern(b"w*->g"), b"1") == b"1"
 
 
 # -- HGETEX, HSETEX, HGETDEL ----------------------------------------------------------------------------------

@@ -5,9 +5,9 @@ import pytest
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.errors import CommandError
 from gossamer.commands import stream_claims, stream_groups, stream_info, stream_reads, streams
-from gossamer.commands.stream_info import radix_nodes
 from gossamer.commands.table import Command
 from gossamer.datatypes.stream_ids import make_id
+from gossamer.datatypes.stream_radix import radix_nodes
 from support.caller import Caller
 
 GROUPS = (

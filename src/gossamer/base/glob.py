@@ -63,8 +63,12 @@ def match(pattern: bytes, data: bytes, nocase: bool) -> bool:
             return False
         else:
             star_position += 1
-            position = star_position
             at = star_at
+            literal: i64 = pattern[at]
+            if not nocase and literal != _QUESTION and literal != _CLASS_OPEN and literal != _BACKSLASH:
+                while star_position < size and data[star_position] != literal:
+                    star_position += 1
+            position = star_position
     while at < pattern_size and pattern[at] == _STAR:
         at += 1
     return at == pattern_size

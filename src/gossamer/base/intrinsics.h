@@ -17,6 +17,7 @@
 #define INTRINSIC static inline
 #endif
 #define COPIED_MAX_BYTES 65536
+#define SHORT_BYTES 32
 #define PIECES_MAX 1024 /* IOV_MAX */
 #define SMALL_OBJECT_BYTES 512 /* CPython leaves larger ones to malloc */
 
@@ -83,6 +84,45 @@ INTRINSIC char intrinsic_same_bytes(PyObject *data, int64_t at, PyObject *other,
     return length == 0 || (a[length - 1] == b[length - 1] && memcmp(a, b, length) == 0);
 }
 
+INTRINSIC int64_t intrinsic_compare_spans(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length) {
+    if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) return CPY_LL_INT_ERROR;
+    int order = memcmp(PyBytes_AS_STRING(data) + at, PyBytes_AS_STRING(other) + other_at, length);
+    return (order > 0) - (order < 0);
+}
+
+INTRINSIC int64_t intrinsic_common_length(PyObject *data, int64_t at, int64_t other_at, int64_t most) {
+    if (is_outside(Py_SIZE(data), at, most) || is_outside(Py_SIZE(data), other_at, most)) return CPY_LL_INT_ERROR;
+    const char *a = PyBytes_AS_STRING(data) + at, *b = PyBytes_AS_STRING(data) + other_at;
+    int64_t length = 0;
+    for (uint64_t x, y; PY_LITTLE_ENDIAN && length + 8 <= most; length += 8) {
+        memcpy(&x, a + length, 8), memcpy(&y, b + length, 8);
+        if (x != y) return length + __builtin_ctzll(x ^ y) / 8;
+    }
+    while (length < most && a[length] == b[length]) length++;
+    return length;
+}
+
+/* The operators and methods of bytes that buildtools/intrinsics.py replaces, with intrinsic_upper. */
+static inline int64_t bytes_order(PyObject *a, PyObject *b) {
+    int order = memcmp(PyBytes_AS_STRING(a), PyBytes_AS_STRING(b), Py_MIN(Py_SIZE(a), Py_SIZE(b)));
+    return order != 0 ? order : Py_SIZE(a) - Py_SIZE(b);
+}
+
+INTRINSIC char bytes_below(PyObject *a, PyObject *b) { return bytes_order(a, b) < 0; }
+INTRINSIC char bytes_at_most(PyObject *a, PyObject *b) { return bytes_order(a, b) <= 0; }
+INTRINSIC char bytes_above(PyObject *a, PyObject *b) { return bytes_order(a, b) > 0; }
+INTRINSIC char bytes_at_least(PyObject *a, PyObject *b) { return bytes_order(a, b) >= 0; }
+
+static inline PyObject *bytes_lower(PyObject *word) {
+    const char *text = PyBytes_AS_STRING(word);
+    Py_ssize_t at = 0, size = Py_SIZE(word);
+    while (at < size && !Py_ISUPPER(text[at])) at++;
+    if (at == size) return Py_NewRef(word);
+    PyObject *result = PyBytes_FromStringAndSize(NULL, size);
+    for (at = 0; result != NULL && at < size; at++) PyBytes_AS_STRING(result)[at] = Py_TOLOWER(text[at]);
+    return result;
+}
+
 INTRINSIC int64_t intrinsic_find_byte(PyObject *data, int64_t byte) {
     const char *found = memchr(PyBytes_AS_STRING(data), (int)byte, Py_SIZE(data));
     return found == NULL ? -1 : found - PyBytes_AS_STRING(data);
@@ -107,9 +147,29 @@ INTRINSIC char intrinsic_write_span(PyObject *out, PyObject *data, int64_t start
     BytesWriterObject *w = (BytesWriterObject *)out;
     ByteView v = view_of(data);
     if (is_outside(v.size, start, end - start) || !CPyBytesWriter_EnsureSize(w, end - start)) return 2;
-    memcpy(w->buf + w->len, v.at + start, end - start);
+    /* A copy of a fixed size needs no call. The excess lands in the writer's unused capacity. */
+    if (end - start <= SHORT_BYTES && v.size - start >= SHORT_BYTES && w->capacity - w->len >= SHORT_BYTES)
+        memcpy(w->buf + w->len, v.at + start, SHORT_BYTES);
+    else memcpy(w->buf + w->len, v.at + start, end - start);
     w->len += end - start;
     return 1;
+}
+
+INTRINSIC char intrinsic_repeat_span(PyObject *out, int64_t distance, int64_t length) {
+    BytesWriterObject *w = (BytesWriterObject *)out;
+    if (is_outside(w->len, distance - 1, 1) || is_outside(INT32_MAX, 0, length)) return 2;
+    if (!CPyBytesWriter_EnsureSize(w, length + 16)) return 2;
+    char *to = w->buf + w->len;
+    w->len += length;
+    if (distance >= 16) for (int64_t i = 0; i < length; i += 16) memcpy(to + i, to + i - distance, 16);
+    else for (int64_t i = 0; i < length; i++) to[i] = to[i - distance];
+    return 1;
+}
+
+INTRINSIC PyObject *intrinsic_big_endian_pair(int64_t first, int64_t second) {
+    uint64_t words[2] = {first, second};
+    if (PY_LITTLE_ENDIAN) words[0] = __builtin_bswap64(first), words[1] = __builtin_bswap64(second);
+    return PyBytes_FromStringAndSize((char *)words, sizeof words);
 }
 
 INTRINSIC char intrinsic_write_number(PyObject *out, int64_t width, int64_t value) {

@@ -51,6 +51,20 @@ def same_bytes(data: bytes, at: i64, other: bytes, other_at: i64, length: i64) -
     return data[at : at + length] == other[other_at : other_at + length]
 
 
+def compare_spans(data: bytes, at: i64, other: bytes, other_at: i64, length: i64) -> i64:
+    """-1, 0 or 1 as the first range sorts before, equal to or after the second."""
+    first, second = data[at : at + length], other[other_at : other_at + length]
+    return (first > second) - (first < second)
+
+
+def common_length(data: bytes, at: i64, other_at: i64, most: i64) -> i64:
+    """How many bytes, up to `most`, are equal from two offsets on."""
+    length = 0
+    while length < most and data[at + length] == data[other_at + length]:
+        length += 1
+    return length
+
+
 def find_byte(data: bytes, byte: i64) -> i64:
     """The first position of a byte, or -1."""
     return data.find(byte)
@@ -72,6 +86,18 @@ def upper(word: bytes) -> bytes:
 def write_span(out: BytesWriter, data: bytes | bytearray, start: i64, end: i64) -> None:
     """Append a range."""
     out.write(data[start:end])
+
+
+def repeat_span(out: BytesWriter, distance: i64, length: i64) -> None:
+    """Append `length` bytes, each equal to the one `distance` before it."""
+    start = len(out) - distance
+    for at in range(start, start + length):
+        out.append(out[at])
+
+
+def big_endian_pair(first: i64, second: i64) -> bytes:
+    """Two signed numbers of eight bytes each, the highest byte first."""
+    return struct.pack(">qq", first, second)
 
 
 def write_number(out: BytesWriter, width: i64, value: i64) -> None:

@@ -5,7 +5,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX, NotANumber, parse_double, to_int64
+from gossamer.base.numbers import I64_MAX, NotANumber, parse_double, to_int64
 from gossamer.commands.session import Session
 from gossamer.resp.errors import NOT_INTEGER
 
@@ -41,7 +41,7 @@ def int32_argument(argument: bytes) -> i64:
 def negatable_argument(argument: bytes) -> i64:
     """A 64-bit integer whose negative fits into 64 bits, too; raises CommandError."""
     value = integer_argument(argument)
-    if value < -INT64_MAX:
+    if value < -I64_MAX:
         raise CommandError(BELOW_NEGATABLE)
     return value
 

@@ -5,7 +5,7 @@ Owns options, errors and propagation; `rdb/payload.py` owns the payload format.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError, CorruptError, UnsupportedError
 from gossamer.commands.arguments import integer_argument
@@ -76,6 +76,7 @@ def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value,
 
 
 @final
+@mypyc_attr(acyclic=True)
 class RestoreOptions:
     """The options of RESTORE, which follow the payload."""
 

@@ -7,11 +7,11 @@ release. A primary or an AOF may use any of them, since both products propagate 
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import upper
-from gossamer.base.numbers import INT64_MAX, parse_int64
+from gossamer.base.numbers import I64_MAX, parse_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.expiry import expire_option, parse_expire_options
 from gossamer.commands.session import Session
@@ -26,9 +26,11 @@ VALKEY_FIELDS: Final = b"ERR numfields should be greater than 0 and match the pr
 LAST_REDIS_EXPIRE_MS: Final = (1 << 46) - 1
 UNITS: Final = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
 EXPIRE_UNITS: Final = {b"hexpire": b"EX", b"hpexpire": b"PX", b"hexpireat": b"EXAT", b"hpexpireat": b"PXAT"}
+_NO_ITEMS: Final[list[bytes]] = []  # never filled
 
 
 @final
+@mypyc_attr(acyclic=True)
 class FieldRequest:
     """The parsed arguments of the command `name`."""
 
@@ -38,7 +40,7 @@ class FieldRequest:
         self.is_expire: bool = len(self.unit) > 0
         self.is_set: bool = name == b"hsetex"
         self.has_options: bool = self.is_set or name == b"hgetex"
-        self.items: list[bytes] = []  # fields; of HSETEX fields and values
+        self.items: list[bytes] = _NO_ITEMS  # fields; of HSETEX fields and values
         self.conditions: i64 = 0  # NX, XX, GT and LT of HEXPIRE
         self.field_condition: bytes = b""  # FNX or FXX
         self.key_condition: bytes = b""  # NX or XX of HSETEX
@@ -66,7 +68,8 @@ class FieldRequest:
             before, choices = self.key_condition, b"NX or XX"
             self.key_condition = word
         elif self.has_options and (word in UNITS or word == flag):
-            before, choices = self.unit, b"EX, PX, EXAT, PXAT or " + flag
+            before = self.unit
+            choices = b"EX, PX, EXAT, PXAT or KEEPTTL" if self.is_set else b"EX, PX, EXAT, PXAT or PERSIST"
             self.unit = word
         else:
             return b"ERR unknown argument: " + quoted(argument)
@@ -197,7 +200,7 @@ def parse_valkey(session: Session, argv: list[bytes], name: bytes) -> FieldReque
         raise CommandError(SYNTAX if name == b"httl" else VALKEY_FIELDS)
     if request.unit in UNITS:
         try:
-            request.set_time(time, session.state.now_ms, INT64_MAX)
+            request.set_time(time, session.state.now_ms, I64_MAX)
         except CommandError:
             if request.has_options:
                 session.db.lookup_hash(argv[1], False)  # WRONGTYPE takes precedence

@@ -55,7 +55,8 @@ def report_expiry(session: Session, key: bytes, value: Hash, fields: list[bytes]
     compat = session.limits.compat
     if expire_ms == 0:
         store_rest(session, key, value, b"hpersist", fields)
-        session.propagate([b"HPERSIST", key, b"FIELDS", format_int(len(fields)), *fields])
+        if session.listener.wants_effects():
+            session.propagate([b"HPERSIST", key, b"FIELDS", format_int(len(fields)), *fields])
     elif session.is_past(expire_ms):
         if compat.past_time_is_expiry:
             session.state.expired_fields += i64(len(fields))
@@ -172,7 +173,8 @@ def hgetdel(session: Session, argv: list[bytes]) -> None:
             removed.append(field)
     if value is not None and removed:
         store_rest(session, key, value, b"hdel", removed)
-        session.propagate([b"HDEL", key, *removed])
+        if session.listener.wants_effects():
+            session.propagate([b"HDEL", key, *removed])
 
 
 def hsetex(session: Session, argv: list[bytes]) -> None:
@@ -180,7 +182,7 @@ def hsetex(session: Session, argv: list[bytes]) -> None:
     key = argv[1]
     request = parse_request(session, argv, b"hsetex")
     value = session.db.lookup_hash(key, True)
-    fields = request.items[::2]
+    fields = [request.items[index] for index in range(0, len(request.items), 2)]
     if not may_set(request, fields, value):
         session.reply.integer(0)
         return

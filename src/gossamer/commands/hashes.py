@@ -22,10 +22,12 @@ from gossamer.base.numbers import (
 from gossamer.commands.arguments import integer_argument, integer_argument_or, negatable_argument
 from gossamer.commands.scan import (
     SCAN_HASH,
+    list_for_scan,
     parse_scan_cursor,
     parse_scan_options,
     reply_empty_scan,
     reply_scan,
+    reply_scan_head,
     scan_table_items,
 )
 from gossamer.commands.session import Session
@@ -241,14 +243,6 @@ def propagate_expiry(session: Session, key: bytes, fields: list[bytes], expire_m
 # -- reading ----------------------------------------------------------------------------------------------
 
 
-def lookup_visible(session: Session, key: bytes) -> Hash | None:
-    """The hash at key for commands that read all of it: without expired fields that are not removed yet."""
-    value = session.db.lookup_hash(key, False)
-    if value is None or value.hidden_before_ms == 0:
-        return value
-    return value.visible()
-
-
 def hget(session: Session, argv: list[bytes]) -> None:
     """HGET key field"""
     value = session.db.lookup_hash(argv[1], False)
@@ -294,67 +288,49 @@ def hstrlen(session: Session, argv: list[bytes]) -> None:
 
 def hgetall(session: Session, argv: list[bytes]) -> None:
     """HGETALL key"""
-    value = lookup_visible(session, argv[1])
+    value = session.db.lookup_hash(argv[1], False)
     reply = session.reply
     if value is None:
         reply.map(0)
         return
-    size: i64 = value.length()
+    size: i64 = value.live_length()
     reply.map(size)
-    pairs = value.packed()
-    if pairs is not None:
-        write_run(reply.out, pairs, listpack.HEADER_BYTES, 2 * size)
+    if value.table is None:
+        write_run(reply.out, value.pairs, listpack.HEADER_BYTES, 2 * size)
     else:
-        reply_large(session, value, True, True)
+        write_entries(reply, value.table, True, True, value.hidden_before_ms)
 
 
-def reply_large(session: Session, value: Hash, with_fields: bool, with_values: bool) -> None:
-    """The fields, the values or both of a hash that is not packed, without an array header."""
-    assert value.table is not None
-    write_entries(session.reply, value.table, with_fields, with_values)
-
-
-def reply_every_other(session: Session, value: Hash, pairs: bytes, skip: i64) -> None:
-    """The fields (skip 0) or the values (skip 1) of a packed hash."""
+def reply_fields_or_values(session: Session, key: bytes, wants_fields: bool) -> None:
+    value = session.db.lookup_hash(key, False)
     reply = session.reply
-    reply.array(value.length())
+    if value is None:
+        reply.array(0)
+        return
+    reply.array(value.live_length())
+    if value.table is not None:
+        write_entries(reply, value.table, wants_fields, not wants_fields, value.hidden_before_ms)
+        return
+    pairs = value.pairs
+    out = reply.out
     end: i64 = len(pairs) - 1
     position: i64 = listpack.HEADER_BYTES
     while position < end:
-        if skip > 0:
+        if not wants_fields:
             position += listpack.entry_bytes(pairs, position)
-        write_entry(reply.out, pairs, position)
-        position += listpack.entry_bytes(pairs, position)
-        if skip == 0:
+        position = write_entry(out, pairs, position)
+        if wants_fields:
             position += listpack.entry_bytes(pairs, position)
 
 
 def hkeys(session: Session, argv: list[bytes]) -> None:
     """HKEYS key"""
-    value = lookup_visible(session, argv[1])
-    if value is None:
-        session.reply.array(0)
-        return
-    pairs = value.packed()
-    if pairs is not None:
-        reply_every_other(session, value, pairs, 0)
-    else:
-        session.reply.array(value.length())
-        reply_large(session, value, True, False)
+    reply_fields_or_values(session, argv[1], True)
 
 
 def hvals(session: Session, argv: list[bytes]) -> None:
     """HVALS key"""
-    value = lookup_visible(session, argv[1])
-    if value is None:
-        session.reply.array(0)
-        return
-    pairs = value.packed()
-    if pairs is not None:
-        reply_every_other(session, value, pairs, 1)
-    else:
-        session.reply.array(value.length())
-        reply_large(session, value, False, True)
+    reply_fields_or_values(session, argv[1], False)
 
 
 def hrandfield(session: Session, argv: list[bytes]) -> None:
@@ -437,13 +413,21 @@ def hscan(session: Session, argv: list[bytes]) -> None:
         reply_empty_scan(session.reply)
         return
     options = parse_scan_options(argv, 3, SCAN_HASH, compat)
-    flat: list[bytes] = []
+    shows_all: bool = options.pattern is None and not options.novalues and value.hidden_before_ms == 0
     table = value.table
+    if table is None and shows_all:
+        reply_scan_head(session.reply, 0, 2 * value.length())
+        write_run(session.reply.out, value.pairs, listpack.HEADER_BYTES, 2 * value.length())
+        return
     if table is None:
         flat = value.items()
         cursor = 0
     else:
+        flat = list_for_scan(options)
         cursor = scan_table_items(table, cursor, options, flat)
+    if shows_all:
+        reply_scan(session.reply, cursor, flat)
+        return
     items: list[bytes] = []
     size: i64 = len(flat)
     index: i64 = 0

@@ -1,16 +1,19 @@
 """LCS: the longest common subsequence of two strings.
 
 Row i of the dynamic programming matrix is a bit vector: bit j is set if the LCS length grows from column j
-to j + 1. A whole row follows from the one before by a few operations on long integers (Hyyrö, "Bit-parallel
+to j + 1. A whole row follows from the one before by a few operations for each machine word (Hyyrö, "Bit-parallel
 LCS-length computation revisited", 2004), so the matrix takes one bit per cell, where Redis takes 32.
 Backtracking needs no lengths: where the two bytes differ, it goes up if the bit is set, else left.
 """
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from librt.strings import BytesWriter
+from librt.vecs import vec
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import write_number, write_span
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
 from gossamer.resp.errors import SYNTAX
@@ -20,10 +23,12 @@ _NOT_STRINGS: Final = b"ERR The specified keys must contain string values"
 _LENGTH_AND_INDEXES: Final = b"ERR If you want both the length and indexes, please just use IDX."
 _TOO_LARGE: Final = b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
 _CELL_BYTES: Final = 4  # in Redis's matrix, for which the limit is stated
-_WORD_BITS: Final = 62
+_WORD_BYTES: Final = 7  # so that a sum has room for its carry
+_WORD_MASK: Final = i64(0xFFFFFFFFFFFFFF)
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Match:
     """One range that both strings have in common: positions of its first bytes, and its length."""
 
@@ -35,59 +40,46 @@ class Match:
 
 def growth_rows(first: bytes, second: bytes) -> bytes:
     """The matrix as bit vectors: a row per byte of `first`, with a bit per byte of `second`, in whole bytes."""
-    width: i64 = (i64(len(second)) + 7) // 8
-    if len(second) <= _WORD_BITS:
-        return growth_rows_of_words(first, second, width)
-    full = (1 << len(second)) - 1
-    places: dict[int, int] = {}
-    for code in set(second):
-        marks = bytearray(width)
-        at = second.find(code)
-        while at >= 0:
-            marks[at >> 3] |= 1 << (at & 7)
-            at = second.find(code, at + 1)
-        places[code] = int.from_bytes(marks, "little")
-    rows = bytearray()
-    row = full  # a zero bit where the length grows
-    for code in first:
-        match = places.get(code, 0)
-        if match:
-            hits = row & match
-            row = ((row + hits) | (row - hits)) & full
-        rows += (row ^ full).to_bytes(width, "little")
-    return bytes(rows)
-
-
-def growth_rows_of_words(first: bytes, second: bytes, width: i64) -> bytes:
-    """growth_rows for a second string whose row fits a machine word."""
-    n: i64 = len(second)
-    places: list[int] = [0] * 256
-    mark: i64 = 1
-    i: i64 = 0
-    while i < n:
-        code: i64 = second[i]
-        places[code] |= mark
-        mark += mark
-        i += 1
-    full: i64 = mark - 1
-    out = bytearray(i64(len(first)) * width)
-    row: i64 = full
-    at: i64 = 0
-    i = 0
-    while i < i64(len(first)):
-        match: i64 = places[first[i]]
-        if match:
-            hits: i64 = row & match
-            row = ((row + hits) | (row - hits)) & full
-        bits: i64 = row ^ full
-        k: i64 = 0
-        while k < width:
-            out[at] = bits & 0xFF
-            bits >>= 8
-            at += 1
-            k += 1
-        i += 1
-    return bytes(out)
+    size: i64 = len(second)
+    width: i64 = (size + 7) // 8
+    words: i64 = (width + _WORD_BYTES - 1) // _WORD_BYTES
+    # `marks` has the bits of the positions in `second` of each byte of `first`, at the offset that `starts` gives.
+    # It begins with the current row, which has a zero bit where the length grows.
+    starts = vec[i64]([0] * 256)
+    end: i64 = words
+    for i in range(i64(len(first))):
+        code: i64 = first[i]
+        if starts[code] == 0:
+            starts[code] = end
+            end += words
+    marks = vec[i64]([0] * end)
+    bit: i64 = 1
+    word: i64 = 0
+    for i in range(size):
+        code = second[i]
+        if starts[code] != 0:
+            marks[starts[code] + word] |= bit
+        bit += bit
+        if bit > _WORD_MASK:
+            bit = 1
+            word += 1
+    for word in range(words):
+        marks[word] = _WORD_MASK
+    out = BytesWriter()
+    for i in range(i64(len(first))):
+        code = first[i]
+        start: i64 = starts[code]
+        carry: i64 = 0
+        for word in range(words):
+            row: i64 = marks[word]
+            hits: i64 = row & marks[start + word]
+            total: i64 = row + hits + carry
+            carry = total >> 8 * _WORD_BYTES
+            row = (total | (row - hits)) & _WORD_MASK
+            marks[word] = row
+            write_number(out, _WORD_BYTES, row ^ _WORD_MASK)
+        out.truncate((i + 1) * width)
+    return out.getvalue()
 
 
 def lcs_length(rows: bytes, second: bytes) -> i64:
@@ -189,6 +181,7 @@ def lcs(session: Session, argv: list[bytes]) -> None:
         long_enough = [match for match in matches if match.length >= minimum]
         reply_matches(session.reply, long_enough, lcs_length(rows, second), with_length)
         return
-    parts = [first[match.first : match.first + match.length] for match in matches]
-    parts.reverse()
-    session.reply.bulk(b"".join(parts))
+    common = BytesWriter()
+    for match in reversed(matches):
+        write_span(common, first, match.first, match.first + match.length)
+    session.reply.bulk(common.getvalue())

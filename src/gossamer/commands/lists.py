@@ -8,7 +8,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX
+from gossamer.base.numbers import I64_MAX
 from gossamer.commands.arguments import BELOW_NEGATABLE, integer_argument, integer_argument_or
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
@@ -36,10 +36,10 @@ def parse_negatable(argument: bytes, strict: bool) -> i64:
     INT64_MIN is rejected if `strict`, and otherwise treated as INT64_MIN + 1.
     """
     value = integer_argument(argument)
-    if value < -INT64_MAX:
+    if value < -I64_MAX:
         if strict:
             raise CommandError(BELOW_NEGATABLE)
-        value = -INT64_MAX
+        value = -I64_MAX
     return value
 
 
@@ -141,10 +141,7 @@ def reply_popped(session: Session, key: bytes, value: List, at_front: bool, coun
     """Pop up to `count` elements from one end into an array, and store the list; returns how many."""
     count = min(count, value.length())
     session.reply.array(count)
-    left: i64 = count
-    while left > 0:
-        session.reply.bulk(value.pop(at_front))
-        left -= 1
+    value.pop_into(session.reply, at_front, count)
     notify_removed(session, key, value, b"lpop" if at_front else b"rpop", count)
     return count
 
@@ -208,7 +205,7 @@ def lpos(session: Session, argv: list[bytes]) -> None:
             raise CommandError(SYNTAX)
         if word == b"RANK":
             rank = parse_negatable(argv[i + 1], session.limits.compat.since_72)
-            if rank == -INT64_MAX and integer_argument(argv[i + 1]) != rank:
+            if rank == -I64_MAX and integer_argument(argv[i + 1]) != rank:
                 rank = -1  # Redis 7.0 negates the lowest integer, which stays negative: no match is skipped
             if rank == 0:
                 raise CommandError(_RANK_IS_ZERO)

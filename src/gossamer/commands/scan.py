@@ -11,14 +11,14 @@ whole, with cursor 0.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.crc16 import pattern_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
-from gossamer.base.intrinsics import upper
-from gossamer.base.numbers import NotANumber, is_int64, to_int64
+from gossamer.base.intrinsics import list_with_room, upper
+from gossamer.base.numbers import NotANumber, is_int64, parse_int64, to_int64
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command
 from gossamer.datatypes.packed_table import PackedTable, items_in, keys_in
@@ -40,6 +40,7 @@ _BLANKS: Final = b" \t\n\v\f\r"
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ScanOptions:
     """MATCH (None: everything), COUNT, TYPE (empty: any), NOVALUES and NOSCORES of one scan."""
 
@@ -58,6 +59,9 @@ class ScanOptions:
 
 def parse_scan_cursor(argument: bytes, compat: Compat) -> i64:
     """The cursor of a SCAN command (any unsigned 64-bit number); raises CommandError."""
+    is_integer, cursor = parse_int64(argument)
+    if is_integer and cursor >= 0:
+        return cursor
     text = argument.split(b"\0", 1)[0]
     if compat.scan_cursor_unsigned:
         if not text or (text[:1] == b"-" and is_int64(argument)):
@@ -116,6 +120,11 @@ def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat)
     return options
 
 
+def list_for_scan(options: ScanOptions) -> list[bytes]:
+    """An empty list with room for what one call usually finds."""
+    return list_with_room(min(options.count, i64(1000)) + 16)
+
+
 def scan_table(table: PackedTable, cursor: i64, options: ScanOptions, names: list[bytes]) -> i64:
     """Append the keys of buckets from cursor on until COUNT were read; returns the next cursor (0: end)."""
     count: i64 = options.count
@@ -142,9 +151,15 @@ def scan_table_items(table: PackedTable, cursor: i64, options: ScanOptions, flat
 
 def reply_scan(reply: ReplyWriter, cursor: i64, items: list[bytes]) -> None:
     """The next cursor and the items."""
+    reply_scan_head(reply, cursor, len(items))
+    reply.bulks(items)
+
+
+def reply_scan_head(reply: ReplyWriter, cursor: i64, items: i64) -> None:
+    """The next cursor, and the header of the items that follow."""
     reply.array(2)
     reply.bulk_integer(cursor)
-    reply.bulk_array(items)
+    reply.array(items)
 
 
 def reply_empty_scan(reply: ReplyWriter) -> None:
@@ -158,7 +173,7 @@ def scan(session: Session, argv: list[bytes]) -> None:
     cursor: i64 = parse_scan_cursor(argv[1], compat)
     options = parse_scan_options(argv, 2, SCAN_KEYSPACE, compat)
     db = session.db
-    names: list[bytes] = []
+    names = list_for_scan(options)
     count: i64 = options.count
     buckets: i64 = count * 10
     pattern = options.pattern
@@ -175,8 +190,9 @@ def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat
     """The keys among `names` that a scan with these options shows."""
     type_name = options.type_name
     if len(type_name) == 0 and not db.may_have_expired_keys():
-        return [name for name in db.shown(names) if options.accepts(name)]
-    live: list[bytes] = []
+        shown = db.shown(names)
+        return shown if options.pattern is None else [name for name in shown if options.accepts(name)]
+    live = list_with_room(len(names))
     for name in db.shown(names):
         if not options.accepts(name):
             continue

@@ -11,12 +11,13 @@ Rules that are easily missed:
 from typing import Final, final
 
 from librt.vecs import vec
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX, NotANumber, format_int, parse_double, parse_int64
+from gossamer.base.intrinsics import find_byte, spliced
+from gossamer.base.numbers import I64_MAX, NotANumber, format_int, parse_double, parse_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import sort_keys, sort_ro_keys
 from gossamer.commands.session import Session
@@ -26,7 +27,7 @@ from gossamer.datatypes.lists import List
 from gossamer.datatypes.radix_order import sorted_with_positions
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
-from gossamer.datatypes.zsets import ZSet
+from gossamer.datatypes.zsets import ZSet, in_order
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_LIST
 from gossamer.resp.errors import SYNTAX, WRONGTYPE
@@ -41,15 +42,33 @@ _FEW: Final = 1000  # elements that are fetched one by one from a list, or sorte
 
 
 @final
+@mypyc_attr(acyclic=True)
+class Pattern:
+    """The argument of BY or GET: a key with `*` for the element, and after `->` a field of that key."""
+
+    def __init__(self, text: bytes) -> None:
+        self.is_element: bool = text == _ELEMENT
+        self.star: i64 = find_byte(text, 42)
+        self.key: bytes = text
+        self.field: bytes | None = None
+        for arrow in range(self.star + 1, i64(len(text)) - 2):
+            if text[arrow] == 45 and text[arrow + 1] == 62:
+                self.key = text[:arrow]
+                self.field = text[arrow + 2 :]
+                break
+
+
+@final
+@mypyc_attr(acyclic=True)
 class SortRequest:
     """The arguments of SORT."""
 
     def __init__(self) -> None:
         self.alpha: bool = False
         self.descending: bool = False
-        self.by: bytes | None = None
+        self.by: Pattern | None = None
         self.unsorted: bool = False
-        self.get: list[bytes] = []
+        self.get: list[Pattern] = []
         self.offset: i64 = 0
         self.count: i64 = -1
         self.store: bytes | None = None
@@ -79,8 +98,8 @@ def parse_sort(session: Session, argv: list[bytes], may_store: bool) -> SortRequ
             request.store = argv[i]
         elif word == b"BY" and left >= 1:
             i += 1
-            request.by = argv[i]
-            if b"*" not in argv[i]:
+            request.by = Pattern(argv[i])
+            if request.by.star < 0:
                 request.unsorted = True
             elif leaves_slot(session, argv[1], argv[i]):
                 raise CommandError(denied_in_cluster(session, b"BY"))
@@ -92,7 +111,7 @@ def parse_sort(session: Session, argv: list[bytes], may_store: bool) -> SortRequ
                 raise CommandError(denied_in_cluster(session, b"GET"))
             if not session.reads_every_key(argv):
                 raise CommandError(_GET_DENIED)
-            request.get.append(argv[i])
+            request.get.append(Pattern(argv[i]))
         else:
             raise CommandError(SYNTAX)
         i += 1
@@ -124,33 +143,33 @@ def denied_in_cluster(session: Session, option: bytes) -> bytes:
 # -- what other keys hold ------------------------------------------------------------------------------------
 
 
-def lookup_by_pattern(db: Database, request: SortRequest, pattern: bytes, element: bytes) -> bytes | None:
-    """The string, or with `->` the field of a hash, at the key that pattern names for an element."""
-    if pattern == _ELEMENT:
+def lookup_by_pattern(db: Database, request: SortRequest, pattern: Pattern, element: bytes) -> bytes | None:
+    """The string, or the field of a hash, at the key that the pattern names for an element."""
+    if pattern.is_element:
         return element
-    star: i64 = pattern.find(b"*")
-    if star < 0:
+    if pattern.star < 0:
         return None
-    arrow: i64 = pattern.find(b"->", star + 1)
-    if arrow >= 0 and arrow + 2 < i64(len(pattern)):
-        key = pattern[:star] + element + pattern[star + 1 : arrow]
-        value = db.lookup_read(key)
-        if not isinstance(value, Hash):
-            return None
-        fields = value if value.scheduled_ms == 0 else db.field_expiry.without_expired_fields(key, value)
-        if fields is None:
-            return None
-        field = pattern[arrow + 2 :]
-        if fields.hidden_before_ms != 0 and fields.hides(field):
-            request.is_repeatable = False
-        return fields.get(field)
-    value = db.lookup_read(pattern[:star] + element + pattern[star + 1 :])
-    return value if isinstance(value, bytes) else None
+    key = spliced(pattern.key, pattern.star, pattern.star + 1, element, 0, 0)
+    value = db.lookup_read(key)
+    field = pattern.field
+    if field is None:
+        return value if isinstance(value, bytes) else None
+    if not isinstance(value, Hash):
+        return None
+    fields = value if value.scheduled_ms == 0 else db.field_expiry.without_expired_fields(key, value)
+    if fields is None:
+        return None
+    if fields.hidden_before_ms != 0 and fields.hides(field):
+        request.is_repeatable = False
+    return fields.get(field)
 
 
 def parse_weight(text: bytes, compat: Compat) -> float:
     """Parse a whole text as C's strtod does; older releases read an empty text as 0. Raises CommandError."""
-    nul: i64 = text.find(b"\0")
+    is_integer, value = parse_int64(text)
+    if is_integer and len(text) <= _EXACT_DIGITS:
+        return float(value)
+    nul: i64 = find_byte(text, 0)
     if nul >= 0:
         text = text[:nul]
     if len(text) == 0 and not compat.sort_refuses_empty_score:
@@ -174,17 +193,19 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
             elements.sort(reverse=request.descending)
             return elements
         return sorted_by_words(db, elements, request, by)
-    if by is None:
+    if by is None and len(elements) >= _FEW:
         integers = sorted_integers(elements, request.descending)
         if integers is not None:
             return integers
     syntax = REDIS_72 if db.state.is_replaying() else db.state.limits.compat  # 7.2 accepts the most forms
-    weighted: list[tuple[float, bytes]] = []
+    weights: list[float] = []
     for element in elements:
         weight = element if by is None else lookup_by_pattern(db, request, by, element)
-        weighted.append((0.0 if weight is None else parse_weight(weight, syntax), element))
-    weighted.sort(reverse=request.descending)
-    return [element for _, element in weighted]
+        weights.append(0.0 if weight is None else parse_weight(weight, syntax))
+    elements = in_order(elements, weights)[0]
+    if request.descending:
+        elements.reverse()
+    return elements
 
 
 def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list[bytes] | None:
@@ -194,8 +215,8 @@ def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list
     rarely sorted and cut.
     """
     kept: list[int] = []
-    bound: i64 = INT64_MAX  # no number from here on is among the first `wanted`
-    room: i64 = 2 * wanted + _FEW
+    bound: i64 = I64_MAX  # no number from here on is among the first `wanted`
+    room: i64 = 2 * wanted + 8
     for element in elements:
         found, value = parse_int64(element)
         if not found or len(element) > _EXACT_DIGITS:
@@ -223,9 +244,6 @@ def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | No
         if not found or len(element) > _EXACT_DIGITS:
             return None
         numbers[i] = sign * value
-    if size < _FEW:
-        elements.sort(key=float, reverse=descending)  # equal numbers are equal texts
-        return elements
     # Formatting the numbers again is cheaper than fetching the old strings from all over memory.
     numbers = sorted_with_positions(numbers)[0]
     for i in range(size):
@@ -233,7 +251,7 @@ def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | No
     return elements
 
 
-def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, by: bytes) -> list[bytes]:
+def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, by: Pattern) -> list[bytes]:
     """The elements by the strings that the pattern `by` names; equal ones keep their order."""
     places: dict[bytes, list[bytes]] = {}
     without: list[bytes] = []
@@ -281,12 +299,10 @@ def elements_between(value: Value, start: i64, count: i64) -> list[bytes]:
 
 def chosen_elements(session: Session, key: bytes, request: SortRequest) -> list[bytes]:
     """The elements that the request asks for, in order, before GET."""
-    value = session.db.lookup_read(key)
+    value = session.db.lookup_collection(key, False)
     if value is None:
         return []
-    if isinstance(value, bytes):
-        raise CommandError(WRONGTYPE)
-    if not isinstance(value, List | Set | ZSet):
+    if not (isinstance(value, List) or isinstance(value, Set) or isinstance(value, ZSet)):
         raise CommandError(WRONGTYPE)
     if isinstance(value, ZSet) and value.encoding() == b"listpack":
         value.become_large()  # Redis sorts it in its large form, which then stays

@@ -5,7 +5,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX
+from gossamer.base.numbers import I64_MAX, format_int
 from gossamer.commands.session import Session
 from gossamer.datatypes.stream_groups import NEVER_MS, NOBODY, Consumer, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import (
@@ -136,7 +136,7 @@ def propagate_group_id(session: Session, key: bytes, group_name: bytes, group: C
             group_name,
             format_id(group.last_id),
             b"ENTRIESREAD",
-            b"%d" % group.entries_read,
+            format_int(group.entries_read),
         ]
     )
 
@@ -161,9 +161,9 @@ def propagate_claim(
             b"0",
             id_text,
             b"TIME",
-            b"%d" % delivery_time_ms,
+            format_int(delivery_time_ms),
             b"RETRYCOUNT",
-            b"%d" % delivery_count,
+            format_int(delivery_count),
             b"FORCE",
             b"JUSTID",
             b"LASTID",
@@ -174,7 +174,7 @@ def propagate_claim(
 
 def next_delivery_count(session: Session, entry: PendingEntry) -> i64:
     """The delivery count after one more delivery. INT64_MAX, which XNACK FATAL sets, is not incremented."""
-    if entry.delivery_count == INT64_MAX and (
+    if entry.delivery_count == I64_MAX and (
         session.limits.compat.stream_nacks or entry.consumer_number == NOBODY
     ):
         return entry.delivery_count

@@ -8,10 +8,10 @@ there, too.
 from typing import Final, final
 
 from librt.strings import BytesWriter
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX
+from gossamer.base.numbers import I64_MAX
 from gossamer.commands.arguments import integer_argument, integer_argument_or
 from gossamer.commands.session import Session
 from gossamer.commands.stream_arguments import (
@@ -39,8 +39,9 @@ from gossamer.datatypes.stream_ids import (
     next_id,
     parse_id,
 )
-from gossamer.datatypes.stream_replies import write_id
-from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.stream_nodes import NodeCursor
+from gossamer.datatypes.stream_replies import write_entry, write_id
+from gossamer.datatypes.streams import EntryFinder, Stream
 from gossamer.resp.errors import SYNTAX
 
 _NOT_GIVEN: Final = -1
@@ -53,6 +54,7 @@ _STEP: Final = 128
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Claim:
     """A running claim command: the consumer, the group and the options."""
 
@@ -107,7 +109,7 @@ class Claim:
         group.acknowledge(stream_id)
 
     def claim_entry(
-        self, stream: Stream, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry
+        self, cursor: NodeCursor, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry
     ) -> None:
         """Give an entry to the claiming consumer, and reply it."""
         consumer = self.find_consumer(group)
@@ -119,8 +121,8 @@ class Claim:
         group.assign(stream_id, entry, consumer)
         if self.ids_only:
             write_id(self.out, id_milliseconds(stream_id), id_sequence(stream_id))
-        else:
-            stream.write_range(self.out, stream_id, stream_id, 1, False, None, self.session.reply)
+        elif self.session.reply.accepts(len(self.out)):
+            write_entry(self.out, cursor)
         self.claimed += 1
         consumer.active_time_ms = self.session.state.now_ms
         self.propagate(group, consumer.name, stream_id, entry)
@@ -132,6 +134,7 @@ class Claim:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ClaimOptions:
     """The options of XCLAIM, which follow the ids."""
 
@@ -199,16 +202,18 @@ def xclaim(session: Session, argv: list[bytes]) -> None:
         group.last_id = options.last_id
     if session.limits.compat.since_72:
         claim.find_consumer(group)
+    finder = EntryFinder(stream)
     for stream_id in ids:
         entry = group.find_pending(stream_id)
-        if not stream.contains(stream_id):
+        cursor = finder.find(stream_id)
+        if cursor is None:
             if entry is not None:
                 claim.forget(group, stream_id, entry)
         elif entry is not None:
             if claim.is_idle(entry):
-                claim.claim_entry(stream, group, stream_id, entry)
+                claim.claim_entry(cursor, group, stream_id, entry)
         elif options.forces:
-            claim.claim_entry(stream, group, stream_id, PendingEntry(session.state.now_ms, 1, NOBODY))
+            claim.claim_entry(cursor, group, stream_id, PendingEntry(session.state.now_ms, 1, NOBODY))
     if moved and claim.changes == 0:
         propagate_group_id(session, argv[1], argv[2], group)
         claim.changes = 1
@@ -266,36 +271,40 @@ def claim_idle(
     `gone` collects the ids of pending entries that the stream no longer has; `count` includes them.
     """
     attempts: i64 = count * _ATTEMPTS_PER_COUNT
+    finder = EntryFinder(stream)
     while True:
-        rows = group.pending.rows_from(start, _STEP)
+        step: i64 = min(count + 1, i64(_STEP))
+        rows = group.pending.rows_from(start, step)
         for row in rows:
             stream_id = row[:ID_BYTES]
             if attempts == 0 or count == 0:
                 return stream_id
             attempts -= 1
             entry = PendingEntry.of_row(row)
-            if not stream.contains(stream_id):
+            cursor = finder.find(stream_id)
+            if cursor is None:
                 claim.forget(group, stream_id, entry)
                 gone.append(stream_id)
                 count -= 1
             elif claim.is_idle(entry):
-                claim.claim_entry(stream, group, stream_id, entry)
+                claim.claim_entry(cursor, group, stream_id, entry)
                 count -= 1
-        if len(rows) < _STEP or rows[len(rows) - 1][:ID_BYTES] == ID_MAX:
+        if len(rows) < step or rows[len(rows) - 1][:ID_BYTES] == ID_MAX:
             return ID_MIN
         start = next_id(rows[len(rows) - 1][:ID_BYTES])
 
 
 @final
+@mypyc_attr(acyclic=True)
 class NackOptions:
     """The arguments of XNACK after the group."""
 
     def __init__(self, argv: list[bytes]) -> None:
         mode = argv[3].lower()
-        if mode not in (b"silent", b"fail", b"fatal"):
+        if mode != b"silent" and mode != b"fail" and mode != b"fatal":
             raise CommandError(b"ERR mode must be SILENT, FAIL, or FATAL")
         self.undoes_delivery: bool = mode == b"silent"
-        self.delivery_count: i64 = INT64_MAX if mode == b"fatal" else _NOT_GIVEN
+        self.delivery_count: i64 = I64_MAX if mode == b"fatal" else i64(_NOT_GIVEN)
         self.forces: bool = False
         self.id_texts: list[bytes] = []
         i: i64 = 4

@@ -5,7 +5,7 @@ AOF and replicas get the XDEL and XACK that have the same effect, which every re
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import NotANumber, to_int64
@@ -32,6 +32,7 @@ _STILL_REFERENCED: Final = 2
 
 
 @final
+@mypyc_attr(acyclic=True)
 class DeleteOptions:
     def __init__(self) -> None:
         self.strategy: i64 = 0
@@ -70,6 +71,7 @@ def parse_delete_options(argv: list[bytes], start: i64) -> DeleteOptions:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Deletion:
     """What a command has done to one stream so far."""
 
@@ -106,6 +108,8 @@ class Deletion:
         return True
 
     def propagate_acknowledged(self, session: Session, key: bytes) -> None:
+        if not session.listener.wants_effects():
+            return
         for name, ids in self.acknowledged.items():
             session.propagate([b"XACK", key, name, *[format_id(stream_id) for stream_id in ids]])
 
@@ -120,7 +124,8 @@ class Deletion:
                 stream.renew_first_id()
             session.db.store(key, stream)
             session.changed(key, NOTIFY_STREAM, b"xdel", len(self.deleted))
-            session.propagate([b"XDEL", key, *[format_id(stream_id) for stream_id in self.deleted]])
+            if session.listener.wants_effects():
+                session.propagate([b"XDEL", key, *[format_id(stream_id) for stream_id in self.deleted]])
 
 
 def reply_absent(session: Session, count: i64) -> None:

@@ -5,7 +5,7 @@ As in Redis, none of these commands breaks a WATCH, because the stream's entries
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument
@@ -59,6 +59,7 @@ _HELP: Final = (
 
 
 @final
+@mypyc_attr(acyclic=True)
 class GroupOptions:
     def __init__(self) -> None:
         self.makes_stream: bool = False

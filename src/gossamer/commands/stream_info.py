@@ -1,8 +1,4 @@
-"""XINFO: the state of a stream, its groups and their consumers.
-
-Redis keeps the nodes of a stream in a radix tree, and replies how many keys and nodes that tree has. Here
-there is no such tree: the figures are computed from the node ids.
-"""
+"""XINFO: the state of a stream, its groups and their consumers."""
 
 from typing import Final
 
@@ -41,47 +37,6 @@ _HELP: Final = (
 )
 
 
-def radix_nodes(ids: list[bytes]) -> i64:
-    """How many nodes a compressed radix tree of these ascending ids has.
-
-    There is one for each id, one for each branch point, and one for each run of bytes between two such nodes.
-    The first byte after a branch point belongs to that point's node.
-    """
-    if not ids:
-        return 1
-    total: i64 = len(ids)
-    partings: list[int] = []  # the depths of the branch points on the path to the last id
-    previous = ids[0]
-    for stream_id in ids[1:]:
-        shared: int = 0
-        while previous[shared] == stream_id[shared]:
-            shared += 1
-        total += close_partings(partings, shared)
-        previous = stream_id
-    return total + close_partings(partings, -1)
-
-
-def close_partings(partings: list[int], shared: int) -> i64:
-    """Pop the branch points deeper than `shared`, the prefix length shared with the next id (-1: none follows); returns
-    the number of nodes that this adds.
-    """
-    found: i64 = 0
-    depth: int = ID_BYTES
-    while partings and partings[len(partings) - 1] > shared:
-        parting = partings.pop()
-        if depth - parting > 1:
-            found += 1
-        depth = parting
-    if shared < 0:
-        return found + (1 if depth > 0 else 0)
-    if not partings or partings[len(partings) - 1] < shared:
-        partings.append(shared)
-        found += 1
-    if depth - shared > 1:
-        found += 1
-    return found
-
-
 def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
     """The fields with which both forms of XINFO STREAM begin."""
     reply = session.reply
@@ -92,7 +47,7 @@ def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
     reply.bulk(b"radix-tree-keys")
     reply.integer(len(stream.nodes))
     reply.bulk(b"radix-tree-nodes")
-    reply.integer(radix_nodes([stream.node_id(i) for i in range(len(stream.nodes))]))
+    reply.integer(stream.radix_tree_nodes())
     reply.bulk(b"last-generated-id")
     reply.bulk(format_id(stream.last_id))
     reply.bulk(b"max-deleted-entry-id")
@@ -103,17 +58,18 @@ def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
     reply.bulk(format_id(stream.first_id))
     if shows_producers:
         producers = current_producers(session, stream)
-        fields: dict[bytes, int] = {
-            b"idmp-duration": int(producers.duration_s),
-            b"idmp-maxsize": int(producers.max_size),
-            b"pids-tracked": len(producers.messages),
-            b"iids-tracked": int(producers.tracked),
-            b"iids-added": producers.added,
-            b"iids-duplicates": producers.duplicates,
-        }
-        for name, figure in fields.items():
-            reply.bulk(name)
-            reply.integer_text(format_number(figure))
+        reply.bulk(b"idmp-duration")
+        reply.integer(producers.duration_s)
+        reply.bulk(b"idmp-maxsize")
+        reply.integer(producers.max_size)
+        reply.bulk(b"pids-tracked")
+        reply.integer(len(producers.messages))
+        reply.bulk(b"iids-tracked")
+        reply.integer(producers.tracked)
+        reply.bulk(b"iids-added")
+        reply.integer_text(format_number(producers.added))
+        reply.bulk(b"iids-duplicates")
+        reply.integer_text(format_number(producers.duplicates))
 
 
 def reply_edge(session: Session, stream: Stream, backward: bool) -> None:

@@ -14,6 +14,7 @@ from gossamer.commands.stream_arguments import (
     id_argument,
 )
 from gossamer.commands.stream_deletes import DELREF, KEEPREF, REFERENCE_MODES, Deletion
+from gossamer.datatypes.pending_rows import RowFinder
 from gossamer.datatypes.stream_ids import (
     ID_MAX,
     ID_MIN,
@@ -25,6 +26,7 @@ from gossamer.datatypes.stream_ids import (
     parse_number,
     split_id,
 )
+from gossamer.datatypes.stream_nodes import ENTRY_DELETED, NodeCursor
 from gossamer.datatypes.streams import Stream
 from gossamer.resp.errors import SYNTAX
 
@@ -203,33 +205,57 @@ def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
     deletion = Deletion(stream)
     options.deletion = deletion
     by_length: bool = options.strategy == TRIM_MAXLEN
+    read_by_all = ID_MAX
+    pending: list[RowFinder] = []
+    if options.mode != DELREF:
+        for group in stream.groups.values():
+            read_by_all = min(read_by_all, group.last_id)
+            pending.append(RowFinder(group.pending))
+    cursor = NodeCursor()
     index: i64 = 0
     is_whole = True
     while is_whole and index < len(stream.nodes) and (not by_length or stream.entry_count > options.most):
-        ids, last_id = stream.node_content(index)
-        excess: i64 = stream.entry_count - options.most
-        is_whole = len(ids) <= excess if by_length else last_id < options.least_id
-        if 0 < options.limit < len(deletion.deleted) + len(ids):
+        live: i64 = stream.open_settled(index, cursor)
+        if 0 < options.limit < len(deletion.deleted) + live:
             break
+        excess: i64 = stream.entry_count - options.most if by_length else live
+        if by_length:
+            is_whole = live <= excess
+        else:
+            cursor.read(cursor.before(cursor.end))
+            is_whole = cursor.stream_id() < options.least_id
         chosen: list[i64] = []
-        for stream_id, position in ids.items():
-            if len(chosen) >= excess if by_length else stream_id >= options.least_id:
-                break
-            if options.mode == DELREF:
-                deletion.forget_references(stream_id)
-            if options.mode == DELREF or deletion.is_done_with(stream_id):
-                chosen.append(position)
-                deletion.deleted.append(stream_id)
+        position: i64 = cursor.first_at
+        while position < cursor.end and len(chosen) < excess:
+            cursor.read(position)
+            if cursor.flags & ENTRY_DELETED == 0:
+                stream_id = cursor.stream_id()
+                if stream_id > read_by_all or (not by_length and stream_id >= options.least_id):
+                    break
+                if options.mode == DELREF:
+                    deletion.forget_references(stream_id)
+                if not is_in_any(pending, stream_id):
+                    chosen.append(position)
+                    deletion.deleted.append(stream_id)
+            position = cursor.after()
+        cursor.node = b""  # a second reference would force a copy
         if stream.trim_entries(index, chosen, is_whole):
             index += 1
     stream.renew_first_id()
     return len(deletion.deleted)
 
 
+def is_in_any(finders: list[RowFinder], stream_id: bytes) -> bool:
+    for finder in finders:
+        if finder.contains(stream_id):
+            return True
+    return False
+
+
 def propagate_trimming(session: Session, argv: list[bytes], options: AddOptions, stream: Stream) -> None:
     """Propagate an XADD or XTRIM so that it removes the same entries on every replica."""
-    is_known: bool = session.limits.compat.stream_reference_modes or session.state.is_replaying()
     deletion = options.deletion
+    is_known: bool = session.limits.compat.stream_reference_modes or session.state.is_replaying()
     if deletion is not None and (options.approximate or not is_known):
         propagate_by_effect(session, argv, options, deletion)
         return

@@ -72,28 +72,34 @@ def record_message(
     set_producers(session, stream, producers)
 
 
+def limit_argument(name: bytes, argument: bytes, earlier: i64, most: i64, unit: bytes) -> i64:
+    if earlier != 0:
+        raise CommandError(b"ERR %b specified multiple times" % name)
+    limit: i64 = integer_argument(argument)
+    if not 1 <= limit <= most:
+        raise CommandError(b"ERR %b must be between 1 and %d %b" % (name, most, unit))
+    return limit
+
+
 def xcfgset(session: Session, argv: list[bytes]) -> None:
     """XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]; a change forgets all messages."""
     session.check_newer_data(b"XCFGSET")
     stream = existing_stream(session, argv[1], True)
-    given: dict[bytes, int] = {}
+    duration_s: i64 = 0  # 0: not given
+    max_size: i64 = 0
     for i in range(2, len(argv), 2):
         word = argv[i].upper()
-        if word not in (b"IDMP-DURATION", b"IDMP-MAXSIZE") or i + 1 == len(argv):
+        if i + 1 < len(argv) and word == b"IDMP-DURATION":
+            duration_s = limit_argument(word, argv[i + 1], duration_s, DURATION_LIMIT_S, b"seconds")
+        elif i + 1 < len(argv) and word == b"IDMP-MAXSIZE":
+            max_size = limit_argument(word, argv[i + 1], max_size, MAX_SIZE_LIMIT, b"entries")
+        else:
             raise CommandError(SYNTAX)
-        if word in given:
-            raise CommandError(b"ERR %b specified multiple times" % word)
-        given[word] = int(integer_argument(argv[i + 1]))
-        most, unit = (
-            (DURATION_LIMIT_S, b"seconds") if word == b"IDMP-DURATION" else (MAX_SIZE_LIMIT, b"entries")
-        )
-        if not 1 <= given[word] <= most:
-            raise CommandError(b"ERR %b must be between 1 and %d %b" % (word, most, unit))
-    if not given:
+    if len(argv) == 2:
         raise CommandError(b"ERR At least one parameter must be specified")
     producers = current_producers(session, stream)
-    duration_s: i64 = given.get(b"IDMP-DURATION", int(producers.duration_s))
-    max_size: i64 = given.get(b"IDMP-MAXSIZE", int(producers.max_size))
+    duration_s = duration_s or producers.duration_s
+    max_size = max_size or producers.max_size
     if duration_s != producers.duration_s or max_size != producers.max_size:
         set_producers(session, stream, producers.with_limits(duration_s, max_size))
         record_change(session, argv[1], stream, 1)

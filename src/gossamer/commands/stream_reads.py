@@ -11,7 +11,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import spliced, upper
-from gossamer.base.numbers import INT64_MAX, format_int
+from gossamer.base.numbers import I64_MAX, format_int
 from gossamer.commands.arguments import integer_argument, integer_argument_or
 from gossamer.commands.key_positions import xreadgroup_keys
 from gossamer.commands.session import Session
@@ -39,7 +39,7 @@ from gossamer.datatypes.stream_ids import (
 )
 from gossamer.datatypes.stream_packing import named_group
 from gossamer.datatypes.stream_replies import write_entry, write_id
-from gossamer.datatypes.streams import Stream, StreamWalk, plus_one
+from gossamer.datatypes.streams import EntryFinder, Stream, StreamWalk, plus_one
 from gossamer.resp.errors import SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER
 
 _TIMEOUT_TOO_LARGE: Final = b"ERR timeout is out of range"
@@ -103,7 +103,7 @@ def parse_block_ms(session: Session, argument: bytes) -> i64:
     timeout_ms = integer_argument_or(argument, TIMEOUT_NOT_INTEGER)
     if timeout_ms < 0:
         raise CommandError(TIMEOUT_NEGATIVE)
-    if timeout_ms > INT64_MAX - session.state.now_ms:
+    if timeout_ms > I64_MAX - session.state.now_ms:
         if session.limits.compat.since_72:
             raise CommandError(_TIMEOUT_TOO_LARGE)
         return 1  # in Redis 7.0 the sum turns negative, and the wait is over at once
@@ -491,6 +491,7 @@ def read_history(
 ) -> i64:
     """Deliver a consumer's pending entries again; a deleted entry is null."""
     now_ms: i64 = session.state.now_ms
+    finder = EntryFinder(stream)
     written: i64 = 0
     while True:
         step: i64 = _HISTORY_STEP
@@ -498,11 +499,14 @@ def read_history(
             step = min(step, count - written)
         rows = consumer.pending.rows_from(start, step)
         for stream_id in rows:
-            if stream.write_range(entries, stream_id, stream_id, 1, False, None, session.reply) == 0:
+            cursor = finder.find(stream_id)
+            if cursor is None:
                 entries.write(b"*2\r\n")
                 write_id(entries, id_milliseconds(stream_id), id_sequence(stream_id))
                 entries.write(b"*-1\r\n" if session.reply.protocol == 2 else b"_\r\n")
             else:
+                if session.reply.accepts(len(entries)):
+                    write_entry(entries, cursor)
                 row = group.pending.find(stream_id)
                 assert row is not None
                 entry = PendingEntry.of_row(row)

@@ -14,6 +14,7 @@ from gossamer.base.numbers import (
     I64_MAX,
     INT64_MAX,
     INT64_MIN,
+    LONG_DOUBLE_TEXT_BYTES,
     NotANumber,
     NotFinite,
     add_long_double,
@@ -163,7 +164,7 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
     if options.is_conditional():
         refused: bool = (options.nx or options.xx) and session.db.find_write(key) == options.nx
         if options.is_comparison() and not refused:
-            refused = not holds(options.comparison, options.operand, session.db.get_string_write(key))
+            refused = not holds(session, key, options.comparison, options.operand)
         if refused:
             if not options.get:
                 reply.null()
@@ -455,7 +456,7 @@ def incrbyfloat(session: Session, argv: list[bytes]) -> None:
     """INCRBYFLOAT key increment"""
     db = session.db
     key = argv[1]
-    old = db.get_string_write(key)
+    old = db.get_prefix_write(key, LONG_DOUBLE_TEXT_BYTES)
     try:
         text = add_long_double(old if old is not None else b"0", argv[2])
     except NotANumber:
@@ -488,9 +489,13 @@ def digest_of(value: bytes) -> bytes:
     return xxhash.xxh3_64_hexdigest(value).encode()
 
 
-def holds(comparison: bytes, operand: bytes, value: bytes | None) -> bool:
-    """Whether one of COMPARISONS holds for a value. A missing key equals nothing."""
-    if value is not None and comparison.startswith(b"IFD"):
+def holds(session: Session, key: bytes, comparison: bytes, operand: bytes) -> bool:
+    """Whether one of COMPARISONS holds for the string at key. A missing key equals nothing."""
+    by_digest: bool = comparison.startswith(b"IFD")
+    value = (
+        session.db.get_string_write(key) if by_digest else session.db.get_prefix_write(key, len(operand) + 1)
+    )
+    if value is not None and by_digest:
         if len(operand) != DIGEST_LENGTH:
             raise CommandError(b"ERR must be exactly 16 hexadecimal characters")
         equal = digest_of(value) == operand.lower()
@@ -509,7 +514,7 @@ def delete_if(session: Session, key: bytes, condition: bool) -> None:
 
 def delifeq(session: Session, argv: list[bytes]) -> None:
     """DELIFEQ key value"""
-    delete_if(session, argv[1], session.db.get_string_write(argv[1]) == argv[2])
+    delete_if(session, argv[1], session.db.get_prefix_write(argv[1], len(argv[2]) + 1) == argv[2])
 
 
 def delex(session: Session, argv: list[bytes]) -> None:
@@ -524,7 +529,7 @@ def delex(session: Session, argv: list[bytes]) -> None:
         comparison = argv[2].upper()
         if comparison not in COMPARISONS:
             raise CommandError(b"ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
-        matches = holds(comparison, argv[3], session.db.get_string_write(key))
+        matches = holds(session, key, comparison, argv[3])
     delete_if(session, key, matches)
 
 

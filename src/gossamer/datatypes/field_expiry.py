@@ -10,10 +10,19 @@ replica, only hidden.
 
 from typing import Final
 
+from librt.strings import read_i64_le
+from librt.vecs import append
 from mypy_extensions import i64
 
-from gossamer.datatypes.buckets import META_OBJECT, merged
-from gossamer.datatypes.packed_table import NEVER, PackedTable, sweep
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    ENTRY_HEAD_BYTES,
+    META_EXPIRE,
+    META_OBJECT,
+    entry_bytes,
+    merged,
+)
+from gossamer.datatypes.packed_table import GROUP_BUCKETS, NEVER, PackedTable, sweep
 
 NO_FIELD: Final = -2
 NEVER_EXPIRES: Final = -1
@@ -43,15 +52,30 @@ def earliest_expire_ms(table: PackedTable) -> i64:
 
 
 def count_due(table: PackedTable, before_ms: i64) -> i64:
-    """How many fields expire before that time."""
+    """How many fields expire before that time. Only the groups of buckets that may have any are read."""
     count: i64 = 0
-    for index in range(len(table.earliest)):
-        if table.earliest[index] < before_ms:
-            there: bool = table.cursor_to_first(index)
-            while there:
-                if 0 < table.at_expire < before_ms:
-                    count += 1
-                there = table.cursor_to_next()
+    buckets: i64 = len(table.earliest)
+    for group in range((buckets + GROUP_BUCKETS - 1) // GROUP_BUCKETS):
+        if group == len(table.earliest_of_groups):
+            table.earliest_of_groups = append(table.earliest_of_groups, 0)
+        if table.earliest_of_groups[group] >= before_ms:
+            continue
+        earliest: i64 = NEVER
+        for index in range(group * GROUP_BUCKETS, min((group + 1) * GROUP_BUCKETS, buckets)):
+            if table.earliest[index] < before_ms:
+                count += count_due_in(table, index, before_ms)
+            earliest = min(earliest, table.earliest[index])
+        table.earliest_of_groups[group] = earliest
+    return count
+
+
+def count_due_in(table: PackedTable, index: i64, before_ms: i64) -> i64:
+    count: i64 = 0
+    there: bool = table.cursor_to_first(index)
+    while there:
+        if 0 < table.at_expire < before_ms:
+            count += 1
+        there = table.cursor_to_next()
     return count
 
 
@@ -80,17 +104,6 @@ def expiring_fields(table: PackedTable) -> list[tuple[bytes, int]]:
                 found.append((table.found_key(), int(table.at_expire)))
             there = table.cursor_to_next()
     return found
-
-
-def copy_entries(source: PackedTable, target: PackedTable) -> None:
-    """Put fields, values and expire times of one table into another, which is empty."""
-    for index in range(len(source.buckets)):
-        there: bool = source.cursor_to_first(index)
-        while there:
-            field = source.found_key()
-            target.find(field)
-            target.insert(field, 0, source.found_payload(), source.at_expire)
-            there = source.cursor_to_next()
 
 
 def remove_due(table: PackedTable, now_ms: i64, buckets: i64, removed: list[bytes]) -> bool:
@@ -133,12 +146,15 @@ def from_one_bucket(bucket: bytes) -> PackedTable:
     """The reverse of as_one_bucket()."""
     table = PackedTable(0)
     table.set_bucket(0, bucket)
-    table.record_expire(0, NEVER)  # marks the table as tracking expire times, so it is packed this way again
-    there: bool = table.cursor_to_first(0)
-    while there:
+    earliest: i64 = NEVER
+    slot: i64 = 0
+    entry: i64 = len(bucket)
+    while slot < entry:
+        entry -= entry_bytes(bucket, slot)
+        slot += DIRECTORY_SLOT_BYTES
         table.count += 1
-        if table.at_expire != 0:
+        if bucket[entry + 1] & META_EXPIRE:
             table.expires_count += 1
-            table.record_expire(0, table.at_expire)
-        there = table.cursor_to_next()
+            earliest = min(earliest, read_i64_le(bucket, entry + ENTRY_HEAD_BYTES))
+    table.record_expire(0, earliest)  # even NEVER makes the table track times, so it is packed this way again
     return table

@@ -17,6 +17,7 @@ Invariants: exactly one form holds the fields; every field occurs once. A field 
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter
+from librt.vecs import append, vec
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import prefetch_object, write_span
@@ -26,7 +27,6 @@ from gossamer.datatypes import listpack
 from gossamer.datatypes.field_expiry import (
     NEVER_EXPIRES,
     NO_FIELD,
-    copy_entries,
     count_due,
     expiring_fields,
     live_items,
@@ -147,10 +147,8 @@ class Hash(Value):
         value = Hash.from_packed(self.pairs, self.limits)
         if table is None:
             value.compact = self.compact
-        elif table.expires_count != 0:
-            copy_entries(table, value.become_large())
         else:
-            fill(value.become_large(), all_items(table))
+            value.table = table.copy()
         return value
 
     # -- fields -------------------------------------------------------------------------------------------
@@ -427,7 +425,20 @@ class Hash(Value):
             return self.items()
         flat: list[bytes] = []
         table = self.table
-        if table is None or count * 3 > size:
+        if table is None:
+            pairs = self.pairs
+            positions = vec[i64](capacity=size)
+            position: i64 = listpack.HEADER_BYTES
+            for _ in range(size):
+                positions = append(positions, position)
+                position += listpack.entry_bytes(pairs, position)
+                position += listpack.entry_bytes(pairs, position)
+            for chosen in rng.distinct_below(size, count):
+                position = positions[chosen]
+                flat.append(listpack.element_at(pairs, position))
+                flat.append(listpack.element_at(pairs, position + listpack.entry_bytes(pairs, position)))
+            return flat
+        if count * 3 > size:
             all_pairs = self.items()
             for index in rng.distinct_below(size, count):
                 flat.append(all_pairs[2 * index])

@@ -33,7 +33,7 @@ from librt.strings import (
 from mypy_extensions import i16, i32, i64, u8
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.intrinsics import same_bytes, spliced
+from gossamer.base.intrinsics import list_with_room, push, same_bytes, spliced, write_span
 from gossamer.base.numbers import format_int, parse_int64
 
 HEADER_BYTES: Final = 6
@@ -425,11 +425,11 @@ def element_at(lp: bytes, pos: i64) -> bytes:
 
 def entries(lp: bytes) -> list[bytes]:
     """All elements, integers rendered as decimal."""
-    result: list[bytes] = []
+    result = list_with_room(header_count(lp))
     end: i64 = len(lp) - 1
     pos: i64 = HEADER_BYTES
     while pos < end:
-        result.append(element_at(lp, pos))
+        push(result, element_at(lp, pos))
         pos += entry_bytes(lp, pos)
     return result
 
@@ -469,17 +469,17 @@ def remove_equal(lp: bytes, element: bytes, skip: i64, n: i64) -> bytes:
     while skip > 0 and pos >= 0:
         skip -= 1
         pos = find(lp, next_position(lp, pos), element, 0)
-    if pos < 0:
-        return lp
+    if pos < 0 or n == 1:
+        return delete_at(lp, pos, 1)
     writer = BytesWriter()
     kept: i64 = 0
     removed: i64 = 0
-    while pos >= 0 and removed < n:
-        writer.write(lp[kept:pos])
+    while pos >= 0:
+        write_span(writer, lp, kept, pos)
         kept = pos + entry_bytes(lp, pos)
         removed += 1
-        pos = find(lp, kept, element, 0)
-    writer.write(lp[kept:])
+        pos = find(lp, kept, element, 0) if removed < n else i64(-1)
+    write_span(writer, lp, kept, len(lp))
     _set_header(writer, len(writer), _count_after(lp, -removed))
     return writer.getvalue()
 

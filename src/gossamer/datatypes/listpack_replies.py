@@ -58,17 +58,25 @@ def write_integer_bulk(out: BytesWriter, value: i64) -> None:
     write_i16_le(out, i16(_CRLF))
 
 
-def write_entry(out: BytesWriter, lp: bytes, pos: i64) -> None:
-    """The entry at `pos` as one bulk string."""
+def write_bulk_span(out: BytesWriter, data: bytes, start: i64, stop: i64) -> None:
+    """A range as one bulk string."""
+    write_head(out, stop - start)
+    write_span(out, data, start, stop)
+    write_i16_le(out, i16(_CRLF))
+
+
+def write_entry(out: BytesWriter, lp: bytes, pos: i64) -> i64:
+    """The entry at `pos` as one bulk string; returns the position after it."""
     byte: i64 = lp[pos]
+    if byte & 0xC0 == 0x80:
+        stop: i64 = pos + 1 + (byte & 0x3F)
+        write_bulk_span(out, lp, pos + 1, stop)
+        return stop + 1
     if listpack.is_integer_at(lp, pos):
         write_integer_bulk(out, listpack.integer_at(lp, pos))
-        return
-    start: i64 = pos + 1 if byte < 0xC0 else listpack.string_start(lp, pos)
-    stop: i64 = start + (byte & 0x3F) if byte < 0xC0 else listpack.string_end(lp, pos)
-    write_head(out, stop - start)
-    write_span(out, lp, start, stop)
-    write_i16_le(out, i16(_CRLF))
+    else:
+        write_bulk_span(out, lp, listpack.string_start(lp, pos), listpack.string_end(lp, pos))
+    return pos + listpack.entry_bytes(lp, pos)
 
 
 def write_run(out: BytesWriter, lp: bytes, pos: i64, n: i64) -> i64:
@@ -76,7 +84,6 @@ def write_run(out: BytesWriter, lp: bytes, pos: i64, n: i64) -> i64:
     end: i64 = len(lp) - 1
     written: i64 = 0
     while written < n and pos < end:
-        write_entry(out, lp, pos)
-        pos += listpack.entry_bytes(lp, pos)
+        pos = write_entry(out, lp, pos)
         written += 1
     return written

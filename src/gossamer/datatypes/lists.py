@@ -27,7 +27,7 @@ from gossamer.datatypes.list_nodes import (
     packed_node,
     raw_node,
 )
-from gossamer.datatypes.listpack_replies import write_run
+from gossamer.datatypes.listpack_replies import write_entry, write_run
 from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import BYTES_OVERHEAD, KIND_LIST_LISTPACK, KIND_OBJECT, OBJECT_BYTES, Value
 from gossamer.resp.writer import ReplyWriter
@@ -81,8 +81,7 @@ class List(Value):
         result = List(limits, listpack.EMPTY)
         quick = Quicklist(limits)
         result.quick = quick
-        for element in elements:
-            quick.push_back(element, True)
+        quick.fill(elements)
         result.convert_loaded()
         return result
 
@@ -249,6 +248,23 @@ class List(Value):
         self.lp = listpack.delete_at(lp, pos, 1)
         return listpack.element_at(lp, pos)
 
+    def pop_into(self, reply: ReplyWriter, at_front: bool, count: i64) -> None:
+        """pop() `count` elements and write them as bulk strings. A packed list is copied only once."""
+        if self.quick is not None:
+            for _ in range(count):
+                reply.bulk(self.pop(at_front))
+            return
+        lp = self.lp
+        pos: i64 = listpack.HEADER_BYTES
+        if at_front:
+            write_run(reply.out, lp, pos, count)
+        else:
+            pos = len(lp) - 1
+            for _ in range(count):
+                pos = listpack.previous_position(lp, pos)
+                write_entry(reply.out, lp, pos)
+        self.lp = listpack.delete_at(lp, pos, count)
+
     # -- reading ------------------------------------------------------------------------------------------
 
     def get(self, index: i64) -> bytes:
@@ -354,17 +370,16 @@ class List(Value):
     def insert(self, pivot: bytes, element: bytes, after: bool) -> bool:
         """Insert beside the first element equal to `pivot`; False where there is none."""
         quick = self.prepare_growth(len(element), 1)
-        found = self.positions(pivot, 1, 1, 0)
-        if len(found) == 0:
-            return False
-        index: i64 = found[0]
         if quick is None:
-            if after:
-                index += 1
-            self.lp = listpack.insert_at(self.lp, listpack.seek(self.lp, index), [element])
-        else:
-            quick.insert(index, element, after, self.ruled())
-        return True
+            lp = self.lp
+            pos: i64 = listpack.find(lp, listpack.first(lp), pivot, 0)
+            if pos >= 0:
+                self.lp = listpack.insert_at(lp, listpack.next_position(lp, pos) if after else pos, [element])
+            return pos >= 0
+        found = self.positions(pivot, 1, 1, 0)
+        if found:
+            quick.insert(found[0], element, after, self.ruled())
+        return len(found) > 0
 
     def delete_range(self, start: i64, n: i64) -> None:
         """Remove `n` elements from `start` on; shrink() must follow."""

@@ -49,6 +49,16 @@ class OverflowStore:
         self.free = append(self.free, number)
         self.count -= 1
 
+    def copy(self) -> "OverflowStore":
+        """An independent store with the same numbers. All objects must be bytes."""
+        twin = OverflowStore()
+        for held in self.objects:
+            twin.objects.append(held)
+        for number in self.free:
+            twin.free = append(twin.free, number)
+        twin.count = self.count
+        return twin
+
     def string(self, number: i64) -> bytes:
         return detached(self.strings[number])
 

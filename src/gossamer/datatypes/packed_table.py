@@ -28,13 +28,15 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.build import compiled
 from gossamer.base.intrinsics import (
     cut,
-    detached,
     hash_of,
+    heap_copy,
     lent,
+    list_with_room,
     load,
     prefetch_item,
     prefetch_object,
     prefetch_slot,
+    push,
     same_bytes,
     splice_item,
     store_in_item,
@@ -61,12 +63,14 @@ from gossamer.datatypes.buckets import (
     reference_before,
     reference_bytes,
 )
+from gossamer.datatypes.listpack_replies import write_bulk_span
 from gossamer.datatypes.overflow import OVERFLOW_BYTES, SLOT_BYTES, OverflowStore, held_bytes
 from gossamer.datatypes.value import KIND_LAST_STRING, LIST_HEAD_BYTES, heap_bytes, in_heap
 from gossamer.resp.writer import ReplyWriter
 
 ENTRIES_PER_BUCKET: Final = 8
 MIN_ENTRIES_PER_BUCKET: Final = 3
+GROUP_BUCKETS: Final = 64
 BUCKET_TYPICAL_BYTES: Final = 256
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
@@ -98,6 +102,8 @@ class PackedTable:
         self.earliest_of_all: i64 = NEVER  # at most the smallest of earliest, unless a sweep is running
         self.sweep_at: i64 = 0  # the bucket at which a sweep resumes; 0: none is running
         self.sweep_earliest: i64 = NEVER  # of the buckets that the sweep has passed
+        # For each GROUP_BUCKETS buckets, at most the smallest of `earliest`. Empty until count_due() needs it.
+        self.earliest_of_groups: vec[i64] = vec[i64]()
         self.tracks_expires: bool = False
         self.expires_count: i64 = 0
         self.bytes_used: i64 = EMPTY_BYTES
@@ -428,6 +434,7 @@ class PackedTable:
         self.arena = None
         self.earliest = vec[i64]()
         self.earliest_of_all = NEVER
+        self.earliest_of_groups = vec[i64]()
         self.sweep_at = 0
         self.tracks_expires = False
         self.expires_count = 0
@@ -447,6 +454,27 @@ class PackedTable:
         self.split = buckets - mask - 1
         self.bytes_used += (buckets - 1) * (heap_bytes(0) + 8)
         self.at_key = None
+
+    def copy(self) -> "PackedTable":
+        """An independent table with the same entries, made without hashing. All payloads must be bytes."""
+        assert self.arena is None
+        twin = PackedTable(self.extra)
+        twin.buckets = list_with_room(len(self.buckets))
+        for index in range(i64(len(self.buckets))):
+            push(twin.buckets, heap_copy(self.buckets[index]))
+        if self.overflow is not _NO_OVERFLOW:
+            twin.overflow = self.overflow.copy()
+        twin.count = self.count
+        twin.mask = self.mask
+        twin.split = self.split
+        twin.bytes_used = self.bytes_used
+        twin.tracks_expires = self.tracks_expires
+        twin.expires_count = self.expires_count
+        twin.earliest = vec[i64](capacity=len(self.earliest))
+        for earliest in self.earliest:
+            twin.earliest = vec_append(twin.earliest, earliest)
+            twin.earliest_of_all = min(twin.earliest_of_all, earliest)
+        return twin
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         lists.append(self.buckets)
@@ -543,6 +571,7 @@ class PackedTable:
         if self.tracks_expires:
             self.earliest = vec_append(self.earliest, self.earliest[self.split])
             self.bytes_used += SLOT_BYTES
+            self.record_group_expire(i64(len(self.buckets)) - 1)
         self.split += 1
         if self.split == bit:
             self.mask = 2 * self.mask + 1
@@ -563,6 +592,7 @@ class PackedTable:
             self.bytes_used -= SLOT_BYTES
             if moved < self.earliest[self.split]:
                 self.earliest[self.split] = moved
+                self.record_group_expire(self.split)
             if moved < self.earliest_of_all:
                 self.earliest_of_all = moved  # a sweep may have passed the bucket that got this time
 
@@ -581,8 +611,14 @@ class PackedTable:
             self.bytes_used += SLOT_BYTES * n
         if expire_ms < self.earliest[index]:
             self.earliest[index] = expire_ms
+            self.record_group_expire(index)
         if expire_ms < self.earliest_of_all:
             self.earliest_of_all = expire_ms
+
+    def record_group_expire(self, index: i64) -> None:
+        group: i64 = index // GROUP_BUCKETS
+        if group < len(self.earliest_of_groups) and self.earliest[index] < self.earliest_of_groups[group]:
+            self.earliest_of_groups[group] = self.earliest[index]
 
     # -- walking ------------------------------------------------------------------------------------------
 
@@ -658,35 +694,33 @@ class TableStatistics:
 
 def keys_in(table: PackedTable, index: i64, keys: list[bytes]) -> None:
     """Append the keys of bucket `index`."""
-    bucket = detached(table.buckets[index])
-    slot: i64 = 0
-    entry: i64 = len(bucket)
-    while slot < entry:
-        entry -= entry_bytes(bucket, slot)
-        keys.append(table.key_at(bucket, entry))
-        slot += DIRECTORY_SLOT_BYTES
+    collect_entries(table, lent(table.buckets[index]), False, keys)
 
 
 def items_in(table: PackedTable, index: i64, flat: list[bytes]) -> None:
     """Append key and payload (bytes) of each entry of bucket `index`, in turn."""
-    bucket = detached(table.buckets[index])
+    collect_entries(table, lent(table.buckets[index]), True, flat)
+
+
+def collect_entries(table: PackedTable, bucket: bytes, with_payloads: bool, flat: list[bytes]) -> None:
     slot: i64 = 0
     end: i64 = len(bucket)
     while slot < end:
         entry: i64 = end - entry_bytes(bucket, slot)
-        meta: i64 = bucket[entry + 1]
-        flat.append(table.key_at(bucket, entry))
-        if meta & META_OVERFLOW:
-            flat.append(table.overflow_payload(meta, reference_before(bucket, end)))
-        else:
-            flat.append(cut(bucket, key_start(bucket, entry, table.extra) + bucket[entry], end))
+        push(flat, table.key_at(bucket, entry))
+        if with_payloads:
+            meta: i64 = bucket[entry + 1]
+            if meta & META_OVERFLOW:
+                push(flat, table.overflow_payload(meta, reference_before(bucket, end)))
+            else:
+                push(flat, cut(bucket, key_start(bucket, entry, table.extra) + bucket[entry], end))
         end = entry
         slot += DIRECTORY_SLOT_BYTES
 
 
 def all_keys(table: PackedTable) -> list[bytes]:
     """Every key."""
-    keys: list[bytes] = []
+    keys = list_with_room(table.count)
     n: i64 = len(table.buckets)
     i: i64 = 0
     while i < n:
@@ -697,7 +731,7 @@ def all_keys(table: PackedTable) -> list[bytes]:
 
 def all_items(table: PackedTable) -> list[bytes]:
     """key, payload, key, payload ... of every entry; the payloads must be bytes."""
-    flat: list[bytes] = []
+    flat = list_with_room(2 * table.count)
     n: i64 = len(table.buckets)
     i: i64 = 0
     while i < n:
@@ -706,19 +740,42 @@ def all_items(table: PackedTable) -> list[bytes]:
     return flat
 
 
-def write_entries(reply: ReplyWriter, table: PackedTable, with_keys: bool, with_payloads: bool) -> None:
-    """Write keys, payloads or both as bulk strings, without an array header. The table is never copied whole."""
-    part: list[bytes] = []
-    n: i64 = len(table.buckets)
-    i: i64 = 0
-    while i < n and not reply.is_discarding:
-        if with_payloads:
-            items_in(table, i, part)
-        else:
-            keys_in(table, i, part)
-        reply.bulks(part if with_keys else part[1::2])
-        part.clear()
-        i += 1
+def write_entries(
+    reply: ReplyWriter, table: PackedTable, with_keys: bool, with_payloads: bool, from_ms: i64 = 0
+) -> None:
+    """Write keys, payloads or both as bulk strings, without an array header. The table is never copied whole.
+
+    Entries that expire before `from_ms` are left out.
+    """
+    for index in range(i64(len(table.buckets))):
+        if not reply.accepts(0):
+            return
+        prefetch_item(table.buckets, index + 2, BUCKET_TYPICAL_BYTES)
+        write_bucket(reply, table, lent(table.buckets[index]), with_keys, with_payloads, from_ms)
+
+
+def write_bucket(
+    reply: ReplyWriter, table: PackedTable, bucket: bytes, with_keys: bool, with_payloads: bool, from_ms: i64
+) -> None:
+    out = reply.out
+    slot: i64 = 0
+    end: i64 = len(bucket)
+    while slot < end:
+        entry: i64 = end - entry_bytes(bucket, slot)
+        meta: i64 = bucket[entry + 1]
+        key: i64 = key_start(bucket, entry, table.extra)
+        payload: i64 = key + i64(bucket[entry])
+        if not meta & META_EXPIRE or read_i64_le(bucket, key - EXPIRE_BYTES) >= from_ms:
+            if with_keys and meta & META_KEY_OBJECT:
+                reply.bulk(table.key_at(bucket, entry))
+            elif with_keys:
+                write_bulk_span(out, bucket, key, payload)
+            if with_payloads and meta & META_OVERFLOW:
+                reply.bulk(table.overflow_payload(meta, reference_before(bucket, end)))
+            elif with_payloads:
+                write_bulk_span(out, bucket, payload, end)
+        end = entry
+        slot += DIRECTORY_SLOT_BYTES
 
 
 def by_bucket(table: PackedTable, with_payloads: bool) -> Iterator[list[bytes]]:
@@ -951,7 +1008,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
 # ------------------------------------------------------------------------------------------------------------
 # Prefetching the path from a value to the bucket of one of its elements, for Value.prefetch().
 
-TABLE_BYTES: Final = 240
+TABLE_BYTES: Final = 256
 
 
 def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:

@@ -9,13 +9,21 @@ Invariants: no chunk is empty; `lasts[i]` is the id of the last row of `chunks[i
 `tally` grows and shrinks with the bytes that are held.
 """
 
-from bisect import bisect_left
 from typing import Final, final
 
 from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import cut, detached, lent, same_bytes, write_span
+from gossamer.base.intrinsics import (
+    compare_spans,
+    cut,
+    detached,
+    lent,
+    same_bytes,
+    splice_item,
+    spliced,
+    write_span,
+)
 from gossamer.datatypes.stream_ids import ID_BYTES
 from gossamer.datatypes.value import BYTES_OVERHEAD
 
@@ -47,7 +55,16 @@ class PendingRows:
 
     def chunk_of(self, stream_id: bytes) -> i64:
         """The first chunk whose last id is not below stream_id."""
-        return 0 if not self.lasts or self.lasts[0] >= stream_id else bisect_left(self.lasts, stream_id)
+        high: i64 = len(self.lasts)
+        low: i64 = 0
+        middle: i64 = 0  # most consumers work on the oldest entries
+        while low < high:
+            if compare_spans(self.lasts[middle], 0, stream_id, 0, ID_BYTES) < 0:
+                low = middle + 1
+            else:
+                high = middle
+            middle = (low + high) >> 1
+        return low
 
     def place_in(self, chunk: bytes, stream_id: bytes) -> i64:
         """Offset of the first row of the chunk whose id is not below stream_id; the chunk's length if none is."""
@@ -58,8 +75,7 @@ class PendingRows:
         high: i64 = i64(len(chunk)) // width
         while low < high:
             middle: i64 = (low + high) >> 1
-            at: i64 = middle * width
-            if chunk[at : at + ID_BYTES] < stream_id:
+            if compare_spans(chunk, middle * width, stream_id, 0, ID_BYTES) < 0:
                 low = middle + 1
             else:
                 high = middle
@@ -77,18 +93,16 @@ class PendingRows:
 
     def put(self, row: bytes) -> bool:
         """Add a row, or replace the one of the same id; True if it was added."""
-        stream_id = row[:ID_BYTES]
         n: i64 = len(self.chunks)
-        if n == 0 or self.lasts[n - 1] < stream_id:
-            self.append(row, stream_id)
+        if n == 0 or compare_spans(self.lasts[n - 1], 0, row, 0, ID_BYTES) < 0:
+            self.append(row, row[:ID_BYTES])
             return True
-        i = self.chunk_of(stream_id)
-        chunk = self.chunks[i]
-        at = self.place_in(chunk, stream_id)
-        if chunk[at : at + ID_BYTES] == stream_id:
-            self.chunks[i] = chunk[:at] + row + chunk[at + self.width :]
+        i = self.chunk_of(row)
+        at = self.place_in(lent(self.chunks[i]), row)
+        if same_bytes(self.chunks[i], at, row, 0, ID_BYTES):
+            splice_item(self.chunks, i, at, at + self.width, row)
             return False
-        chunk = chunk[:at] + row + chunk[at:]
+        chunk = spliced(self.chunks[i], at, at, row, 0, 0)
         self.count += 1
         self.tally.bytes += self.width
         if len(chunk) <= ROWS_PER_CHUNK * self.width:
@@ -138,7 +152,7 @@ class PendingRows:
             self.lasts.pop(int(i))
             self.tally.bytes -= CHUNK_OVERHEAD_BYTES
             return chunk
-        self.chunks[i] = chunk[width:] if at == 0 else chunk[:at] + chunk[at + width :]
+        self.chunks[i] = spliced(chunk, at, at + width, b"", 0, 0)
         if at + width == size:
             self.lasts[i] = chunk[at - width : at - width + ID_BYTES]
         return chunk[at : at + width]
@@ -158,18 +172,14 @@ class PendingRows:
         if i >= n:
             return result
         width: i64 = self.width
-        chunk = detached(self.chunks[i])
-        at = self.place_in(chunk, stream_id)
-        while limit > 0:
-            if at >= len(chunk):
-                i += 1
-                if i >= n:
-                    break
-                chunk = detached(self.chunks[i])
-                at = 0
-            result.append(chunk[at : at + width])
-            at += width
+        at = self.place_in(lent(self.chunks[i]), stream_id)
+        while limit > 0 and i < n:
+            result.append(cut(self.chunks[i], at, at + width))
             limit -= 1
+            at += width
+            if at >= len(lent(self.chunks[i])):
+                i += 1
+                at = 0
         return result
 
     def rows(self) -> list[bytes]:
@@ -218,3 +228,33 @@ class PendingRows:
 
     def bytes_held(self) -> i64:
         return self.count * self.width + len(self.chunks) * CHUNK_OVERHEAD_BYTES
+
+
+@final
+@mypyc_attr(acyclic=True)
+class RowFinder:
+    """Looks up ascending ids in rows that do not change meanwhile. The row after the last match is tried first."""
+
+    def __init__(self, rows: PendingRows) -> None:
+        self.rows: PendingRows = rows
+        self.chunk: i64 = 0
+        self.at: i64 = 0  # all rows before this offset of that chunk are below the next id
+
+    def contains(self, stream_id: bytes) -> bool:
+        rows = self.rows
+        if self.chunk >= len(rows.chunks):
+            return False
+        order: i64 = compare_spans(rows.chunks[self.chunk], self.at, stream_id, 0, ID_BYTES)
+        if order < 0:
+            self.chunk = rows.chunk_of(stream_id)
+            if self.chunk >= len(rows.chunks):
+                return False
+            self.at = rows.place_in(lent(rows.chunks[self.chunk]), stream_id)
+            order = compare_spans(rows.chunks[self.chunk], self.at, stream_id, 0, ID_BYTES)
+        if order != 0:
+            return False
+        self.at += rows.width
+        if self.at == len(lent(rows.chunks[self.chunk])):
+            self.chunk += 1
+            self.at = 0
+        return True

@@ -19,9 +19,10 @@ nothing is open at an end whose node is raw; `nodes[:first]` is room for new fir
 
 from typing import Final, final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import detached, lent, prefetch_item
+from gossamer.base.intrinsics import detached, lent, prefetch_item, write_number
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.list_nodes import (
@@ -181,6 +182,28 @@ class Quicklist:
         """Seal everything: every element is then in its node."""
         self.seal_front(0)
         self.seal_back(0)
+
+    def fill(self, elements: list[bytes]) -> None:
+        """Give an empty list the nodes that push_back() of each element would create."""
+        out = BytesWriter()
+        node = QuicklistNode(b"", 0, 0, False)  # the one that `out` is collected for
+        for element in elements:
+            size: i64 = len(element)
+            alone: bool = self.stands_alone(size) or size > self.most_bytes
+            if node.count > 0 and (alone or not self.allows(node, size)):
+                self.add_last_node(packed_node(listpack.finish(out, node.count)))
+                node.count = 0
+            if alone:
+                self.add_last_node(raw_node(element))
+                continue
+            if node.count == 0:
+                out.truncate(0)
+                write_number(out, listpack.HEADER_BYTES, 0)
+            listpack.write_element(out, element)
+            node.count += 1
+            node.size = len(out) + 1
+        if node.count > 0:
+            self.add_last_node(packed_node(listpack.finish(out, node.count)))
 
     # -- the ends -----------------------------------------------------------------------------------------
 

@@ -172,7 +172,8 @@ class Set(Value):
             value.compact = self.compact
             return value
         value = Set(self.limits)
-        value.fill_large(all_keys(table))
+        value.become_large()
+        value.table = table.copy()
         return value
 
     # -- members ------------------------------------------------------------------------------------------

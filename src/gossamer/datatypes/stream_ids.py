@@ -6,11 +6,11 @@ the data path the two numbers are plain `int`s: unboxed by the compiler as long 
 
 from typing import Final
 
-from librt.strings import BytesWriter, read_i64_be, write_i64_be
+from librt.strings import BytesWriter, read_i64_be
 from mypy_extensions import i64
 
 from gossamer.base.errors import GossamerError
-from gossamer.base.intrinsics import cut, find_byte
+from gossamer.base.intrinsics import big_endian_pair, cut, find_byte
 from gossamer.base.numbers import format_int, write_decimal
 
 ID_BYTES: Final = 16
@@ -41,14 +41,9 @@ def unsigned64(value: i64) -> int:
 
 def make_id(milliseconds: int, sequence: int) -> bytes:
     """The id of two unsigned 64-bit numbers."""
-    writer = BytesWriter()
     if milliseconds <= _UNBOXED_MAX and sequence <= _UNBOXED_MAX:
-        write_i64_be(writer, i64(milliseconds))
-        write_i64_be(writer, i64(sequence))
-    else:
-        write_i64_be(writer, signed64(milliseconds))
-        write_i64_be(writer, signed64(sequence))
-    return writer.getvalue()
+        return big_endian_pair(i64(milliseconds), i64(sequence))
+    return big_endian_pair(signed64(milliseconds), signed64(sequence))
 
 
 def id_milliseconds(stream_id: bytes) -> int:

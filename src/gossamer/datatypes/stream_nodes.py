@@ -23,7 +23,7 @@ from librt.strings import BytesWriter, read_i64_be
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.intrinsics import cut, lent, splice_item, spliced, write_number
+from gossamer.base.intrinsics import compare_spans, cut, lent, splice_item, spliced, write_number
 from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_ids import (
     ID_BYTES,
@@ -194,11 +194,7 @@ def listpack_of(node: bytes) -> bytes:
 
 def begins_above(node: bytes, stream_id: bytes) -> bool:
     """id_of(node) > stream_id, without an object."""
-    at: i64 = len(node) - ID_BYTES
-    for i in range(i64(ID_BYTES)):
-        if node[at + i] != stream_id[i]:
-            return node[at + i] > stream_id[i]
-    return False
+    return compare_spans(node, len(node) - ID_BYTES, stream_id, 0, ID_BYTES) > 0
 
 
 def empty_listpack(argv: list[bytes], start: i64) -> bytes:
@@ -364,6 +360,10 @@ class _NodeChecker:
     def integer(self) -> i64:
         if self.position >= self.end:
             raise self.fail("Stream node ends inside an entry")
+        small: i64 = self.node[self.position]
+        if small < 0x80:
+            self.position += 2
+            return small
         if not listpack.is_integer_at(self.node, self.position):
             raise self.fail("Stream node has a string where a number belongs")
         value = listpack.integer_at(self.node, self.position)
@@ -395,6 +395,10 @@ class NodeStats:
         self.last_id: bytes = last_id
 
 
+def _wrapped(value: int) -> int:
+    return value if 0 <= value <= _UNBOXED_MAX else value % _TWO_TO_64
+
+
 def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     """Raise CorruptError unless a node's listpack is valid; both ids are empty in a node without live entries.
 
@@ -412,22 +416,26 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     base_milliseconds = id_milliseconds(node_id)
     base_sequence = id_sequence(node_id)
     stats = NodeStats(0, b"", b"")
+    last_milliseconds = base_milliseconds  # the first live entry may have the node's id
+    last_sequence = base_sequence
     deleted: i64 = 0
     while checker.position < checker.end:
         flags = checker.integer()
         if flags & ~(ENTRY_DELETED | ENTRY_SAME_FIELDS):
             raise checker.fail("Stream entry has unknown flags")
-        milliseconds = (base_milliseconds + int(checker.integer())) % _TWO_TO_64
-        sequence = (base_sequence + int(checker.integer())) % _TWO_TO_64
+        milliseconds = _wrapped(base_milliseconds + int(checker.integer()))
+        sequence = _wrapped(base_sequence + int(checker.integer()))
         if flags & ENTRY_DELETED:
             deleted += 1
         else:
-            stream_id = make_id(milliseconds, sequence)
-            if stream_id <= stats.last_id or stream_id < node_id:
+            if milliseconds < last_milliseconds or (
+                milliseconds == last_milliseconds and sequence < last_sequence + min(int(stats.live), 1)
+            ):
                 raise checker.fail("Stream entries are out of order")
             if stats.live == 0:
-                stats.first_id = stream_id
-            stats.last_id = stream_id
+                stats.first_id = make_id(milliseconds, sequence)
+            last_milliseconds = milliseconds
+            last_sequence = sequence
             stats.live += 1
         elements: i64 = 3 + field_count
         if flags & ENTRY_SAME_FIELDS:
@@ -442,4 +450,6 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
         raise checker.fail("Stream node has no entries")
     if stats.live != stated_live or deleted != stated_deleted:
         raise checker.fail("Stream node states another count than it has")
+    if stats.live > 0:
+        stats.last_id = make_id(last_milliseconds, last_sequence)
     return stats

@@ -46,15 +46,12 @@ def write_entry(out: BytesWriter, cursor: NodeCursor) -> None:
     if cursor.flags & ENTRY_SAME_FIELDS:
         field: i64 = cursor.fields_at
         while pairs > 0:
-            write_element(out, node, field)
-            field += listpack.entry_bytes(node, field)
-            write_element(out, node, pos)
-            pos += listpack.entry_bytes(node, pos)
+            field = write_element(out, node, field)
+            pos = write_element(out, node, pos)
             pairs -= 1
     else:
         pairs *= 2
         while pairs > 0:
-            write_element(out, node, pos)
-            pos += listpack.entry_bytes(node, pos)
+            pos = write_element(out, node, pos)
             pairs -= 1
     cursor.next_at = pos + listpack.entry_bytes(node, pos)

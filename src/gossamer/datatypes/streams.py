@@ -49,6 +49,7 @@ from gossamer.datatypes.stream_nodes import (
     mark_deleted,
 )
 from gossamer.datatypes.stream_producers import Producers
+from gossamer.datatypes.stream_radix import radix_nodes, radix_share
 from gossamer.datatypes.stream_replies import write_entry
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 from gossamer.resp.writer import ReplyWriter
@@ -57,6 +58,7 @@ NODE_BYTES_MAX: Final = 1 << 30  # maximum size of a node, and of the fields and
 NODE_OVERHEAD_BYTES: Final = BYTES_OVERHEAD + 16
 OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 560
 COPIED_NODE_MAX_BYTES: Final = 16384
+RECOUNTED_NODES: Final = 8  # after more were dropped at once, the radix tree is counted anew
 STEPS_FROM_END: Final = 8
 STREAM_BYTES: Final = 4 * OBJECT_BYTES + 2 * 64 + 3 * (BYTES_OVERHEAD + ID_BYTES)
 
@@ -99,6 +101,7 @@ class Stream(Value):
         self.tally: Tally = Tally()
         self.producers: Producers | None = None  # None until it is used
         self.origin: Value | None = None  # the PackedStream that it was unpacked from (stream_packing.py)
+        self.radix_nodes: i64 = 0  # see radix_tree_nodes(); 0: not counted
         self.lacks_groups: bool = False  # `groups` has only those that were asked for
 
     def type_name(self) -> bytes:
@@ -207,14 +210,28 @@ class Stream(Value):
         self.settle()
         self.nodes.append(content + node_id)
         self.nodes_bytes += len(content) + ID_BYTES
+        if self.radix_nodes > 0:
+            self.radix_nodes += radix_share(self.nodes, len(self.nodes) - 1)
 
     def drop_nodes(self, start: i64, stop: i64) -> None:
         """Remove the settled nodes[start:stop]; their entries are counted by the caller."""
+        if self.radix_nodes > 0 and stop - start <= RECOUNTED_NODES:
+            for _ in range(stop - start):
+                self.radix_nodes -= radix_share(self.nodes, start)
+                self.nodes_bytes -= len(self.nodes.pop(start))
+            return
+        self.radix_nodes = 0
         i: i64 = start
         while i < stop:
             self.nodes_bytes -= len(self.nodes[i])
             i += 1
         del self.nodes[start:stop]
+
+    def radix_tree_nodes(self) -> i64:
+        """The size of the radix tree that Redis would have. It is kept up to date from the first call on."""
+        if self.radix_nodes == 0:
+            self.radix_nodes = radix_nodes([self.node_id(i) for i in range(len(self.nodes))])
+        return self.radix_nodes
 
     def node_of(self, stream_id: bytes) -> i64:
         """Index of the node in which an entry of that id would be, -1 if it is below all."""
@@ -422,22 +439,14 @@ class Stream(Value):
             self.delete_in_node(index, positions)
         return len(positions)
 
-    def node_content(self, index: i64) -> tuple[dict[bytes, int], bytes]:
-        """The position of each live entry of a node by its id, and the node's last id even if that is deleted."""
+    def open_settled(self, index: i64, cursor: NodeCursor) -> i64:
+        """Put a cursor before a node whose entries may be trimmed; returns how many of them are live."""
         self.settle_node(index)
-        cursor = NodeCursor()
         cursor.open(self.nodes[index])
-        live: dict[bytes, int] = {}
-        pos: i64 = cursor.first_at
-        while pos < cursor.end:
-            cursor.read(pos)
-            if cursor.flags & ENTRY_DELETED == 0:
-                live[cursor.stream_id()] = int(pos)
-            pos = cursor.after()
-        return live, cursor.stream_id()
+        return live_count(cursor.node)
 
     def trim_entries(self, index: i64, positions: list[i64], may_drop_node: bool) -> bool:
-        """Remove entries that node_content() gave; False if the node was dropped. Call renew_first_id() next."""
+        """Remove entries of a node from open_settled(); False if the node was dropped. Call renew_first_id() next."""
         live: i64 = live_count(self.nodes[index])
         self.entry_count -= len(positions)
         self.top_id = b""
@@ -601,3 +610,33 @@ class StreamWalk:
         self.outside = False
         self.begun = True
         return not self.bounded or not cursor.is_below(self.start_milliseconds, self.start_sequence)
+
+
+@final
+@mypyc_attr(acyclic=True)
+class EntryFinder:
+    """Looks up entries by id. For ascending ids in one node, each search continues where the last one ended.
+
+    The stream's entries must not change meanwhile.
+    """
+
+    def __init__(self, stream: Stream) -> None:
+        self.stream: Stream = stream
+        self.walk: StreamWalk | None = None  # on the first entry that is not below `wanted`
+        self.wanted: bytes = ID_MIN
+
+    def find(self, stream_id: bytes) -> NodeCursor | None:
+        """A cursor on the entry, valid until the next call."""
+        milliseconds = id_milliseconds(stream_id)
+        sequence = id_sequence(stream_id)
+        walk = self.walk
+        if walk is None or stream_id < self.wanted or self.stream.node_of(stream_id) > walk.index:
+            walk = StreamWalk(self.stream, stream_id, ID_MAX, False)
+            found = walk.next()
+        else:
+            found = True
+            while found and walk.cursor.is_below(milliseconds, sequence):
+                found = walk.next()
+        self.walk = walk if found else None
+        self.wanted = stream_id
+        return walk.cursor if found and not walk.cursor.is_above(milliseconds, sequence) else None

@@ -513,7 +513,7 @@ class ZSet(Value):
 
 
 def in_order(members: list[bytes], scores: list[float]) -> tuple[list[bytes], list[float]]:
-    """Distinct members and their scores as a sorted set orders them: by score, and by bytes where scores are equal."""
+    """Members and their scores as a sorted set orders them: by score, and by bytes where scores are equal."""
     size: i64 = len(members)
     keys = vec[float](scores)
     i: i64 = 1

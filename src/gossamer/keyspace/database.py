@@ -90,6 +90,8 @@ from gossamer.resp.writer import ReplyWriter
 NO_EXPIRE: Final = 0
 KEEP_EXPIRE: Final = -1
 BUCKET_SHARE_BYTES: Final = 6  # a key's share of its bucket's header and list slot
+ENCODING_PREFIX_BYTES: Final = 128  # every longer string has the encoding raw
+INTEGER_PREFIX_BYTES: Final = 21  # longer than any 64-bit integer
 FEW_STREAMS: Final = 512
 FEW_MODULE_VALUES: Final = 1024
 FEW_ARRAYS: Final = 512
@@ -265,6 +267,10 @@ class Database:
             return self.found_buffer(key).value()
         return self.table.found_payload()
 
+    def get_prefix_write(self, key: bytes, length: i64) -> bytes | None:
+        """get_string_write() of at most `length` bytes, for a command that no longer string can satisfy."""
+        return self.found_string_cut(key, 0, length) if self.find_write(key) else None
+
     def found_buffer(self, key: bytes) -> StringBuffer:
         """The StringBuffer at the cursor, for an entry that is not a plain string; raises WRONGTYPE."""
         if is_interpreted():
@@ -280,10 +286,8 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
-        if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return parse_int64(self.found_buffer(key).value())
-        if table.at_meta & META_OVERFLOW:
-            return parse_int64(table.found_payload())
+        if table.at_meta & META_KIND > KIND_LAST_STRING or table.at_meta & META_OVERFLOW:
+            return parse_int64(self.found_string_cut(key, 0, INTEGER_PREFIX_BYTES))
         return parse_int64_within(lent(table.buckets[table.at_bucket]), table.at_payload, table.at_end)
 
     def found_string_length(self, key: bytes) -> i64:
@@ -349,15 +353,23 @@ class Database:
             return None
         return self.table.found_payload()
 
+    def lookup_collection(self, key: bytes, for_write: bool) -> Value | None:
+        """The value at key, or None. A string raises WRONGTYPE or gives its StringBuffer, and is not copied."""
+        if not (self.find_write(key) if for_write else self.find_read(key)):
+            return None
+        if self.table.at_meta & META_KIND <= KIND_LAST_STRING:
+            raise CommandError(WRONGTYPE)
+        return self.found_collection()
+
     def lookup_list(self, key: bytes, for_write: bool) -> List | None:
         """The list at key, or None; raises WRONGTYPE. lookup_hash(), lookup_set() and lookup_zset() are alike."""
-        value = self.lookup_write(key) if for_write else self.lookup_read(key)
+        value = self.lookup_collection(key, for_write)
         if value is None or isinstance(value, List):
             return value
         raise CommandError(WRONGTYPE)
 
     def lookup_hash(self, key: bytes, for_write: bool) -> Hash | None:
-        value = self.lookup_write(key) if for_write else self.lookup_read(key)
+        value = self.lookup_collection(key, for_write)
         if value is None:
             return None
         if isinstance(value, Hash):
@@ -365,13 +377,13 @@ class Database:
         raise CommandError(WRONGTYPE)
 
     def lookup_set(self, key: bytes, for_write: bool) -> Set | None:
-        value = self.lookup_write(key) if for_write else self.lookup_read(key)
+        value = self.lookup_collection(key, for_write)
         if value is None or isinstance(value, Set):
             return value
         raise CommandError(WRONGTYPE)
 
     def lookup_zset(self, key: bytes, for_write: bool) -> ZSet | None:
-        value = self.lookup_write(key) if for_write else self.lookup_read(key)
+        value = self.lookup_collection(key, for_write)
         if value is None or isinstance(value, ZSet):
             return value
         raise CommandError(WRONGTYPE)
@@ -630,11 +642,10 @@ class Database:
             held = self.table.found_object()
             assert isinstance(held, Value)
             return held.encoding()
-        value = self.found_value(key)
-        if isinstance(value, bytes):
-            longest: i64 = embstr_max_bytes(self.state.limits.compat, key, self.found_expire(key) != 0)
-            return string_encoding(value, kind, longest)
-        return value.encoding()
+        if kind > KIND_LAST_STRING:
+            return decode_packed(kind, self.table.found_payload(), self.state).encoding()
+        longest: i64 = embstr_max_bytes(self.state.limits.compat, key, self.found_expire(key) != 0)
+        return string_encoding(self.table.found_part(0, ENCODING_PREFIX_BYTES), kind, longest)
 
     # -- the tables ---------------------------------------------------------------------------------------------
 
@@ -683,14 +694,17 @@ class Database:
         """The value of the entry at the cursor."""
         if is_interpreted():
             self.check_cursor(key)
+        if self.table.at_meta & META_KIND <= KIND_LAST_STRING:
+            return self.table.found_payload()
+        value = self.found_collection()
+        return value.value() if isinstance(value, StringBuffer) else value
+
+    def found_collection(self) -> Value:
+        """The value at the cursor, which is not a plain string."""
         table = self.table
         kind: i64 = table.at_meta & META_KIND
-        if kind <= KIND_LAST_STRING:
-            return table.found_payload()
         if kind == KIND_OBJECT:
             held = table.found_object()
-            if isinstance(held, StringBuffer):
-                return held.value()
             assert isinstance(held, Value)
             return held.unpacked() if isinstance(held, PackedStream) else held
         if table.at_meta & META_OBJECT and not self.state.has_child:

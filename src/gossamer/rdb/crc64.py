@@ -2,17 +2,18 @@
 
 from typing import Any, Final
 
-# The anycrc model, created at first use; its method `calc(data, start)` continues a checksum.
-_MODELS: Final[list[Any]] = []
+# The method `calc(data, start)` of an anycrc model, which continues a checksum; created at first use.
+_CALCULATE: Final[list[Any]] = []
 
 
 def crc64(data: bytes, start: int = 0) -> int:
     """The checksum of `data` as a continuation of `start`: crc64(b, crc64(a)) == crc64(a + b)."""
-    if not _MODELS:
+    if not _CALCULATE:
         import anycrc
 
-        _MODELS.append(anycrc.Model("CRC64-REDIS"))
-    return int(_MODELS[0].calc(data, start))
+        _CALCULATE.append(anycrc.Model("CRC64-REDIS").calc)
+    checksum: int = _CALCULATE[0](data, start)
+    return checksum
 
 
 def with_footer(data: bytes, version: int) -> bytes:

@@ -14,6 +14,7 @@ from librt.strings import read_f64_le, read_i16_le, read_i32_be, read_i32_le, re
 from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.numbers import format_int
 from gossamer.datatypes.back_lengths import LONG, in_form
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import ENCODING_INT8, ENCODING_INT16, ENCODING_INT32, ENCODING_LZF
@@ -290,6 +291,10 @@ class Input:
             raise self.fail("More items declared than bytes remain")
         return value
 
+    def credible(self, count: i64) -> i64:
+        """How many of `count` items to allocate in advance: no more than bytes have been buffered."""
+        return min(count, self.end - self.position)
+
     def unsigned(self) -> int:
         """An unsigned 64-bit number in the length encoding (identifiers and counters of streams)."""
         if self.position >= self.end:
@@ -339,7 +344,7 @@ class Input:
         else:
             self.position -= 1
             raise self.fail("Unknown form of a string")
-        return str(int(number)).encode("ascii")
+        return format_int(number)
 
     def skip_string(self) -> None:
         """Skip a string without building it."""

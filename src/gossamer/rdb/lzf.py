@@ -19,6 +19,7 @@ from librt.vecs import vec
 from mypy_extensions import i32, i64, u8
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.intrinsics import common_length, load, repeat_span, write_number, write_span
 
 _HASH_SLOTS: Final = 65536
 _MAX_LITERAL: Final = 32
@@ -43,34 +44,25 @@ def decompress(data: bytes, size: i64, offset: i64 = -1) -> bytes:
             run = control + 1
             if position + run > count or made + run > size:
                 raise CorruptError("LZF literal outside its bounds", int(offset))
-            if run < 8:
-                stop = position + run
-                while position < stop:
-                    writer.append(u8(data[position]))
-                    position += 1
-            else:
-                writer.write(data[position : position + run])
-                position += run
+            write_span(writer, data, position, position + run)
+            position += run
             made += run
             continue
         match = control >> 5
         if match == 7:
             if position >= count:
                 raise CorruptError("LZF instruction cut short", int(offset))
-            match += data[position]
+            match += i64(data[position])
             position += 1
         match += 2
         if position >= count:
             raise CorruptError("LZF instruction cut short", int(offset))
-        source = made - ((control & 31) << 8) - data[position] - 1
+        distance = ((control & 31) << 8) + i64(data[position]) + 1
         position += 1
-        if source < 0 or made + match > size:
+        if distance > made or made + match > size:
             raise CorruptError("LZF repetition outside its bounds", int(offset))
         made += match
-        while match > 0:
-            writer.append(writer[source])
-            source += 1
-            match -= 1
+        repeat_span(writer, distance, match)
     if made != size:
         raise CorruptError("LZF data gives another length than declared", int(offset))
     return writer.getvalue()
@@ -108,21 +100,12 @@ class Compressor:
         made: i64 = 1  # bytes of output, the current run with its control byte included
         last = size - 2
         while position < last:
-            byte0: i64 = data[position]
-            byte1: i64 = data[position + 1]
-            byte2: i64 = data[position + 2]
-            hashed = (byte0 << 16) | (byte1 << 8) | byte2
-            slot = ((hashed >> 8) - hashed * 5) & 0xFFFF
+            triple: i64 = load(data, position, 3)
+            slot = _slot_of(triple)
             reference = i64(table[slot]) - base
             table[slot] = i32(base + position)
             distance = position - reference - 1
-            if (
-                reference <= 0
-                or distance >= _MAX_DISTANCE
-                or data[reference + 2] != byte2
-                or data[reference + 1] != byte1
-                or data[reference] != byte0
-            ):
+            if reference <= 0 or distance >= _MAX_DISTANCE or load(data, reference, 3) != triple:
                 if made >= room:
                     return None
                 position += 1
@@ -142,23 +125,19 @@ class Compressor:
             length = _match_length(data, reference, position, size)
             code = length - 2
             if code < 7:
-                writer.append(u8((distance >> 8) + (code << 5)))
+                write_number(writer, 2, (distance >> 8) + (code << 5) | (distance & 0xFF) << 8)
                 made += 3
             else:
-                writer.append(u8((distance >> 8) + 224))
-                writer.append(u8(code - 7))
+                write_number(writer, 3, (distance >> 8) + 224 | (code - 7) << 8 | (distance & 0xFF) << 16)
                 made += 4
-            writer.append(u8(distance & 0xFF))
             position += length
             literal = position
             if position >= last:
                 break
             # Only the last two positions of the match are added to the hash table.
-            place = position - 2
-            while place < position:
-                hashed = (i64(data[place]) << 16) | (i64(data[place + 1]) << 8) | data[place + 2]
-                table[((hashed >> 8) - hashed * 5) & 0xFFFF] = i32(base + place)
-                place += 1
+            tail: i64 = load(data, position - 2, 4)
+            table[_slot_of(tail & 0xFFFFFF)] = i32(base + position - 2)
+            table[_slot_of(tail >> 8)] = i32(base + position - 1)
         if made + 3 > room:
             return None
         while literal < size:
@@ -170,14 +149,15 @@ class Compressor:
         return writer.getvalue()
 
 
+def _slot_of(triple: i64) -> i64:
+    """The hash of three bytes, given as a little-endian number."""
+    value: i64 = (triple & 0xFF) << 16 | triple & 0xFF00 | triple >> 16
+    return ((value >> 8) - value * 5) & 0xFFFF
+
+
 def _write_literals(writer: BytesWriter, data: bytes, start: i64, stop: i64) -> None:
     writer.append(u8(stop - start - 1))
-    if stop - start < 8:
-        while start < stop:
-            writer.append(u8(data[start]))
-            start += 1
-    else:
-        writer.write(data[start:stop])
+    write_span(writer, data, start, stop)
 
 
 def _match_length(data: bytes, reference: i64, position: i64, size: i64) -> i64:
@@ -189,12 +169,6 @@ def _match_length(data: bytes, reference: i64, position: i64, size: i64) -> i64:
     limit = size - position - 2
     if limit > _MAX_MATCH:
         limit = _MAX_MATCH
-    length: i64 = 3
-    if limit > 16:
-        while length < 19:
-            if data[reference + length] != data[position + length]:
-                return length
-            length += 1
-    while length < limit and data[reference + length] == data[position + length]:
-        length += 1
-    return length
+    if 16 < limit < 19:
+        limit = 19
+    return 3 + common_length(data, reference + 3, position + 3, max(limit - 3, i64(0)))

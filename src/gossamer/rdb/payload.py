@@ -12,6 +12,7 @@ from librt.strings import read_i16_le, read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError, UnsupportedError
+from gossamer.base.intrinsics import load, write_number
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.datatypes.value import Value
@@ -34,6 +35,8 @@ from gossamer.rdb.values import Decoder, value_type_of, version_for, write_value
 # Shared by all payloads: its table is scratch space, so one payload does not affect another.
 _COMPRESSOR: Final = Compressor()
 
+_NO_CHECKSUM: Final = bytes(8)
+_TWO_TO_63: Final = 1 << 63
 _TWO_TO_64: Final = 1 << 64
 
 
@@ -57,7 +60,10 @@ def dump(
     output.back_lengths = back_lengths
     output.byte(value_type_of(value, version))
     write_value(output, value)
-    return with_footer(output.drain(), version)
+    write_number(output.writer, 2, version)
+    checksum = crc64(output.writer.getvalue())
+    output.int64(checksum - _TWO_TO_64 if checksum >= _TWO_TO_63 else checksum)
+    return output.writer.getvalue()
 
 
 def newest_version(limits: Limits) -> int:
@@ -83,10 +89,11 @@ def is_sound(payload: bytes, max_version: int = VERSION_LAST_READ, checks_sum: b
 
 def is_accepted(payload: bytes, limits: Limits, is_replayed: bool) -> bool:
     """is_sound() by a server's settings. A checksum of zero means that the writer computed none."""
-    if limits.compat.refuses_rdb_version_zero and payload[-10:].startswith(b"\0\0"):
+    footer_at: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
+    if footer_at < 0 or (limits.compat.refuses_rdb_version_zero and load(payload, footer_at, 2) == 0):
         return False
     takes_zero = limits.compat.restore_zero_checksum or is_replayed
-    unchecked = limits.skip_checksum_validation != 0 or (takes_zero and payload.endswith(bytes(8)))
+    unchecked = limits.skip_checksum_validation != 0 or (takes_zero and payload.endswith(_NO_CHECKSUM))
     return is_sound(payload, newest_version(limits), not unchecked)
 
 

@@ -5,7 +5,7 @@ A string is plain bytes. Anything else is a Value.
 
 from typing import final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import (
@@ -32,6 +32,7 @@ from gossamer.rdb.zsets import packed_zset_type, write_zset_listpack
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Decoder:
     """Reads values; `is_valkey` decides what type 22 means."""
 

@@ -91,6 +91,8 @@ def _read_plain(source: Input, value_type: i64, limits: Limits) -> ZSet:
             raise source.fail(_BAD_SCORE)
         scores.append(score)
         count -= 1
+    members.reverse()  # into ascending order, which needs no sorting
+    scores.reverse()
     return _from_entries(source, members, scores, limits)
 
 
