@@ -1,6 +1,6 @@
 """Arrays (Redis 8.8): reading and writing by index, the insert cursor, and ring buffers."""
 
-from typing import Final
+from typing import Final, cast
 
 from mypy_extensions import i64
 
@@ -16,6 +16,7 @@ from gossamer.resp.errors import NO_SUCH_KEY, SYNTAX, WRONGTYPE, wrong_arity
 from gossamer.resp.writer import ReplyWriter
 
 _INVALID_INDEX: Final = b"ERR invalid array index"
+_NEAR_LIMIT: Final = 1 << 61  # a smaller index needs no comparison with the limits, which are objects
 _RANGE_MAX: Final = 1_000_000
 _LARGEST_INTEGER_REPLY: Final = (1 << 63) - 1
 _SLICES_PER_DIRECTORY: Final = 2048
@@ -33,7 +34,7 @@ def index_argument(argument: bytes, is_cursor: bool = False) -> int:
 
 
 def reply_index(session: Session, index: int) -> None:
-    if index >= 1 << 61 and index > _LARGEST_INTEGER_REPLY:
+    if index >= _NEAR_LIMIT and index > _LARGEST_INTEGER_REPLY:
         session.reply.big_number(format_number(index))
     else:
         session.reply.integer(index)
@@ -68,12 +69,12 @@ def store_array(session: Session, key: bytes, array: Array, event: bytes, change
 def arset(session: Session, argv: list[bytes]) -> None:
     """ARSET key index value [value ...]"""
     index = index_argument(argv[2])
-    if index + len(argv) - 3 > INDEX_LIMIT:
+    if index >= _NEAR_LIMIT and index + len(argv) - 3 > INDEX_LIMIT:
         raise CommandError(b"ERR array index overflow")
     array = lookup_array(session, argv[1], True)
     before = array.count
-    for value in argv[3:]:
-        array.put(index, value)
+    for i in range(3, len(argv)):
+        array.put(index, argv[i])
         index += 1
     store_array(session, argv[1], array, b"arset", len(argv) - 3)
     session.reply.integer(array.count - before)
@@ -83,7 +84,7 @@ def armset(session: Session, argv: list[bytes]) -> None:
     """ARMSET key index value [index value ...]"""
     if len(argv) & 1:
         raise CommandError(wrong_arity(b"armset"))
-    indexes = [index_argument(argument) for argument in argv[2::2]]
+    indexes = [index_argument(argv[at]) for at in range(2, len(argv), 2)]
     array = lookup_array(session, argv[1], True)
     before = array.count
     for i, index in enumerate(indexes):
@@ -95,7 +96,17 @@ def armset(session: Session, argv: list[bytes]) -> None:
 def arget(session: Session, argv: list[bytes]) -> None:
     """ARGET key index"""
     array = lookup_array(session, argv[1], False)
-    session.reply.bulk_or_null(array.get(index_argument(argv[2])))
+    reply_element(session.reply, array, index_argument(argv[2]))
+
+
+def reply_element(reply: ReplyWriter, array: Array, index: int) -> None:
+    part = array.slices.get(index // array.slice_size)
+    place = i64(-1) if part is None else part.find(index % array.slice_size)
+    if part is None or place < 0:
+        reply.null()
+    else:
+        elements = cast(list[bytes], part.values)
+        reply.bulk(lent(elements[place]))
 
 
 def armget(session: Session, argv: list[bytes]) -> None:
@@ -107,7 +118,7 @@ def armget(session: Session, argv: list[bytes]) -> None:
 def reply_elements(session: Session, array: Array, indexes: list[int]) -> None:
     session.reply.array(len(indexes))
     for index in indexes:
-        session.reply.bulk_or_null(array.get(index))
+        reply_element(session.reply, array, index)
 
 
 def argetrange(session: Session, argv: list[bytes]) -> None:
@@ -175,7 +186,7 @@ def arlen(session: Session, argv: list[bytes]) -> None:
 def arinsert(session: Session, argv: list[bytes]) -> None:
     """ARINSERT key value [value ...]"""
     array = lookup_array(session, argv[1], True)
-    if array.cursor + len(argv) - 2 > INDEX_LIMIT:
+    if array.cursor >= _NEAR_LIMIT and array.cursor + len(argv) - 2 > INDEX_LIMIT:
         raise CommandError(b"ERR insert index overflow")
     for value in argv[2:]:
         array.insert(value)

@@ -60,6 +60,10 @@ class Slice:
         elements = cast(list[bytes], self.values)
         return detached(elements[place])
 
+    def size_at(self, place: i64) -> i64:
+        elements = cast(list[bytes], self.values)
+        return len(elements[place])
+
     def find(self, offset: int) -> i64:
         """The position in `values` of the element at an offset; -1 if there is none."""
         place: i64 = self.place(offset)
@@ -179,10 +183,10 @@ class Array(Value):
             part = Slice()
             self.slices[number] = part
             self.numbers.insert(rank_in(self.numbers, number), number)
-        old = part.get(offset)
-        if old is not None:
-            part.values[part.place(offset)] = value
-            self.size_bytes += len(value) - len(old)
+        place = part.find(offset)
+        if place >= 0:
+            self.size_bytes += len(value) - part.size_at(place)
+            part.values[place] = value
             return False
         before = part.overhead_bytes()
         part.add(offset, value)
@@ -217,11 +221,14 @@ class Array(Value):
 
     def remove(self, index: int) -> bool:
         """Remove an element; False if there is none."""
-        old = self.get(index)
-        if old is None:
-            return False
         number = index // self.slice_size
-        part = self.slices[number]
+        part = self.slices.get(number)
+        if part is None:
+            return False
+        place = part.find(index % self.slice_size)
+        if place < 0:
+            return False
+        size = part.size_at(place)
         before = part.overhead_bytes()
         part.remove(index % self.slice_size)
         if part.count == 0:
@@ -231,7 +238,7 @@ class Array(Value):
             part = part.rebuilt(False)
             self.slices[number] = part
         self.count -= 1
-        self.size_bytes += part.overhead_bytes() - before - BYTES_OVERHEAD - len(old)
+        self.size_bytes += part.overhead_bytes() - before - BYTES_OVERHEAD - size
         return True
 
     def remove_range(self, first: int, last: int) -> i64:

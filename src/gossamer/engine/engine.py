@@ -23,11 +23,13 @@ from gossamer.base.clock import Clock
 from gossamer.base.errors import ServerEnds
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
-from gossamer.commands.table import READONLY, Command
+from gossamer.commands.table import PROTECTED, READONLY, Command
 from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import act_as_default
+from gossamer.engine.access.fast_path import is_plainly_allowed
 from gossamer.engine.access.users import Acl
 from gossamer.engine.client import (
+    CLIENT_ACL_RESTRICTED,
     CLIENT_LARGE_REQUEST,
     CLIENT_MULTI,
     CLIENT_NO_DATA_ACCESS,
@@ -411,7 +413,7 @@ class Engine:
             self.refuse(client, command, for_command(command, wrong_arity(command.full_name)))
             return
         if (
-            client.flags != 0
+            (client.flags != 0 and not self.is_only_acl_restricted(client, command, argv))
             or command.needs_replica_support
             or (self.server_flags.bits != 0 and not self.is_only_memory_limited(client, command))
         ):
@@ -432,6 +434,14 @@ class Engine:
             self.blocking.begin(client, command, argv)
         if self.blocking.blocked_keys.ready and self.loop_state.depth == 0:
             self.blocking.serve_ready()
+
+    def is_only_acl_restricted(self, client: Client, command: Command, argv: list[bytes]) -> bool:
+        """Whether the client's flags need no admission: it has only an ACL user, which allows the request."""
+        return (
+            client.flags == CLIENT_ACL_RESTRICTED
+            and not command.flags & PROTECTED
+            and is_plainly_allowed(client.user.root, command, argv)
+        )
 
     def is_only_memory_limited(self, client: Client, command: Command) -> bool:
         """Whether admission can be skipped (the fast path for caches).

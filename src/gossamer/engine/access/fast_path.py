@@ -3,6 +3,8 @@
 Invariant: whatever is allowed here, the full check in users.py allows too. That check decides every other request.
 """
 
+from mypy_extensions import i64
+
 from gossamer.commands.key_positions import begin_of, range_of
 from gossamer.commands.table import PUBSUB, Command
 from gossamer.engine.access.rules import READ_WRITE, Selector
@@ -15,8 +17,11 @@ def is_plainly_allowed(selector: Selector, command: Command, argv: list[bytes]) 
         return False
     if selector.all_keys:
         return True
-    if command.key_finder is not None:  # with a single key, only the kind of access depends on the request
-        return 0 < command.single_key < len(argv) and selector.grants(argv[command.single_key], READ_WRITE)
+    if 0 < command.single_key < len(argv):  # with a finder, the kind of access depends on the request
+        needed = command.keys[0].permission if command.key_finder is None else i64(READ_WRITE)
+        return selector.grants(argv[command.single_key], needed)
+    if command.key_finder is not None:
+        return False
     for spec in command.keys:
         first = begin_of(spec, argv)
         if first <= 0 or spec.unknown_begin or spec.unknown_find or not spec.is_key:
