@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from gossamer.ops.data.dataset import MARKER, Scope
 from gossamer.ops.data.sources import SourceError, SourceStream, sources_of
 from gossamer.rdb.entries import EntryReader
 from support.clusters import ClusterOfProcesses
@@ -149,3 +150,8 @@ def test_a_cluster_gives_one_snapshot_for_each_shard_from_a_replica() -> None:
         found = sources_of([f"redis://127.0.0.1:{cluster.nodes[1].port}"])
         assert {source.name for source in found} == {f"127.0.0.1:{cluster.nodes[n].port}" for n in (2, 3)}
         assert [names_of(source.open()) for source in found] == [{(0, b"b")}, {(0, b"a")}]
+
+
+def test_a_star_selects_the_empty_name_as_it_does_for_keys():
+    scope = Scope((b"a*", b"*"))
+    assert scope.covers(0, b"") and not scope.covers(0, MARKER) and not Scope((b"a*",)).covers(0, b"")

@@ -83,7 +83,8 @@ class Scope:
             KeySelection,
         )  # here, so that the join agent loads no value types
 
-        return KeySelection(list(self.patterns), self.db, MARKER, PARTIAL_PREFIX)
+        patterns = [] if b"*" in self.patterns else list(self.patterns)  # KEYS * also lists the empty name
+        return KeySelection(patterns, self.db, MARKER, PARTIAL_PREFIX)
 
     def covers(self, db_index: int, key: bytes) -> bool:
         return self.selection.covers(db_index, key)
