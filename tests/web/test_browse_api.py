@@ -340,6 +340,25 @@ def test_actions_do_not_allow_what_would_block_or_change_the_connection(api):
         refused("409", api.command, line, confirmed=True)
 
 
+def test_pfcount_does_not_store_its_result(server, api):
+    server.value("PFADD", "visitors", 1, 2, 3)
+    before = server.value("GET", "visitors")
+    assert api.command("PFCOUNT visitors") == ["number", "3"] and server.value("GET", "visitors") == before
+
+
+def test_a_group_may_be_named_like_an_option(server, api):
+    refused("BLOCK waits", api.command, "XREADGROUP GROUP streams c BLOCK 0 STREAMS s >")
+    server.value("XGROUP", "CREATE", "s", "block", "$", "MKSTREAM")
+    assert api.command("XREADGROUP GROUP block c STREAMS s >") == ["literal", "(nil)"]
+
+
+def test_the_key_with_the_empty_name_leaves_the_tree(server, api):
+    server.value("SET", "", 1)
+    assert api.names() == [""]
+    api("change/delete", key="")
+    assert api("keys")["folders"][0]["rows"] == []
+
+
 def test_every_route_needs_the_password_and_our_origin(read_only):
     _, api = read_only
     for path in ("/", "/keys", "/static/app.js", "/download?key=k", "/servers", "/metrics"):

@@ -11,11 +11,13 @@ import gossamer
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.source import DataSource, SourceRouter
+from gossamer.ops.browse.text import BrowseError
 from gossamer.ops.browse.walk import KeyWalk
 from gossamer.ops.common.targets import parse_target
 from support.browse import WAIT_S, ApiError, Browse, cell
 from support.clusters import ClusterOfProcesses
 from support.manager import run_tool
+from support.sentinels import NAME, SentinelGroup
 from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
 from support.tool_runs import succeed
 
@@ -207,3 +209,49 @@ def test_recovery_compares_by_content_without_dumping_large_keys_and_restores_on
                 api.change("restore", id=result["scan"]["id"], verdicts=["changed", "ttl"])["restored"] == 7
             )
             assert [row["key"] for row in api.until_done("recovery")["rows"]] == ["back", "new"]
+
+
+def test_recovery_finds_a_lost_field_ttl_and_does_not_link_a_truncated_name(tmp_path):
+    with ServerProcess("redis-server-8.8", ["--dir", str(tmp_path)]) as server:
+        server.value("HSET", "large", *range(20_200))
+        server.value("HSET", "small", 0, 1)
+        server.value("SET", "n" * 20_000, 1)
+        for key in ("large", "small"):
+            server.value("HEXPIRE", key, 5000, "FIELDS", 1, 0)
+        server.value("SAVE")
+        for key in ("large", "small"):
+            server.value("HPERSIST", key, "FIELDS", 1, 0)
+        server.value("DEL", "n" * 20_000)
+        with Browse(f"127.0.0.1:{server.port}", "--backup", tmp_path / "dump.rdb") as api:
+            rows = api.until_done("recovery")["rows"]
+            assert [(row["verdict"], row["too_long"]) for row in rows] == [
+                ("changed", False),
+                ("missing", True),
+                ("changed", False),
+            ]
+            ((field, saved, present),) = api("recovery/key", key="small")["differences"]
+            assert (field["text"], saved["text"][:10], present["text"]) == ("0", "expires at", "no TTL")
+
+
+def test_a_change_does_not_go_to_a_primary_that_sentinel_has_replaced():
+    with SentinelGroup(
+        ["valkey-server"], ["valkey-server"] * 2, 1, 60_000, server_arguments=SETTINGS
+    ) as group:
+        group.wait_ready(WAIT_S)
+        (sentinel,), (_, new) = group.sentinels, group.servers
+        address = f"sentinel://127.0.0.1:{sentinel.port}/{NAME}"
+        with Browse(address, "--allow-actions") as editor, Browse(address, "--allow-actions") as console:
+            source = DataSource(address, "live", 1000)
+            source.attach(parse_target(address))
+            with pytest.raises(BrowseError, match="may have been lost"), source.changing():
+                wait_until(
+                    lambda: sentinel.value("SENTINEL", "FAILOVER", NAME) == b"OK", WAIT_S, "a failover"
+                )
+                wait_until(
+                    lambda: sentinel.state("SENTINEL", "MASTER", NAME)["port"] == str(new.port),
+                    WAIT_S,
+                    "the switch",
+                )
+            editor("change/add", key="a", type="string", value=cell("1"), creates=True)
+            console.command("SET b 2")
+            assert new.value("MGET", "a", "b") == [b"1", b"2"]

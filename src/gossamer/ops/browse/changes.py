@@ -224,7 +224,7 @@ class Deletion(Job):
     def work(self) -> None:
         source = self.preview.source
         try:
-            with SourceRouter(source) as router:
+            with source.changing(), SourceRouter(source) as router:
                 for rows in self.preview.index.batches(DELETE_BATCH):
                     rows.sort(key=lambda row: row.db)
                     requests = [Request(row.db, row.key, [("UNLINK", row.key)]) for row in rows]

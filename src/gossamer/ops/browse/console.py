@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 from functools import cache
 from typing import Any, Final
 
@@ -69,14 +70,23 @@ SHOWN_STRING_BYTES: Final = 32 << 10
 SECRETS: Final = (b"pass", b"auth", b"secret")
 
 
+def blocks(lowered: list[bytes]) -> bool:
+    """Whether a command has the option BLOCK. A group, a consumer or a key may be named like an option."""
+    if lowered[0] not in (b"xread", b"xreadgroup"):
+        return lowered[0] == b"ts.read" and b"block" in lowered[2:]
+    at = 1
+    while at < len(lowered) and lowered[at] not in (b"block", b"streams"):
+        at += 3 if lowered[at] == b"group" else 1
+    return lowered[at : at + 1] == [b"block"]
+
+
 def check_allowed(words: Sequence[bytes], is_writable: bool, confirmed: bool) -> None:
     command, name = words[0].lower(), command_name(words)
     lowered = [word.lower() for word in words]
     for reason, commands in REFUSED.items():
         if command in commands and lowered[:2] != [b"acl", b"whoami"]:
             raise BrowseError(f"{name} {reason}.")
-    options = lowered[: lowered.index(b"streams")] if b"streams" in lowered else lowered[2:]
-    if command in (b"xread", b"xreadgroup", b"ts.read") and b"block" in options:
+    if blocks(lowered):
         raise BrowseError(f"{name} with BLOCK waits; leave that option out.")
     if command == b"client" and not CLIENT_READS.issuperset(lowered[1:2]):
         raise BrowseError(f"{name} would change a connection; use `gossamer cli`.")
@@ -173,7 +183,9 @@ def run_command(
             "The line is empty." if words == [] else "A quote is not closed, or no space follows it."
         )
     check_allowed(words, source.is_writable(), confirmed)
-    with source.router() as router:
+    if words[0].lower() == b"pfcount" and len(words) == 2:
+        words.append(words[1])  # for a single key, the server would store the result in the value
+    with nullcontext() if is_read(words) else source.changing(), source.router() as router:
         keys = keys_of(router, words)
         if not confirmed:
             check_cost(router, db_index, words, keys)

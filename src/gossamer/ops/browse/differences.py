@@ -13,12 +13,14 @@ from gossamer.ops.browse.elements import Collection, Element, as_bytes, is_unrea
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import Clipped, Document, NeedsConfirmation, cell, size_of
 from gossamer.ops.browse.values import JSON_TYPE, flat_text, string_chunks, version_of
+from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
 
 SHOWN_DIFFERENCES: Final = 100
 STEPS_MAX: Final = 1000
 SHOWN_BYTES: Final = 2048
 CONTEXT_BYTES: Final = 64
 SAMPLES: Final = 1000
+NO_FIELD: Final = -2
 
 
 class NotComparable(Exception):
@@ -96,6 +98,20 @@ def lookup(collection: Collection, names: list[bytes]) -> list[bytes | None]:
     ]
 
 
+def expiry_differences(backup: Key, live: Key, fields: list[bytes]) -> Iterator[Difference]:
+    """The fields that both sides have, but with different expiry times."""
+    ours, theirs = (
+        key.call_if_available("HPEXPIRETIME", "FIELDS", len(fields), *fields) for key in (backup, live)
+    )
+    for field, saved_ms, present_ms in zip(fields, ours or (), theirs or (), strict=False):
+        if NO_FIELD not in (saved_ms, present_ms) and abs(saved_ms - present_ms) > CLOCK_TOLERANCE_MS:
+            texts = [
+                b"no TTL" if at_ms < 0 else b"expires at %d (Unix ms)" % at_ms
+                for at_ms in (saved_ms, present_ms)
+            ]
+            yield Difference(field, *texts)
+
+
 def unordered_differences(backup: Key, live: Key, kind: str) -> Iterator[Difference | None]:
     ours, theirs = (Collection(key, kind, size_of_key(key, kind), key is backup) for key in (backup, live))
     ours.read_bytes = theirs.read_bytes = math.inf
@@ -105,6 +121,8 @@ def unordered_differences(backup: Key, live: Key, kind: str) -> Iterator[Differe
             # Releases print the same score differently.
             if not (float(value) == float(found) if kind == "zset" and found else is_same(value, found)):
                 yield Difference(element.name, value, found)
+        if kind == "hash" and elements:
+            yield from expiry_differences(backup, live, [each.name for each in elements])
         yield None
     for elements in theirs.pages():
         for element, found in zip(elements, lookup(ours, [each.name for each in elements]), strict=True):

@@ -88,7 +88,8 @@ class KeyScan(Job):
 
     def update(self, db_index: int, key: bytes) -> None:
         """Read a key again after the page has changed it."""
-        if self.filter.db in (-1, db_index) and match(self.filter.pattern, key, False):
+        pattern = self.filter.pattern  # as in SCAN, only a single * matches the empty name
+        if self.filter.db in (-1, db_index) and (pattern == b"*" or match(pattern, key, False)):
             with self.source.router() as router:
                 rows = self.measure(router, None, db_index, [key])
             with self.index.lock:

@@ -178,7 +178,13 @@ class Comparison(Job):
         )
         return {
             "rows": [
-                {"key": escape(key[:NAME_MAX_BYTES]), "db": db, "type": kind, "verdict": verdict}
+                {
+                    "key": escape(key[:NAME_MAX_BYTES]),
+                    "too_long": len(key) > NAME_MAX_BYTES,
+                    "db": db,
+                    "type": kind,
+                    "verdict": verdict,
+                }
                 for key, db, kind, verdict in rows[:PAGE_ROWS]
             ],
             "next": [escape(rows[PAGE_ROWS][0]), rows[PAGE_ROWS][1]] if len(rows) > PAGE_ROWS else None,
@@ -246,7 +252,7 @@ class Restore(Job):
 
     def work(self) -> None:
         try:
-            with SourceRouter(self.backup) as backup, SourceRouter(self.live) as live:
+            with self.live.changing(), SourceRouter(self.backup) as backup, SourceRouter(self.live) as live:
                 for names, replaces in self.batches:
                     self.copy(backup, live, names, replaces)
                     self.done += len(names)

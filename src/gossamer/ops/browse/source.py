@@ -103,6 +103,29 @@ class DataSource:
         if not self.is_writable():
             raise BrowseError("This page is read-only: it was started without --allow-actions.")
 
+    @contextmanager
+    def changing(self) -> Iterator[None]:
+        """Check that a change is allowed, and that it went to the current primaries.
+
+        After a Sentinel failover the old primary accepts writes for several seconds, and then discards them.
+        """
+        self.check_writable()
+        if not (before := self.current_primaries()):
+            raise BrowseError("A failover is in progress, so nothing was written. Try again.")
+        yield
+        if not before <= self.current_primaries():
+            raise BrowseError(
+                "A primary changed meanwhile, so the change may have been lost. Check the data."
+            )
+
+    def current_primaries(self) -> set[Address]:
+        """The primaries, discovered again, except one that Sentinel is replacing."""
+        if self.system.kind != "single" or self.target.sentinel_name:
+            with suppress(Unreachable, Refused):  # the change itself reports that
+                self.rediscover()
+        primaries = [shard.primary for shard in self.system.shards]
+        return {node.address for node in primaries if "failover_in_progress" not in node.flags}
+
     def is_gossamer(self) -> bool:
         return self.server.startswith("Gossamer")
 

@@ -17,8 +17,7 @@ PREVIEW_ROWS: Final = 100
 
 def of_key(change: Callable[[Key, Parameters], None]) -> Route:
     def route(given: Parameters) -> Document:
-        given.source().check_writable()
-        with given.key() as key:
+        with given.source().changing(), given.key() as key:
             change(key, given)
         given.workspace.key_changed(key.db_index, key.name)
         if given.values.get("to") is not None:

@@ -90,7 +90,8 @@ export function recoveryView(main, signal) {
     const page = (text, change) => button(text, () => { change(); refresh(); });
     refill(list, rows.length ? table("Keys", [["Difference", ".narrow"], ["Key", ".data"]], rows.map((row) => [
       badge(...VERDICTS[row.verdict]),
-      [h("a", { href: amended({ key: row.key, keydb: row.db }) }, keyText(row.key).slice(0, 300)), row.db > 0 && [" ", badge(`db ${row.db}`)]],
+      [row.too_long ? h("span", { title: "This name is too long to open." }, `${row.key.slice(0, 300)}…`)
+        : h("a", { href: amended({ key: row.key, keydb: row.db }) }, keyText(row.key).slice(0, 300)), row.db > 0 && [" ", badge(`db ${row.db}`)]],
     ])) : empty(scan.state === "complete" ? "No differences" : "None so far"),
     (next || starts.length > 1) && h("div.bar.padded", {}, starts.length > 1 && page("Previous", () => starts.pop()), next && page("Next", () => starts.push(next))));
     list.querySelectorAll("tbody tr").forEach((line, index) => line.classList.toggle("selected", rows[index].key === target()?.key && rows[index].db === target().db));
