@@ -8,7 +8,7 @@ from fractions import Fraction
 
 from gossamer.base import numbers
 from gossamer.base.decimals import plain_double
-from gossamer.base.fixed_point import plain_sum, seventeen_places
+from gossamer.base.fixed_point import format_17_decimals, plain_sum
 from gossamer.base.shortest import shortest_digits
 
 COUNT = 3000
@@ -114,8 +114,8 @@ def test_seventeen_decimals_match_printf() -> None:
     for value in doubles(random.Random(3), COUNT):
         for signed in (value, -value):
             if 1e-9 <= value < 1e11:
-                assert seventeen_places(signed) == (b"%.17f" % signed).rstrip(b"0").rstrip(b".")
-    assert seventeen_places(0.0) is seventeen_places(math.inf) is seventeen_places(math.nan) is None
+                assert format_17_decimals(signed) == (b"%.17f" % signed).rstrip(b"0").rstrip(b".")
+    assert format_17_decimals(0.0) is format_17_decimals(math.inf) is format_17_decimals(math.nan) is None
 
 
 def cached_power(decimal: int) -> tuple[int, int]:

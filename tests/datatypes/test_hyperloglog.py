@@ -23,7 +23,7 @@ from gossamer.datatypes.hyperloglog import (
     is_hyperloglog,
     no_registers,
     opened,
-    place_of,
+    register_and_rank,
     registers_of,
     sparse_histogram,
     sparse_raise,
@@ -53,7 +53,7 @@ def hash_in_plain_integers(element: bytes) -> int:
 @given(st.binary(max_size=40))
 def test_the_hash_is_murmur_hash_64a(element: bytes) -> None:
     assert hash64(element) & (1 << 64) - 1 == hash_in_plain_integers(element)
-    place = place_of(element)
+    place = register_and_rank(element)
     assert 0 <= place >> 6 < REGISTERS and 1 <= place & 63 <= 51
     assert place & 63 == f"{hash_in_plain_integers(element) >> 14 | 1 << 50:b}"[::-1].index("1") + 1
 
@@ -104,7 +104,7 @@ def test_a_rank_or_a_size_beyond_the_sparse_form_makes_it_dense() -> None:
 def test_the_estimate_is_near_the_truth(count: int) -> None:
     dense = opened(dense_of(EMPTY, ZEROS))
     for number in range(count):
-        place = place_of(b"element %d" % number)
+        place = register_and_rank(b"element %d" % number)
         dense_raise(dense, place >> 6, place & 63)
     assert abs(int(estimate(dense.getvalue())) - count) <= count * 0.025
 
@@ -168,7 +168,7 @@ def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
     for part in range(6):
         data = EMPTY
         for number in range(part * 60):
-            place = place_of(b"%d of %d" % (number, part))
+            place = register_and_rank(b"%d of %d" % (number, part))
             data = sparse_raise(data, place >> 6, place & 63, 3000)
         if part % 3 == 2:
             data = dense_of(data, registers_of(data))

@@ -163,7 +163,7 @@ def test_the_directory_of_a_running_server_is_not_adopted(tmp_path, options):
 def test_a_client_keeps_the_server_of_a_directory_that_was_created_again(tmp_path):
     path = tmp_path / "data"
     with gossamer.open(path) as old:
-        os.link(EmbeddedDirectory(str(path)).place("server.lock"), tmp_path / "alive")
+        os.link(EmbeddedDirectory(str(path)).path_of("server.lock"), tmp_path / "alive")
         path.rename(tmp_path / "deleted")  # in one step, so that the server cannot write in between
         (tmp_path / "deleted" / EmbeddedDirectory.NAME).rename(tmp_path / "rest")
         wait_until(lambda: is_free(str(tmp_path / "alive")), 60, "the end of the first server")

@@ -15,7 +15,7 @@ from gossamer.ops.backup.create import store_snapshot
 from gossamer.ops.backup.listing import Listed
 from gossamer.ops.backup.records import Manifest, ShardRecord, write_manifest
 from gossamer.ops.data.key_reader import entry_of_payload
-from gossamer.ops.stores.stores import open_place
+from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.input import Input
 from gossamer.rdb.payload import with_footer
 from gossamer.rdb.reader import Reader, Visitor
@@ -53,7 +53,7 @@ def written(directory, data, name="dump.rdb"):
 def stored(directory, data):
     """A store with one backup of this snapshot."""
     directory.mkdir()
-    store, record = open_place(str(directory)), ShardRecord("shard-0.rdb.zst", "node", "primary", [], 0)
+    store, record = open_location(str(directory)), ShardRecord("shard-0.rdb.zst", "node", "primary", [], 0)
     manifest = Manifest("20260101-000000", "source", "server", "replication", 1767225600000, system="source")
     store_snapshot(io.BytesIO(data), store, manifest.name, None, record)
     manifest.shards.append(record)

@@ -42,7 +42,7 @@ def plain_sum(left: bytes, right: bytes) -> bytes | None:
     return _text(negative, high, low)
 
 
-def seventeen_places(value: float) -> bytes | None:
+def format_17_decimals(value: float) -> bytes | None:
     """C's "%.17f" of a double of ordinary size, without trailing zeros and a trailing point."""
     size = abs(value)
     if not _LEAST_DOUBLE <= size < float(_WHOLE_LIMIT):

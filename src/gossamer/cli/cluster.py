@@ -40,14 +40,14 @@ def main(argv: list[str]) -> int:
 def create(line: Line) -> Job:
     from gossamer.ops.cluster.create import run_create
 
-    line.options.seeds = [address for word in line.exactly(-1) for address in line.place(word)]
+    line.options.seeds = [address for word in line.exactly(-1) for address in line.parse_addresses(word)]
     return run_create
 
 
 def add_node(line: Line) -> Job:
     from gossamer.ops.cluster.members import run_add_node
 
-    line.options.seeds = [line.place(word)[0] for word in line.exactly(2)]
+    line.options.seeds = [line.parse_addresses(word)[0] for word in line.exactly(2)]
     return run_add_node
 
 
@@ -139,7 +139,7 @@ def move(line: Line) -> Job:
 
     line.rest = line.rest or [DEFAULT_TARGET]
     line.after_seed(0)
-    addresses = [address for word in line.arguments.new_nodes for address in line.place(word)]
+    addresses = [address for word in line.arguments.new_nodes for address in line.parse_addresses(word)]
     return lambda session: run_move(session, addresses)
 
 

@@ -125,7 +125,7 @@ class Line:
             )
         self.default_access = options.access
 
-    def place(self, text: str) -> list[Address]:
+    def parse_addresses(self, text: str) -> list[Address]:
         """The addresses of HOST:PORT, HOST:PORT@BUS, a URL or @NAME. Its login applies to all nodes."""
         if "://" not in text and not text.startswith("@") and text.rpartition("@")[2].isdigit():
             text = text.rpartition("@")[0] or text
@@ -141,7 +141,7 @@ class Line:
         word = self.exactly(-1).pop(0)
         if self.rest and self.rest[0].isdigit() and ":" not in word and not word.startswith("@"):
             word = f"{word}:{self.rest.pop(0)}"
-        self.options.seeds = self.place(word)
+        self.options.seeds = self.parse_addresses(word)
         return self.exactly(count)
 
     def exactly(self, count: int) -> list[str]:

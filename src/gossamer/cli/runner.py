@@ -12,7 +12,7 @@ from gossamer.cli.subcommand import Subcommand
 from gossamer.ops.common import guard
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import drop_output, print_error
-from gossamer.ops.common.targets import PlaceError, without_passwords
+from gossamer.ops.common.targets import LocationError, without_passwords
 
 if TYPE_CHECKING:
     import threading
@@ -99,7 +99,7 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
 def expected_errors(subcommand: Subcommand) -> tuple[type[BaseException], ...]:
     from gossamer.ops.common.discovery import SeveralPrimaries
 
-    common = (guard.ReadOnlyError, PlaceError, Unreachable, Refused, SeveralPrimaries, OSError)
+    common = (guard.ReadOnlyError, LocationError, Unreachable, Refused, SeveralPrimaries, OSError)
     return common + subcommand.failures()
 
 

@@ -49,10 +49,10 @@ def put_slots(core: Core, router: Router, client: Client) -> None:
         reply.integer(first)
         reply.integer(last)
         for node in (owner, *replicas):
-            put_place(router, client, node)
+            put_endpoint(router, client, node)
 
 
-def put_place(router: Router, client: Client, node: Node) -> None:
+def put_endpoint(router: Router, client: Client, node: Node) -> None:
     """A node's endpoint, port and id, plus its IP address and hostname unless they are the endpoint."""
     reply = client.reply
     kind = router.endpoint_type

@@ -246,7 +246,7 @@ class Router(ClusterRouting):
             if leaves_for is not None and missing:
                 if missing < i64(len(keys.positions)):
                     return TRY_AGAIN
-                return b"ASK " + self.place(client, slot, leaves_for)
+                return b"ASK " + self.moved_target(client, slot, leaves_for)
             if leaves_for is not None and int(slot) in self.frozen_slots and not is_channel:
                 if writes or command.name in RUNNING_SCRIPTS:
                     return HANDING_OVER
@@ -256,7 +256,7 @@ class Router(ClusterRouting):
             return None
         if myself.primary is owner and not writes and (client.reads_replica or is_channel):
             return None
-        return b"MOVED " + self.place(client, slot, owner)
+        return b"MOVED " + self.moved_target(client, slot, owner)
 
     def is_fenced(self, slot: i64, command: Command, writes: bool) -> bool:
         """Whether a handover rejects a request. Early in a handover, writes are paused instead and routed again
@@ -288,7 +288,7 @@ class Router(ClusterRouting):
 
     # -- node addresses -----------------------------------------------------------------------------------
 
-    def place(self, client: Client, slot: i64, node: Node) -> bytes:
+    def moved_target(self, client: Client, slot: i64, node: Node) -> bytes:
         return b"%d %b:%d" % (slot, self.endpoint(client, node), self.port_for(client, node))
 
     def endpoint(self, client: Client, node: Node) -> bytes:
@@ -418,7 +418,7 @@ class Router(ClusterRouting):
         if client.reads_replica and command is not None and not command.flags & WRITE:
             if state.myself.primary is owner:
                 return None
-        return b"MOVED " + self.place(client, slot, owner)
+        return b"MOVED " + self.moved_target(client, slot, owner)
 
     def refusal_of_woken(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         if not self.core.state.migrating:

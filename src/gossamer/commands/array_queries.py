@@ -86,7 +86,7 @@ class Found:
     def __init__(self, index: int, elements: list[bytes], place: i64) -> None:
         self.index: int = index
         self.elements: list[bytes] = elements
-        self.place: i64 = place
+        self.position: i64 = place
 
 
 @final
@@ -112,15 +112,15 @@ class Query:
         reply = session.reply
         found: list[Found] = []
         while len(found) < self.limit and walk.advance():
-            if self.selects(lent(walk.elements[walk.place])):
-                found.append(Found(walk.current_index(), walk.elements, walk.place))
+            if self.selects(lent(walk.elements[walk.position])):
+                found.append(Found(walk.current_index(), walk.elements, walk.position))
         reply.array(len(found))
         for each in found:
             if self.with_values:
                 reply.array(2)
             reply_index(session, each.index)
             if self.with_values:
-                reply.bulk(lent(each.elements[each.place]))
+                reply.bulk(lent(each.elements[each.position]))
 
 
 def arscan(session: Session, argv: list[bytes]) -> None:
@@ -213,7 +213,7 @@ def arop(session: Session, argv: list[bytes]) -> None:
 def count_equal(walk: ArrayWalk, text: bytes) -> i64:
     count: i64 = 0
     while walk.advance():
-        if is_equal(lent(walk.elements[walk.place]), text):
+        if is_equal(lent(walk.elements[walk.position]), text):
             count += 1
     return count
 
@@ -236,9 +236,9 @@ def combine_bits(walk: ArrayWalk, operation: bytes) -> int | None:
     found = False
     is_and, is_or = operation == b"and", operation == b"or"
     while walk.advance():
-        is_number, number = parse_int64(lent(walk.elements[walk.place]))
+        is_number, number = parse_int64(lent(walk.elements[walk.position]))
         if not is_number:
-            is_number, number = integer_part(detached(walk.elements[walk.place]))
+            is_number, number = integer_part(detached(walk.elements[walk.position]))
         if is_number:
             found = True
             if is_and:
@@ -268,7 +268,7 @@ def aggregate_integers(walk: ArrayWalk, operation: bytes) -> tuple[bool, i64, bo
     found = False
     result: i64 = 0
     while walk.advance():
-        is_integer, number = parse_int64(lent(walk.elements[walk.place]))
+        is_integer, number = parse_int64(lent(walk.elements[walk.position]))
         if not (
             is_integer
             and -_SMALL_INTEGER < number < _SMALL_INTEGER
@@ -291,7 +291,7 @@ def aggregate(walk: ArrayWalk, operation: bytes) -> bytes | None:
     direction = 1 if operation == b"min" else -1
     infinities: set[bytes] = set()
     while has_more:
-        value = detached(walk.elements[walk.place])
+        value = detached(walk.elements[walk.position])
         has_more = walk.advance()
         is_number, significand, exponent = long_double_of(value)
         if not is_number:

@@ -142,7 +142,7 @@ def reply_range(reply: ReplyWriter, array: Array, first: int, last: int) -> None
         while written < position:
             reply.null()
             written += 1
-        reply.bulk(lent(walk.elements[walk.place]))
+        reply.bulk(lent(walk.elements[walk.position]))
         written += 1
     for _ in range(written, i64(abs(last - first) + 1)):
         reply.null()

@@ -12,7 +12,7 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.compat import Compat
 from gossamer.base.decimals import decimal_text
 from gossamer.base.errors import CommandError
-from gossamer.base.fixed_point import seventeen_places
+from gossamer.base.fixed_point import format_17_decimals
 from gossamer.base.intrinsics import truncated, upper
 from gossamer.base.numbers import format_int, parse_int64
 from gossamer.commands.arguments import double_argument, integer_argument
@@ -53,7 +53,7 @@ _ANY_WITHOUT_COUNT: Final = b"ERR the ANY argument requires COUNT argument"
 _NOT_WITH_STORE: Final = b" is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
 
 
-def parse_place(session: Session, longitude: bytes, latitude: bytes) -> tuple[float, float]:
+def parse_coordinates(session: Session, longitude: bytes, latitude: bytes) -> tuple[float, float]:
     """A longitude and latitude; raises CommandError."""
     x = double_argument(session, longitude, NOT_FLOAT)
     y = double_argument(session, latitude, NOT_FLOAT)
@@ -69,7 +69,7 @@ def parse_vertices(session: Session, arguments: list[bytes]) -> list[tuple[float
         raise CommandError(b"ERR invalid number of vertices")
     if count < 3 or 2 * count >= len(arguments):
         raise CommandError(b"ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
-    return [parse_place(session, arguments[2 * i + 1], arguments[2 * i + 2]) for i in range(count)]
+    return [parse_coordinates(session, arguments[2 * i + 1], arguments[2 * i + 2]) for i in range(count)]
 
 
 def parse_unit(argument: bytes) -> float:
@@ -102,11 +102,11 @@ def reply_coordinate(reply: ReplyWriter, value: float) -> None:
     if reply.compat.geo_shortest_coordinates:
         reply.double(value)
         return
-    text = seventeen_places(value)
+    text = format_17_decimals(value)
     reply.double_text(text if text is not None else (b"%.17f" % value).rstrip(b"0").rstrip(b"."))
 
 
-def reply_place(reply: ReplyWriter, bits: i64) -> None:
+def reply_coordinates(reply: ReplyWriter, bits: i64) -> None:
     reply.array(2)
     reply_coordinate(reply, longitude_of(bits))
     reply_coordinate(reply, latitude_of(bits))
@@ -137,7 +137,7 @@ def geoadd(session: Session, argv: list[bytes]) -> None:
     as_zadd = [b"zadd", *argv[1:first]]
     i: i64 = first
     while i < size:
-        longitude, latitude = parse_place(session, argv[i], argv[i + 1])
+        longitude, latitude = parse_coordinates(session, argv[i], argv[i + 1])
         as_zadd.append(format_int(encode(longitude, latitude)))
         as_zadd.append(argv[i + 2])
         i += 3
@@ -157,7 +157,7 @@ def geopos(session: Session, argv: list[bytes]) -> None:
         if zset is None or score != score:
             reply.null_array()
         else:
-            reply_place(reply, bits_of(score))
+            reply_coordinates(reply, bits_of(score))
 
 
 def geohash(session: Session, argv: list[bytes]) -> None:
@@ -283,12 +283,12 @@ class Search:
         self.may_store: bool = may_store
         self.zset: ZSet | None = zset
         self.shape: Shape = Shape()
-        self.has_place: bool = False
+        self.has_center: bool = False
         self.from_member: bool = False
         self.has_shape: bool = False
         self.with_distance: bool = False
         self.with_hash: bool = False
-        self.with_place: bool = False
+        self.with_coordinates: bool = False
         self.any: bool = False
         self.sort: i64 = 0
         self.count: i64 = 0
@@ -310,8 +310,8 @@ class Search:
         self.shape.longitude = longitude_of(bits)
         self.shape.latitude = latitude_of(bits)
 
-    def set_place(self, longitude: bytes, latitude: bytes) -> None:
-        self.shape.longitude, self.shape.latitude = parse_place(self.session, longitude, latitude)
+    def set_center(self, longitude: bytes, latitude: bytes) -> None:
+        self.shape.longitude, self.shape.latitude = parse_coordinates(self.session, longitude, latitude)
 
     def set_radius(self, radius: bytes, unit: bytes) -> None:
         self.shape.radius = double_argument(self.session, radius, _NO_RADIUS)
@@ -340,7 +340,7 @@ class Search:
             elif word == b"WITHHASH":
                 self.with_hash = True
             elif word == b"WITHCOORD":
-                self.with_place = True
+                self.with_coordinates = True
             elif word == b"ANY":
                 self.any = True
             elif word == b"ASC":
@@ -372,21 +372,21 @@ class Search:
             self.stores_distance = True
             return 1
         if word == b"BYPOLYGON" and following >= 2 and self.has_polygons:
-            if not self.shape.vertices and (self.has_place or shape_at_hand):
+            if not self.shape.vertices and (self.has_center or shape_at_hand):
                 return 0
             self.shape.set_polygon(parse_vertices(self.session, argv[at + 1 :]))
-            self.has_place = self.has_shape = True
+            self.has_center = self.has_shape = True
             return 2 + 2 * len(self.shape.vertices)
         if self.shape.vertices:
             return 0
-        if word == b"FROMMEMBER" and following >= 1 and (not self.has_place or self.from_member):
+        if word == b"FROMMEMBER" and following >= 1 and (not self.has_center or self.from_member):
             self.set_member(argv[at + 1])
-            self.has_place = True
+            self.has_center = True
             self.from_member = True
             return 2
         if word == b"FROMLONLAT" and following >= 2 and not self.from_member:
-            self.set_place(argv[at + 1], argv[at + 2])
-            self.has_place = True
+            self.set_center(argv[at + 1], argv[at + 2])
+            self.has_center = True
             return 3
         if word == b"BYRADIUS" and following >= 2 and not (shape_at_hand and self.shape.is_box):
             self.set_radius(argv[at + 1], argv[at + 2])
@@ -400,10 +400,10 @@ class Search:
 
     def check(self, name: bytes) -> None:
         """Raise where options contradict each other."""
-        if self.store_key is not None and (self.with_distance or self.with_hash or self.with_place):
+        if self.store_key is not None and (self.with_distance or self.with_hash or self.with_coordinates):
             what = b"GEOSEARCHSTORE" if self.kind == _SEARCH else b"STORE option in GEORADIUS"
             raise CommandError(b"ERR " + what + _NOT_WITH_STORE)
-        if not self.has_place:
+        if not self.has_center:
             raise CommandError(b"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for " + name)
         if not self.has_shape:
             shapes = b"BYRADIUS, BYBOX and BYPOLYGON" if self.has_polygons else b"BYRADIUS and BYBOX"
@@ -424,7 +424,7 @@ def georadius_ro(session: Session, argv: list[bytes]) -> None:
 
 def radius_around_place(session: Session, argv: list[bytes], may_store: bool) -> None:
     search = Search(session, _RADIUS, may_store, session.db.lookup_zset(argv[1], False))
-    search.set_place(argv[2], argv[3])
+    search.set_center(argv[2], argv[3])
     search.set_radius(argv[4], argv[5])
     run_radius(session, argv, search, 6)
 
@@ -449,7 +449,7 @@ def radius_around_member(session: Session, argv: list[bytes], may_store: bool) -
 
 
 def run_radius(session: Session, argv: list[bytes], search: Search, first: i64) -> None:
-    search.has_place = True
+    search.has_center = True
     search.has_shape = True
     search.parse(argv, first)
     search.check(argv[0])
@@ -496,7 +496,7 @@ def reply_found(session: Session, search: Search, found: Found, order: vec[i64])
         width += 1
     if search.with_hash:
         width += 1
-    if search.with_place:
+    if search.with_coordinates:
         width += 1
     if width == 1:
         reply.array(len(order))
@@ -512,8 +512,8 @@ def reply_found(session: Session, search: Search, found: Found, order: vec[i64])
         bits = bits_of(found.scores[at])
         if search.with_hash:
             reply.integer(bits)
-        if search.with_place:
-            reply_place(reply, bits)
+        if search.with_coordinates:
+            reply_coordinates(reply, bits)
 
 
 def store_found(

@@ -37,8 +37,8 @@ from gossamer.datatypes.hyperloglog import (
     no_registers,
     number_bytes,
     opened,
-    place_of,
     raised_word,
+    register_and_rank,
     registers_of,
     sparse_raise,
     sparse_raised_to,
@@ -129,7 +129,7 @@ def add_to_found(db: Database, argv: list[bytes]) -> i64:
     raised: i64 = 0
     data, offset = db.found_string_view(key)
     for i in range(2, len(argv)):
-        place: i64 = place_of(argv[i])
+        place: i64 = register_and_rank(argv[i])
         position = word_position(place >> 6)
         old = load(data, offset + position, 2)
         new = raised_word(old, place >> 6, place & 63)
@@ -150,7 +150,7 @@ def add_to_dense(data: BytesWriter, argv: list[bytes], first: i64) -> i64:
     size: i64 = len(argv)
     i: i64 = first
     while i < size:
-        place: i64 = place_of(argv[i])
+        place: i64 = register_and_rank(argv[i])
         if dense_raise(data, place >> 6, place & 63):
             raised += 1
         i += 1
@@ -167,7 +167,7 @@ def added_to_sparse(session: Session, data: bytes, argv: list[bytes]) -> tuple[b
     size: i64 = len(argv)
     i: i64 = 2
     while i < size:
-        place: i64 = place_of(argv[i])
+        place: i64 = register_and_rank(argv[i])
         i += 1
         try:
             new = sparse_raise(data, place >> 6, place & 63, limit)
@@ -305,7 +305,7 @@ def pfselftest(session: Session, argv: list[bytes]) -> None:
     expected = bytearray(REGISTERS)
     number: i64 = 0
     while number < _SELF_TEST_ELEMENTS:
-        place: i64 = place_of(b"element:%d" % number)
+        place: i64 = register_and_rank(b"element:%d" % number)
         number += 1
         register: i64 = place >> 6
         if place & 63 > i64(expected[register]):

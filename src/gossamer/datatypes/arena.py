@@ -90,53 +90,53 @@ class Arena:
         self.handles: i64 = 0  # how many were ever given out
         self.free_handle: i64 = -1
 
-    def place(self, handle: i64) -> i64:
+    def location_of(self, handle: i64) -> i64:
         return load(self.places, handle * PLACE_BYTES, PLACE_BYTES)
 
     def length(self, handle: i64) -> i64:
-        return self.place(handle) & VALUE_MAX_BYTES
+        return self.location_of(handle) & VALUE_MAX_BYTES
 
     def get(self, handle: i64) -> bytes:
         """A copy of a value."""
-        place = self.place(handle)
+        place = self.location_of(handle)
         start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
         return cut(self.pages[place >> 32], start, start + (place & VALUE_MAX_BYTES))
 
     def part(self, handle: i64, start: i64, end: i64) -> bytes:
         """A copy of a range that is within a value."""
-        place = self.place(handle)
+        place = self.location_of(handle)
         at: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
         return cut(self.pages[place >> 32], at + start, at + end)
 
     def number(self, handle: i64, at: i64, width: i64) -> i64:
         """The number at an offset that is within a value."""
-        place = self.place(handle)
+        place = self.location_of(handle)
         return load(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, width)
 
     def view(self, handle: i64) -> tuple[bytearray, i64]:
         """The page of a value and its offset there, valid until the arena changes."""
-        place = self.place(handle)
+        place = self.location_of(handle)
         return self.pages[place >> 32], place >> OFFSET_SHIFT & OFFSET_MASK
 
     def overwrite(self, handle: i64, at: i64, piece: bytes) -> None:
         """Overwrite a range that is within a value."""
-        place = self.place(handle)
+        place = self.location_of(handle)
         copy_span(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, piece, 0, len(piece))
 
     def write(self, handle: i64, out: BytesWriter) -> None:
         """Append a value to a buffer."""
-        place = self.place(handle)
+        place = self.location_of(handle)
         start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
         write_span(out, self.pages[place >> 32], start, start + (place & VALUE_MAX_BYTES))
 
-    def prefetch_place(self, handle: i64) -> None:
+    def prefetch_location(self, handle: i64) -> None:
         prefetch_span(self.places, handle * PLACE_BYTES, handle * PLACE_BYTES + 1)
 
     def prefetch_page(self, handle: i64) -> None:
-        prefetch_item(self.pages, self.place(handle) >> 32, 48)
+        prefetch_item(self.pages, self.location_of(handle) >> 32, 48)
 
     def prefetch_value(self, handle: i64) -> None:
-        place = self.place(handle)
+        place = self.location_of(handle)
         start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
         length: i64 = place & VALUE_MAX_BYTES
         if length > PREFETCH_MAX_BYTES:
@@ -148,7 +148,7 @@ class Arena:
         self.count += 1
         handle: i64 = self.free_handle
         if handle >= 0:
-            self.free_handle = self.place(handle) - 1
+            self.free_handle = self.location_of(handle) - 1
         else:
             handle = self.handles
             if handle & 15 == 0:
@@ -159,7 +159,7 @@ class Arena:
 
     def replace(self, handle: i64, value: bytes) -> i64:
         """Give a handle another value; returns by how many bytes its cell grew."""
-        place = self.place(handle)
+        place = self.location_of(handle)
         old = cell_bytes(place & VALUE_MAX_BYTES)
         new = cell_bytes(len(value))
         if new == old:
@@ -170,7 +170,7 @@ class Arena:
         return new - old
 
     def remove(self, handle: i64) -> None:
-        place = self.place(handle)
+        place = self.location_of(handle)
         self.free_cell(place, cell_bytes(place & VALUE_MAX_BYTES))
         store(self.places, handle * PLACE_BYTES, PLACE_BYTES, self.free_handle + 1)
         self.free_handle = handle

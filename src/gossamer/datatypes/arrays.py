@@ -45,7 +45,7 @@ class Slice:
         self.values: list[bytes | None] = []
         self.count: i64 = 0
 
-    def place(self, offset: int) -> int:
+    def position_of(self, offset: int) -> int:
         """The first position in `values` whose offset is not below this one."""
         if self.is_dense:
             return min(max(offset - self.start, 0), len(self.values))
@@ -66,7 +66,7 @@ class Slice:
 
     def find(self, offset: int) -> i64:
         """The position in `values` of the element at an offset; -1 if there is none."""
-        place: i64 = self.place(offset)
+        place: i64 = self.position_of(offset)
         if place < len(self.values) and self.offset_at(place) == offset and self.values[place] is not None:
             return place
         return -1
@@ -79,7 +79,7 @@ class Slice:
         """Fill a gap."""
         self.count += 1
         if not self.is_dense:
-            place = self.place(offset)
+            place = self.position_of(offset)
             self.offsets.insert(place, offset)
             self.values.insert(place, value)
             return
@@ -95,7 +95,7 @@ class Slice:
     def remove(self, offset: int) -> None:
         """Remove an element that exists."""
         self.count -= 1
-        place = self.place(offset)
+        place = self.position_of(offset)
         if self.is_dense:
             self.values[place] = None
             while self.values and self.values[-1] is None:
@@ -267,7 +267,7 @@ class ArrayWalk:
         self.next_slice: i64 = begin if first <= last else end - 1
         self.part: Slice = _NO_SLICE
         self.base: int = 0
-        self.place: i64 = 0  # of the current element in `part`
+        self.position: i64 = 0  # of the current element in `part`
         self.places_left: i64 = 0
         self.elements: list[bytes] = cast(
             list[bytes], _NO_SLICE.values
@@ -278,21 +278,21 @@ class ArrayWalk:
     def advance(self) -> bool:
         """Move to the next element, which is then elements[place]; False where there is none."""
         while self.places_left > 0 or self._open_slice():
-            self.place += self.step
+            self.position += self.step
             self.places_left -= 1
-            if self.part.values[self.place] is not None:
+            if self.part.values[self.position] is not None:
                 return True
         return False
 
     def current_index(self) -> int:
-        return self.base + self.part.offset_at(self.place)
+        return self.base + self.part.offset_at(self.position)
 
     def next(self) -> bool:
         """advance(), and set `index` and `value`."""
         if not self.advance():
             return False
         self.index = self.current_index()
-        self.value = detached(self.elements[self.place])
+        self.value = detached(self.elements[self.position])
         return True
 
     def count(self) -> i64:
@@ -306,8 +306,8 @@ class ArrayWalk:
                 count += self.places_left
             else:
                 for _ in range(self.places_left):
-                    self.place += self.step
-                    if part.values[self.place] is not None:
+                    self.position += self.step
+                    if part.values[self.position] is not None:
                         count += 1
         return count
 
@@ -320,10 +320,10 @@ class ArrayWalk:
             self.part = self.array.slices[number]
             self.elements = cast(list[bytes], self.part.values)
             self.base = number * self.array.slice_size
-            begin: i64 = self.part.place(self.low - self.base)
-            end: i64 = self.part.place(self.high - self.base + 1)
+            begin: i64 = self.part.position_of(self.low - self.base)
+            end: i64 = self.part.position_of(self.high - self.base + 1)
             self.places_left = end - begin
-            self.place = begin - 1 if self.step > 0 else end
+            self.position = begin - 1 if self.step > 0 else end
             if end > begin:
                 return True
         return False

@@ -379,13 +379,13 @@ class Cover:
         self.cells: i64 = 0  # grid cells in each direction
         self.x: i64 = 0  # the cell of the centre
         self.y: i64 = 0
-        self.place(shape)
+        self.find_center_cell(shape)
         if self.step > 1 and self.falls_short(bounds):
             self.step -= 1
-            self.place(shape)
+            self.find_center_cell(shape)
         self.collect(bounds)
 
-    def place(self, shape: Shape) -> None:
+    def find_center_cell(self, shape: Shape) -> None:
         """Find the cell of the centre."""
         self.cells = cells_along(self.step)
         self.x = index_of(shape.longitude, LONGITUDE_MAX, self.cells)

@@ -160,7 +160,7 @@ class Hash(Value):
             self.located = field if self.located_at >= 0 else None
         return self.located_at
 
-    def place_for(self, field: bytes, value: bytes) -> i64:
+    def overwrite_position(self, field: bytes, value: bytes) -> i64:
         """The position of a field's value in `pairs` if `value` can overwrite it in place; else -1."""
         position = self.locate(field)
         if position < 0 or self.needs_compact(field, value) or self.is_over_limit(self.length()):

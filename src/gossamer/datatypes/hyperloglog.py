@@ -78,7 +78,7 @@ def hash64(element: bytes) -> i64:
     return murmur64(element, _SEED)
 
 
-def place_of(element: bytes) -> i64:
+def register_and_rank(element: bytes) -> i64:
     """Which register an element belongs to, and its rank (trailing zero bits + 1): register << 6 | rank."""
     hashed = hash64(element)
     register: i64 = hashed & (REGISTERS - 1)

@@ -66,7 +66,7 @@ class PendingRows:
             middle = (low + high) >> 1
         return low
 
-    def place_in(self, chunk: bytes, stream_id: bytes) -> i64:
+    def position_in(self, chunk: bytes, stream_id: bytes) -> i64:
         """Offset of the first row of the chunk whose id is not below stream_id; the chunk's length if none is."""
         if same_bytes(chunk, 0, stream_id, 0, ID_BYTES):
             return 0  # the case of consumers that acknowledge in order
@@ -86,7 +86,7 @@ class PendingRows:
         i = self.chunk_of(stream_id)
         if i >= len(self.chunks):
             return None
-        at = self.place_in(lent(self.chunks[i]), stream_id)
+        at = self.position_in(lent(self.chunks[i]), stream_id)
         if not same_bytes(self.chunks[i], at, stream_id, 0, ID_BYTES):
             return None
         return cut(self.chunks[i], at, at + self.width)
@@ -98,7 +98,7 @@ class PendingRows:
             self.append(row, row[:ID_BYTES])
             return True
         i = self.chunk_of(row)
-        at = self.place_in(lent(self.chunks[i]), row)
+        at = self.position_in(lent(self.chunks[i]), row)
         if same_bytes(self.chunks[i], at, row, 0, ID_BYTES):
             splice_item(self.chunks, i, at, at + self.width, row)
             return False
@@ -140,7 +140,7 @@ class PendingRows:
         if i >= len(self.chunks):
             return None
         chunk = self.chunks[i]
-        at = self.place_in(chunk, stream_id)
+        at = self.position_in(chunk, stream_id)
         if not same_bytes(chunk, at, stream_id, 0, ID_BYTES):
             return None
         width: i64 = self.width
@@ -172,7 +172,7 @@ class PendingRows:
         if i >= n:
             return result
         width: i64 = self.width
-        at = self.place_in(lent(self.chunks[i]), stream_id)
+        at = self.position_in(lent(self.chunks[i]), stream_id)
         while limit > 0 and i < n:
             result.append(cut(self.chunks[i], at, at + width))
             limit -= 1
@@ -249,7 +249,7 @@ class RowFinder:
             self.chunk = rows.chunk_of(stream_id)
             if self.chunk >= len(rows.chunks):
                 return False
-            self.at = rows.place_in(lent(rows.chunks[self.chunk]), stream_id)
+            self.at = rows.position_in(lent(rows.chunks[self.chunk]), stream_id)
             order = compare_spans(rows.chunks[self.chunk], self.at, stream_id, 0, ID_BYTES)
         if order != 0:
             return False

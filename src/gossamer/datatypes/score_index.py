@@ -286,7 +286,7 @@ class Page:
             start += 1
         return total
 
-    def place_of(self, rank: i64) -> tuple[i64, i64]:
+    def locate_rank(self, rank: i64) -> tuple[i64, i64]:
         """The chunk of an entry, and its rank within that chunk; counted from the nearer end."""
         counts = self.counts
         at: i64 = 0
@@ -416,7 +416,7 @@ class ScoreIndex:
     def pop_range(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
         """Remove up to `count` entries from rank `start` on and append them to the two lists."""
         while count > 0 and start < self.length:
-            number, at, left = self.place_of(start)
+            number, at, left = self.locate_rank(start)
             page = self.pages[number]
             chunk = page.chunks[at]
             taken = i64(page.counts[at]) - left
@@ -466,7 +466,7 @@ class ScoreIndex:
         rank = entries_before_cut(lent(page.chunks[at]), kind, score, member)
         return rank + self._entries_before_page(low) + page.entries_before(at)
 
-    def place_of(self, rank: i64) -> tuple[i64, i64, i64]:
+    def locate_rank(self, rank: i64) -> tuple[i64, i64, i64]:
         """The page and the chunk of an entry, and its rank within that chunk; counted from the nearer end."""
         number: i64 = 0
         if 2 * rank < self.length:
@@ -479,14 +479,14 @@ class ScoreIndex:
             while rank < 0:
                 number -= 1
                 rank += self.pages[number].total
-        at, rank = self.pages[number].place_of(rank)
+        at, rank = self.pages[number].locate_rank(rank)
         return number, at, rank
 
     def collect_members(self, start: i64, count: i64, members: list[bytes]) -> None:
         """Append the members of up to `count` entries from rank `start` on."""
         if start >= self.length:
             return
-        number, at, start = self.place_of(start)
+        number, at, start = self.locate_rank(start)
         while count > 0 and number < len(self.pages):
             page = self.pages[number]
             chunk = detached(page.chunks[at])
@@ -513,7 +513,7 @@ class ScoreIndex:
         """Append the scores of up to `count` entries from rank `start` on."""
         if start >= self.length:
             return
-        number, at, start = self.place_of(start)
+        number, at, start = self.locate_rank(start)
         while count > 0 and number < len(self.pages):
             page = self.pages[number]
             chunk = detached(page.chunks[at])

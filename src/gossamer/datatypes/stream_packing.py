@@ -136,7 +136,7 @@ class PackedStream(Value):
         lists.append(self.blocks)
         lists.append(self.nodes)
 
-    def place_of(self, name: bytes) -> i64:
+    def group_index(self, name: bytes) -> i64:
         """The index of a group in `blocks`; 0 if there is none of that name."""
         index: i64 = len(self.blocks) - 1
         while index > 0 and not has_name(lent(self.blocks[index]), 0, name):
@@ -195,7 +195,7 @@ def named_group(stream: Stream, name: bytes) -> ConsumerGroup | None:
     group = stream.groups.get(name)
     if group is None and stream.lacks_groups:
         origin = _origin_of(stream)
-        index = origin.place_of(name)
+        index = origin.group_index(name)
         if index > 0:
             group = unpack_group(lent(origin.blocks[index]), stream.tally)
             stream.put_group(name, group)
@@ -244,7 +244,7 @@ def pack_stream(stream: Stream) -> Value:
         group.pack(out, name)
         if len(out) > GROUP_MAX_BYTES:
             return to_hold(stream)
-        index: i64 = origin.place_of(name) if stream.lacks_groups else i64(len(blocks))
+        index: i64 = origin.group_index(name) if stream.lacks_groups else i64(len(blocks))
         if index == len(blocks):
             blocks.append(b"")
         splice_item(blocks, index, 0, len(lent(blocks[index])), out)

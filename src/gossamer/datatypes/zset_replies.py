@@ -57,7 +57,7 @@ def _write_packed(reply: ReplyWriter, pairs: bytes, start: i64, count: i64, reve
 
 
 def _write_upwards(reply: ReplyWriter, index: ScoreIndex, rank: i64, count: i64, form: i64) -> None:
-    number, at, skipped = index.place_of(rank)
+    number, at, skipped = index.locate_rank(rank)
     while count > 0 and not reply.is_discarding:
         page = index.pages[number]
         taken: i64 = min(count, i64(page.counts[at]) - skipped)
@@ -71,7 +71,7 @@ def _write_upwards(reply: ReplyWriter, index: ScoreIndex, rank: i64, count: i64,
 
 
 def _write_downwards(reply: ReplyWriter, index: ScoreIndex, rank: i64, count: i64, form: i64) -> None:
-    number, at, last = index.place_of(rank)
+    number, at, last = index.locate_rank(rank)
     while not reply.is_discarding:
         page = index.pages[number]
         taken: i64 = min(count, last + 1)

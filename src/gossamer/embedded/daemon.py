@@ -27,8 +27,8 @@ from gossamer.server.process.file_lock import FileLock
 USERS_CHECK_MS = 50
 LOG_MAX_BYTES = 1 << 20  # a larger log is rotated at the next start
 HERE = EmbeddedDirectory(".")  # the working directory, even after it is renamed or deleted
-LOG = Path(HERE.place("server.log"))
-RESTART = Path(HERE.place("restart"))
+LOG = Path(HERE.path_of("server.log"))
+RESTART = Path(HERE.path_of("restart"))
 
 
 class EmbeddedHost(Host):
@@ -36,13 +36,13 @@ class EmbeddedHost(Host):
     space: DiskSpace
 
     def __init__(self) -> None:
-        self.alive = FileLock(HERE.place("server.lock"))
-        self.users = FileLock(HERE.place("users.lock"))
+        self.alive = FileLock(HERE.path_of("server.lock"))
+        self.users = FileLock(HERE.path_of("users.lock"))
         self.is_ending = False
 
     def attach(self, persistence: Persistence) -> None:
         self.persistence = persistence
-        self.space = DiskSpace(persistence, Path(HERE.place("reserve")))
+        self.space = DiskSpace(persistence, Path(HERE.path_of("reserve")))
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
         self.alive.acquire(ENDS_WITHIN_S)

@@ -88,7 +88,7 @@ class Opener:
 
     def store(self, text: bytes) -> None:
         if not self.is_stored(text):
-            place = self.directory.place
+            place = self.directory.path_of
             replace_file(SystemDisk(), place("settings.conf"), place("settings.tmp"), text)
 
     def is_stored(self, text: bytes) -> bool:
@@ -121,7 +121,7 @@ class Opener:
             lock.release()
 
     def acquire(self, name: str, shared: bool) -> FileLock:
-        lock = FileLock(self.directory.place(name), shared)
+        lock = FileLock(self.directory.path_of(name), shared)
         if not lock.acquire(self.timeout_s):
             raise self.too_slow()
         return lock
@@ -192,7 +192,7 @@ class Opener:
         """Stop a server whose installation is gone, if this process can start another; returns whether it exited."""
         if not is_installed():
             return False
-        request = self.directory.place("restart")
+        request = self.directory.path_of("restart")
         open(request, "wb").close()
         return poll(lambda: not os.path.exists(request) or not self.directory.is_served(), ENDS_WITHIN_S)
 

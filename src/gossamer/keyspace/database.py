@@ -491,7 +491,7 @@ class Database:
         """
         if value.table is not None or value.ref >= 0 or self.table.at_key is not key:
             return False
-        position = value.place_for(field, text)
+        position = value.overwrite_position(field, text)
         if position < 0:
             return False
         entry = self.state.scratch

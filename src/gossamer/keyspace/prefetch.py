@@ -83,7 +83,7 @@ class Prefetcher:
             for i in range(count):
                 handle = reference_of(lent(tables[i].buckets[indexes[i]]), found[i], META_ARENA)
                 if handle >= 0:
-                    arena.prefetch_place(handle)
+                    arena.prefetch_location(handle)
                     found[handles] = handle
                     handles += 1
             for i in range(handles):

@@ -52,7 +52,7 @@ def length_by_digits(data: bytes, at: i64, mark: i64) -> i64:
     return -1
 
 
-def name_place(data: bytes, start: i64, length: i64) -> i64:
+def name_hash(data: bytes, start: i64, length: i64) -> i64:
     """A cheap hash of a command's name, for small caches."""
     if length == 0:
         return 0
@@ -111,7 +111,7 @@ class Batch:
             if index > 1 or length > REMEMBERED_MAX_BYTES:
                 push(argv, cut(data, start, start + length))
             elif index == 0:
-                place: i64 = name_place(data, start, length) & 31
+                place: i64 = name_hash(data, start, length) & 31
                 name = self.names[place]
                 if length != len(name) or not same_bytes(data, start, name, 0, length):
                     name = cut(data, start, start + length)

@@ -45,19 +45,19 @@ class EmbeddedDirectory:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self.socket_path = self.place("socket")
-        self.starting = FileLock(self.place("start.lock"))
+        self.socket_path = self.path_of("socket")
+        self.starting = FileLock(self.path_of("start.lock"))
 
-    def place(self, name: str) -> str:
+    def path_of(self, name: str) -> str:
         """The path of a file in the `gossamer-embedded` subdirectory."""
         return os.path.join(self.path, self.NAME, name)
 
     def exists(self) -> bool:
-        return os.path.isdir(self.place(""))
+        return os.path.isdir(self.path_of(""))
 
     def settings(self) -> bytes:
         try:
-            with open(self.place("settings.conf"), "rb") as file:
+            with open(self.path_of("settings.conf"), "rb") as file:
                 # Earlier releases stored open()'s `timeout` here, although callers meant the client's timeout.
                 return b"".join(line for line in file if not line.startswith(b"timeout "))
         except FileNotFoundError:
@@ -66,7 +66,7 @@ class EmbeddedDirectory:
     def make_private(self) -> None:
         """Restore the file mode that keeps other users away from the socket; archives and copies lose it. Raises
         OSError."""
-        path = self.place("")
+        path = self.path_of("")
         status = os.stat(path)
         if stat.S_IMODE(status.st_mode) & 0o777 != 0o700:
             with suppress(OSError):  # the result is checked
@@ -89,7 +89,7 @@ class EmbeddedDirectory:
     def return_to_owner(self) -> None:
         """Chown the files that root created in another user's directory to that user, who must be able to write
         them."""
-        owner = os.stat(self.place(""))
+        owner = os.stat(self.path_of(""))
         if os.geteuid() != 0 or owner.st_uid == 0:
             return
         for name in (self.NAME, AOF_DIRECTORY):
@@ -118,17 +118,17 @@ class EmbeddedDirectory:
 
     def record_write_error(self, reason: str) -> None:
         with suppress(OSError):
-            for name in os.listdir(self.place("")):
+            for name in os.listdir(self.path_of("")):
                 if name.startswith(WRITE_ERROR):
-                    os.unlink(self.place(name))
-            open(self.place(WRITE_ERROR + reason.replace("/", " ")), "wb").close()
+                    os.unlink(self.path_of(name))
+            open(self.path_of(WRITE_ERROR + reason.replace("/", " ")), "wb").close()
 
     def write_error(self) -> tuple[str, int] | None:
         """The last reason that was recorded, and its time in nanoseconds."""
         with suppress(OSError):
-            for name in os.listdir(self.place("")):
+            for name in os.listdir(self.path_of("")):
                 if name.startswith(WRITE_ERROR):
-                    return name.removeprefix(WRITE_ERROR), os.stat(self.place(name)).st_mtime_ns
+                    return name.removeprefix(WRITE_ERROR), os.stat(self.path_of(name)).st_mtime_ns
         return None
 
     @contextmanager
@@ -157,7 +157,7 @@ class EmbeddedDirectory:
 
     def wait_for_end(self, timeout_s: float = LOADS_WITHIN_S) -> None:
         """If an embedded server has lost its last client process, wait until it has exited."""
-        users, server = self.place("users.lock"), self.place("server.lock")
+        users, server = self.path_of("users.lock"), self.path_of("server.lock")
 
         def is_settled() -> bool:
             is_used = not is_free(users) and is_free(users, shared=True)

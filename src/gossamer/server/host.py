@@ -66,7 +66,7 @@ class Host:
 
     # -- files and children -------------------------------------------------------------------------------
 
-    def place(self, name: str) -> str:
+    def path_of(self, name: str) -> str:
         """The path of a file that the server names relative to its directory."""
         return name
 

@@ -131,7 +131,7 @@ class Options:
         if self.dir is not None:
             os.makedirs(self.dir, exist_ok=True)
         if self.data is not None:
-            self.copy_data(self.data, directory.place(""))
+            self.copy_data(self.data, directory.path_of(""))
         return directory
 
     def copy_data(self, data: Path, place: str) -> None:

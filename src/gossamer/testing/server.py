@@ -355,7 +355,7 @@ class Server(Startable):
     @property
     def directory(self) -> str:
         """The path of the directory with the server's files."""
-        return self.running().directory.place("")
+        return self.running().directory.path_of("")
 
     def execute(self, *words: Value) -> Any:
         """Run a command with all permissions. The reply consists of bytes, numbers and lists. Raises CommandError."""
@@ -466,7 +466,7 @@ class Node(Server):
 
     def add_instance(self, directory: Directory) -> None:
         for name, text in self.files.items():
-            Path(directory.place(name)).write_bytes(text.encode())
+            Path(directory.path_of(name)).write_bytes(text.encode())
         self.files = {}
         self.open_instance(directory)
         if self.history is not None:

@@ -24,7 +24,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.dataset import KeyTally, Scope
 from gossamer.ops.data.reader import DataReader
-from gossamer.ops.stores.stores import open_place
+from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.entries import Entry, EntryReader
 from gossamer.rdb.payload import restore
 from gossamer.resp.parser import RequestParser
@@ -109,7 +109,7 @@ def archive_of(place: Path, history: History, kind: str) -> Window:
             archived_until(place, now_ms())
         for client in clients:
             client.close()
-    store = open_place(str(place))
+    store = open_location(str(place))
     window = window_of(store, backups_in(store)[0])
     assert window is not None
     return window
@@ -117,7 +117,7 @@ def archive_of(place: Path, history: History, kind: str) -> Window:
 
 def played(place: Path, window: Window, at_ms: int) -> dict[bytes, Content]:
     """What the archive holds as of a moment: the snapshots, and the commands behind them up to then."""
-    store = open_place(str(place))
+    store = open_location(str(place))
     manifest = backups_in(store)[0]
     found = Collected()
     for shard, segments in zip(manifest.shards, window.segments, strict=True):

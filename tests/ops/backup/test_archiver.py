@@ -25,7 +25,7 @@ from gossamer.ops.backup.records import backups_in, open_shard
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.shards import Layout, SlotsMoved
-from gossamer.ops.stores.stores import Folder, StoreError, open_place
+from gossamer.ops.stores.stores import Folder, StoreError, open_location
 from gossamer.rdb.entries import EntryReader
 from ops.backup.test_follow import archived_until, following, now_ms
 from support.clusters import ClusterOfProcesses
@@ -58,7 +58,7 @@ def full_disk(monkeypatch):
 
 
 def restorable(place):
-    store = open_place(str(place))
+    store = open_location(str(place))
     backup = backups_in(store)[-1]
     window = window_of(store, backup)
     return b"".join(
@@ -73,7 +73,7 @@ def test_wait_is_not_satisfied_by_a_write_in_memory(server, tmp_path):
         assert client.call("WAIT", 1, 2500).plain() == 0
         client.call("SET", "last", 1)
     assert b"precious" in restorable(tmp_path) and b"last" in restorable(tmp_path)
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     max(tmp_path.glob("*/stream/0/*.zst")).unlink()
     assert archive_damage(store, backups_in(store)[0])
 
@@ -151,7 +151,7 @@ def test_every_restorable_time_during_a_reshard_holds_each_key_once(tmp_path, ta
             system.move_slot(0)
             ended_ms = now_ms()
             archived_until(tmp_path, ended_ms)
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     for backup in backups_in(store):
         window = window_of(store, backup)
         for at_ms in filter(window.holds, [*range(begun_ms, ended_ms), window.last_ms]):
@@ -219,7 +219,7 @@ def test_only_the_two_halves_of_a_migration_make_a_span():
 
 
 def test_a_restore_survives_a_join_but_not_a_cut_segment(tmp_path):
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     writer = SegmentWriter(store, "b/stream/0", 0, None)
     for number in range(4):
         listed = chain(list(store.files()), 0)

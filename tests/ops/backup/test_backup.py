@@ -24,7 +24,7 @@ from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.data.dataset import DataError, KeyTally
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.writer import KeyWriter
-from gossamer.ops.stores.stores import Store, StoreError, open_place
+from gossamer.ops.stores.stores import Store, StoreError, open_location
 from support.clusters import ClusterOfProcesses
 from support.data_set import content, fill
 from support.object_store import s3_server
@@ -45,7 +45,7 @@ def quiet() -> Progress:
 
 def save(server: ServerProcess, place: Path | str, options: BackupOptions | None = None) -> Manifest:
     target = parse_target(f"127.0.0.1:{server.port}")
-    return create_backup(target, open_place(str(place)), options or BackupOptions(), lambda line: None)
+    return create_backup(target, open_location(str(place)), options or BackupOptions(), lambda line: None)
 
 
 def bring(word: object, server: ServerProcess, **options: Any) -> KeyTally | None:
@@ -110,7 +110,7 @@ def test_a_backup_restores_into_another_implementation(
 ) -> None:
     manifest = save(filled, tmp_path, BackupOptions(key, scans=scans))
     assert manifest.key_count() == len(data_of(filled))
-    assert [each.name for each in backups_in(open_place(str(tmp_path)), key)] == [manifest.name]
+    assert [each.name for each in backups_in(open_location(str(tmp_path)), key)] == [manifest.name]
     with ServerProcess("valkey-server") as other:
         result = bring(tmp_path, other, key=key)
         assert result is not None and result.written == manifest.key_count()
@@ -148,7 +148,7 @@ def test_a_cluster_with_uncovered_slots_is_not_backed_up(tmp_path: Path) -> None
         client.call("CLUSTER", "ADDSLOTSRANGE", 0, 16000)
         with pytest.raises(BackupError, match="no node serves 383 slots"):
             save(server, tmp_path)
-    assert backups_in(open_place(str(tmp_path))) == []
+    assert backups_in(open_location(str(tmp_path))) == []
 
 
 @pytest.mark.peers
@@ -158,10 +158,10 @@ def test_without_replication_keys_are_scanned_and_that_is_reported(tmp_path: Pat
             fill(client)
         lines: list[str] = []
         target = parse_target(f"127.0.0.1:{server.port}")
-        manifest = create_backup(target, open_place(str(tmp_path)), BackupOptions(), lines.append)
+        manifest = create_backup(target, open_location(str(tmp_path)), BackupOptions(), lines.append)
         assert manifest.method == "scan" and "not a point-in-time" in lines[0]
         assert manifest.key_count() == len(data_of(server))
-        assert all(works for works, _ in check_path(target, open_place(str(tmp_path)), BackupOptions()))
+        assert all(works for works, _ in check_path(target, open_location(str(tmp_path)), BackupOptions()))
 
 
 @pytest.mark.peers
@@ -228,7 +228,7 @@ def test_a_killed_restore_resumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 def test_verification_finds_differences(
     filled: ServerProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     manifest = save(filled, tmp_path)
     assert verify(store, manifest, None, quiet()).is_equal
 
@@ -258,8 +258,8 @@ class FailingStore(Store):
     """Fails at the n-th request."""
 
     def __init__(self, place: str, fails_at: int) -> None:
-        real = open_place(place)
-        super().__init__(real.place, real.backend)
+        real = open_location(place)
+        super().__init__(real.location, real.backend)
         self.left = fails_at
 
     def begin(self, name: str) -> Any:
@@ -302,16 +302,16 @@ def test_whichever_request_fails_there_is_a_complete_backup_or_none(tmp_path: Pa
             try:
                 create_backup(target, store, BackupOptions(), lambda line: None)
             except StoreError:
-                assert backups_in(open_place(str(place))) == []
+                assert backups_in(open_location(str(place))) == []
                 continue
             assert fails_at > 4 and store.left > 0
-            assert len(backups_in(open_place(str(place)))) == 1
+            assert len(backups_in(open_location(str(place)))) == 1
             return
         pytest.fail("it never succeeded")
 
 
 def test_backups_that_begin_in_the_same_second_have_names_of_their_own(tmp_path: Path) -> None:
-    store = open_place(str(tmp_path / "new"))
+    store = open_location(str(tmp_path / "new"))
     now = datetime(2026, 12, 17, 3, tzinfo=UTC)
     assert [free_name(store, now) for _ in range(3)] == [
         "20261217-030000",
@@ -339,7 +339,7 @@ def test_a_sentinel_is_enough_as_a_seed(filled: ServerProcess, tmp_path: Path) -
     with sentinel:
         sentinel.start()
         target = parse_target(f"sentinel://127.0.0.1:{sentinel.port}/orders")
-        manifest = create_backup(target, open_place(str(tmp_path)), BackupOptions(), lambda line: None)
+        manifest = create_backup(target, open_location(str(tmp_path)), BackupOptions(), lambda line: None)
     assert manifest.kind == "sentinel"
     assert manifest.key_count() == len(data_of(filled))
 
@@ -407,7 +407,7 @@ def test_whichever_request_to_an_object_store_is_lost_the_backup_is_complete(
                 place = f"s3://backups/{tmp_path.name}-{fails_at}"
                 manifest = save(server, place)
                 was_reached = FailingOnce.seen >= fails_at
-                (found,) = backups_in(open_place(place))
+                (found,) = backups_in(open_location(place))
                 assert found == manifest
                 with server.client() as client:
                     client.call("FLUSHALL")

@@ -14,7 +14,7 @@ from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.cluster import replace_nodes
-from gossamer.ops.stores.stores import open_place
+from gossamer.ops.stores.stores import open_location
 from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
 from ops.backup.test_live_copy import converges, copying
 from ops.backup.test_released_stores import STORES
@@ -57,7 +57,7 @@ def restart(server):
 
 
 def names(place):
-    return [backup.name for backup in backups_in(open_place(str(place)))]
+    return [backup.name for backup in backups_in(open_location(str(place)))]
 
 
 def set_clock(monkeypatch, days):
@@ -290,7 +290,7 @@ def size_of_replica(server):
 def test_the_only_full_replica_is_backed_up_and_is_neither_overwritten_nor_reset(orphans, tmp_path, capfd):
     empty, full = orphans
     assert run("backup", full, tmp_path, "--scan") == 0
-    assert backups_in(open_place(str(tmp_path)))[0].key_count() == 500
+    assert backups_in(open_location(str(tmp_path)))[0].key_count() == 500
     assert run("failover", full, "--to", empty, "--force", "--yes", "--wait", 2) == 1
     assert "0 keys instead of 500" in "".join(capfd.readouterr())
     assert run("cluster", "del-node", empty, do(full, "CLUSTER MYID").decode()) == 1
@@ -309,17 +309,19 @@ def test_the_manifest_of_snapshots_in_an_object_store_is_read(tmp_path, monkeypa
     folder = max((STORES / "cluster").iterdir())
     with s3_server() as endpoint:
         use_s3(monkeypatch, endpoint)
-        store = open_place(f"s3://backups/{folder.name}")
+        store = open_location(f"s3://backups/{folder.name}")
         for path in folder.iterdir():
             store.put(path.name, path.read_bytes())
-        assert run("rdb", "merge", f"{store.place}/", tmp_path / "whole.rdb") == 0
-        open_place("s3://backups/store").put(f"{folder.name}/shard-0.rdb.zst", store.get("shard-0.rdb.zst"))
+        assert run("rdb", "merge", f"{store.location}/", tmp_path / "whole.rdb") == 0
+        open_location("s3://backups/store").put(
+            f"{folder.name}/shard-0.rdb.zst", store.get("shard-0.rdb.zst")
+        )
         assert run("rdb", "merge", "s3://backups/store/", tmp_path / "below.rdb") == 1
         assert "nothing matches" in capfd.readouterr().err
         manifest = json.loads(store.get("manifest.json")) | {"method": "replay"}
         store.put("manifest.json", json.dumps(manifest).encode())
         for ending in ("", "*.zst", "shard-0.rdb.zst"):
-            assert run("rdb", "merge", f"{store.place}/{ending}", tmp_path / "part.rdb") == 1
+            assert run("rdb", "merge", f"{store.location}/{ending}", tmp_path / "part.rdb") == 1
             assert "slots moved" in capfd.readouterr().err
 
 

@@ -9,7 +9,7 @@ from gossamer.ops.backup.archive import KeyCount, with_counts
 from gossamer.ops.backup.create import Backup, store_snapshot
 from gossamer.ops.backup.records import ShardRecord
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.stores.stores import open_place
+from gossamer.ops.stores.stores import open_location
 from gossamer.rdb.crc64 import crc64
 from ops.backup.test_follow import archived_until, following, now_ms
 from support.clusters import ClusterOfProcesses
@@ -154,7 +154,7 @@ def test_an_archive_with_module_data_needs_a_server_with_the_module(is_in_snapsh
 def test_a_newer_rdb_version_is_stored_if_its_checksum_is_right(header, tmp_path):
     body = header + b"\x63anything" * 50_000 + b"\xff"
     snapshot = body + crc64(body).to_bytes(8, "little")
-    store, record = open_place(str(tmp_path)), ShardRecord("shard", "node", "primary", [], 0)
+    store, record = open_location(str(tmp_path)), ShardRecord("shard", "node", "primary", [], 0)
     for damaged in (snapshot[:-1], snapshot.replace(b"any", b"Any", 1), body + bytes(8)):
         with pytest.raises(DataError, match="checksum"):
             store_snapshot(io.BytesIO(damaged), store, "name", None, record)

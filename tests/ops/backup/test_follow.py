@@ -32,7 +32,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.write_stream import WriteStream
-from gossamer.ops.stores.stores import open_place
+from gossamer.ops.stores.stores import open_location
 from support.clusters import ClusterOfProcesses
 from support.data_path import do, succeeds
 from support.data_set import change, content, fill
@@ -55,7 +55,7 @@ def following(port: int, place: Path, key: bytes | None = None, every_s: float =
 
     def run() -> None:
         try:
-            follow(target, lambda: open_place(str(place)), options, stop, lines.append)
+            follow(target, lambda: open_location(str(place)), options, stop, lines.append)
         except Exception as error:
             problems.append(error)
 
@@ -79,7 +79,7 @@ def now_ms() -> int:
 
 def archived_until(place: Path, at_ms: int, key: bytes | None = None) -> int:
     """Wait for a window beyond a moment. Returns the first moment on offer from then on."""
-    store = open_place(str(place))
+    store = open_location(str(place))
 
     def offered() -> list[int]:
         windows = filter(None, [window_of(store, backup) for backup in backups_in(store, key)])
@@ -146,7 +146,7 @@ def test_a_gap_is_reported_with_the_backlog_size_that_would_have_been_enough(tmp
             at_ms = settle()
             client.call("SET", "after", 1)
             archived_until(tmp_path, at_ms)
-        assert len(backups_in(open_place(str(tmp_path)))) == 2
+        assert len(backups_in(open_location(str(tmp_path)))) == 2
 
 
 @pytest.mark.peers
@@ -227,7 +227,7 @@ def test_segments_join_without_losing_a_byte_or_a_timestamp(
 ) -> None:
     clock = [1000.0]
     monkeypatch.setattr("gossamer.ops.backup.archive.time.monotonic", lambda: clock[0])
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     writer = SegmentWriter(store, "b/stream/0", 500, KEY)
     sent: list[tuple[int, bytes]] = []
     for number in range(100):

@@ -16,7 +16,7 @@ from gossamer.ops.backup.records import (
     write_manifest,
 )
 from gossamer.ops.backup.retention import collapse, parse_keep, removable
-from gossamer.ops.stores.stores import Store, StoreError, open_place
+from gossamer.ops.stores.stores import Store, StoreError, open_location
 from ops.backup.test_follow import AT_ONCE
 from ops.backup.test_released_stores import STORES
 from support.clusters import ClusterOfProcesses
@@ -27,7 +27,7 @@ NOW = datetime(2026, 12, 17, 3, tzinfo=UTC)
 
 @pytest.fixture
 def store(tmp_path):
-    return open_place(str(tmp_path))
+    return open_location(str(tmp_path))
 
 
 @pytest.fixture
@@ -38,7 +38,7 @@ def server():
 
 
 def back_up(server, store, *options):
-    return main(["backup", f"127.0.0.1:{server.port}", store.place, *options])
+    return main(["backup", f"127.0.0.1:{server.port}", store.location, *options])
 
 
 def counts(store):
@@ -113,7 +113,7 @@ def test_nothing_is_removed_after_a_collapse_until_it_is_accepted(server, store,
     assert [back_up(server, store, "--keep", "last=1") for _ in range(3)] == [3, 3, 3]
     assert counts(store) == [10, 0, 0, 0] and "fell from 10 to 0" in capfd.readouterr().err
     first = f"127.0.0.1:{server.port}" if accepted_by == "backup" else "prune"
-    assert main(["backup", first, store.place, "--keep", "last=9", "--allow-shrink"]) == 0
+    assert main(["backup", first, store.location, "--keep", "last=9", "--allow-shrink"]) == 0
     assert back_up(server, store, "--keep", "last=1") == 0 and counts(store) == [0]
 
 
@@ -129,7 +129,7 @@ def test_nothing_is_removed_if_the_store_damaged_the_new_backup(server, store, t
 
     monkeypatch.setattr(Store, "put", put_and_damage)
     assert back_up(server, store, "--keep", "last=1") == 1
-    assert main(["backup", "prune", store.place, "--keep", "last=1"]) == 1
+    assert main(["backup", "prune", store.location, "--keep", "last=1"]) == 1
     assert good in store.folders()
 
 
@@ -138,7 +138,7 @@ def test_a_dry_run_names_what_would_be_removed(server, store, capfd):
     assert back_up(server, store) == back_up(server, store) == 0
     files, names, address = store.files(), store.folders(), f"127.0.0.1:{server.port}"
     for words, wanted in ((["prune"], names[:1]), ([address], names), (["follow", address], names)):
-        assert main(["backup", *words, store.place, "--keep", "last=1", "--dry-run"]) == 0
+        assert main(["backup", *words, store.location, "--keep", "last=1", "--dry-run"]) == 0
         assert [
             line[-15:] for line in capfd.readouterr().out.splitlines() if "would remove" in line
         ] == wanted
@@ -183,16 +183,16 @@ def test_one_of_several_systems_must_be_named_and_each_must_be_fresh(store):
         with pytest.raises(StoreError, match="@b, a:1"):
             backups_in(store, None, name)
     assert [backup.name for backup in backups_in(store, None, "a:1")] == [old]
-    words = ["backup", "list", store.place, "--max-age", "26h"]
+    words = ["backup", "list", store.location, "--max-age", "26h"]
     assert [main([*words, *more]) for more in ([], ["--system", "b"], ["--system", "c"])] == [3, 0, 3]
 
 
 def test_a_backup_from_the_future_does_not_hide_that_none_was_made_lately(store, capfd):
     backup_at(store, datetime.now(UTC) + timedelta(days=900))
-    assert main(["backup", "list", "--max-age", "26h", store.place]) == 3
+    assert main(["backup", "list", "--max-age", "26h", store.location]) == 3
     assert "begun in the future" in capfd.readouterr().err
     backup_at(store, datetime.now(UTC) - timedelta(hours=1))
-    assert main(["backup", "list", "--max-age", "26h", store.place]) == 0
+    assert main(["backup", "list", "--max-age", "26h", store.location]) == 0
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from contextlib import closing
 import pytest
 
 from gossamer.ops.common.whole_file import INCOMPLETE
-from gossamer.ops.stores.stores import PART_BYTES, StoreError, open_place
+from gossamer.ops.stores.stores import PART_BYTES, StoreError, open_location
 from support.links import Link
 from support.manager import run_tool
 from support.object_store import seaweedfs_server, use_s3
@@ -36,7 +36,7 @@ def endpoint():
 def s3(endpoint, monkeypatch, tmp_path):
     with FaultyS3(endpoint) as proxy:
         use_s3(monkeypatch, f"http://{proxy}")
-        proxy.place = f"s3://backups/{tmp_path.name}"
+        proxy.location = f"s3://backups/{tmp_path.name}"
         yield proxy
 
 
@@ -58,7 +58,7 @@ def sshd(tmp_path_factory):
 def sftp(sshd, monkeypatch, tmp_path):
     monkeypatch.setenv("GOSSAMER_SSH", sshd[1])
     with closing(Link(sshd[0], 0)) as link:
-        link.place = f"sftp://{getpass.getuser()}@127.0.0.1:{link.port}{tmp_path}/store"
+        link.location = f"sftp://{getpass.getuser()}@127.0.0.1:{link.port}{tmp_path}/store"
         yield link
 
 
@@ -73,13 +73,13 @@ def test_every_request_of_every_job_is_repeated(s3, quick, fault):
     with server() as source, server() as target:
         for value in (b"old", b"older", NOISE):
             source.value("SET", "key", value)
-            succeed(f"backup 127.0.0.1:{source.port} {s3.place}")
-        succeed(f"backup prune {s3.place} --keep last=1")
-        succeed(f"backup verify {s3.place}")
-        status, _, errors = run_tool(["restore", s3.place, f"127.0.0.1:{target.port}"])
+            succeed(f"backup 127.0.0.1:{source.port} {s3.location}")
+        succeed(f"backup prune {s3.location} --keep last=1")
+        succeed(f"backup verify {s3.location}")
+        status, _, errors = run_tool(["restore", s3.location, f"127.0.0.1:{target.port}"])
         assert status == 0 and target.value("GET", "key") == NOISE
     assert "retrying for up to 5 min" in errors and "works again" in errors
-    store = open_place(s3.place)
+    store = open_location(s3.location)
     assert len({name.partition("/")[0] for name in store.files()}) == 1
 
 
@@ -87,7 +87,7 @@ def test_a_part_of_an_upload_is_repeated(s3, monkeypatch):
     monkeypatch.setattr("gossamer.ops.stores.object_store.PAUSE_MAX_S", 0.101, raising=False)
     attempts = itertools.count()
     s3.fault = lambda _, path: 503 if "partNumber=2" in path and next(attempts) < 12 else None
-    store = open_place(s3.place)
+    store = open_location(s3.location)
     upload = store.begin("large")
     upload.write(bytes(PART_BYTES))
     upload.write(NOISE)
@@ -106,7 +106,7 @@ def test_a_part_that_gets_no_answer_is_repeated_after_its_timeout(s3, monkeypatc
         return "close" if "partNumber=2" in path and not next(attempts) and done.wait(60) else None
 
     s3.fault = fault
-    store = open_place(s3.place)
+    store = open_location(s3.location)
     upload = store.begin("large")
     upload.write(NOISE * 2)
     upload.finish()
@@ -115,28 +115,28 @@ def test_a_part_that_gets_no_answer_is_repeated_after_its_timeout(s3, monkeypatc
 
 
 def test_a_download_resumes_after_many_failures(endpoint, s3, quick, monkeypatch):
-    open_place(s3.place).put("file", NOISE)
+    open_location(s3.location).put("file", NOISE)
     with closing(Link(s3.port, 0)) as link:
         use_s3(monkeypatch, f"http://127.0.0.1:{link.port}")
         link.cut_after(1 << 20)
         attempts = itertools.count()
         s3.fault = lambda *_: 503 if 0 < next(attempts) < 20 else None
-        assert open_place(s3.place).get("file") == NOISE and next(attempts) > 20
+        assert open_location(s3.location).get("file") == NOISE and next(attempts) > 20
 
 
 def test_a_request_that_hangs_is_reported(s3, monkeypatch):
     monkeypatch.setattr("gossamer.ops.stores.retries.SLOW_S", 0.05)
-    store, lines, reported = open_place(s3.place), [], threading.Event()
+    store, lines, reported = open_location(s3.location), [], threading.Event()
     store.retries.report = lambda line: (lines.append(line), reported.set())
     s3.fault = lambda *_: None if reported.wait(60) else 400
     store.put("file", b"1")
-    assert "still waiting" in lines[0] and s3.place in lines[0]
+    assert "still waiting" in lines[0] and s3.location in lines[0]
 
 
 def test_errors_name_their_cause(s3, quick, monkeypatch):
-    def error_of(place=s3.place):
+    def error_of(place=s3.location):
         with pytest.raises(StoreError) as raised:
-            open_place(place).folders()
+            open_location(place).folders()
         assert "xml" not in str(raised.value)
         return str(raised.value)
 
@@ -158,7 +158,7 @@ def test_errors_name_their_cause(s3, quick, monkeypatch):
 
 def test_deleting_needs_no_bulk_request(s3):
     s3.fault = lambda _, path: 400 if "?delete" in path else None
-    store = open_place(s3.place)
+    store = open_location(s3.location)
     store.put("file", b"1")
     store.delete(["file"])
     assert store.files() == {}
@@ -177,15 +177,23 @@ def test_a_snapshot_is_read_again_if_the_server_drops_the_waiting_backup(sftp):
             sftp.heal()
 
         threading.Thread(target=outage).start()
-        assert "reading it again" in succeed(f"backup 127.0.0.1:{source.port} {sftp.place}")
-        succeed(f"restore {sftp.place} 127.0.0.1:{target.port}")
+        assert "reading it again" in succeed(f"backup 127.0.0.1:{source.port} {sftp.location}")
+        succeed(f"restore {sftp.location} 127.0.0.1:{target.port}")
         assert target.value("MGET", *range(10)) == [NOISE] * 10
 
 
 def test_follow_reports_an_outage_and_loses_no_write(s3, tmp_path):
     log = tmp_path / "log"
     with server() as source, server() as target, log.open("w") as output:
-        command = [sys.executable, "-m", "gossamer", "backup", "follow", f"127.0.0.1:{source.port}", s3.place]
+        command = [
+            sys.executable,
+            "-m",
+            "gossamer",
+            "backup",
+            "follow",
+            f"127.0.0.1:{source.port}",
+            s3.location,
+        ]
         with subprocess.Popen(command, stdout=output, stderr=output) as process:
             try:
                 wait_until(lambda: "every write is archived" in log.read_text())
@@ -197,13 +205,13 @@ def test_follow_reports_an_outage_and_loses_no_write(s3, tmp_path):
             finally:
                 process.send_signal(signal.SIGTERM)
         assert process.returncode == 0, log.read_text()
-        succeed(f"restore {s3.place} 127.0.0.1:{target.port} --to latest")
+        succeed(f"restore {s3.location} 127.0.0.1:{target.port} --to latest")
         assert target.value("GET", "during") == b"outage"
 
 
 def test_sftp_waits_for_its_host(sftp, quick, monkeypatch):
     monkeypatch.setattr("gossamer.ops.stores.retries.REPORT_EVERY_S", 0)
-    store, lines = open_place(sftp.place), []
+    store, lines = open_location(sftp.location), []
 
     def report(line):
         lines.append(line)
@@ -223,7 +231,7 @@ def test_sftp_waits_for_its_host(sftp, quick, monkeypatch):
 
 def test_sftp_does_not_repeat_a_refused_login(sftp):
     status, _, errors = run_tool(
-        ["backup", "list", sftp.place.replace(f"//{getpass.getuser()}@", "//no-user@")]
+        ["backup", "list", sftp.location.replace(f"//{getpass.getuser()}@", "//no-user@")]
     )
     assert status == 1 and "Permission denied" in errors and "retrying" not in errors
 
@@ -233,7 +241,7 @@ def test_sftp_forwards_nothing_to_the_backup_host(sftp, tmp_path):
     config.write_text(
         "ForwardAgent yes\nForwardX11 yes\nPermitLocalCommand yes\nLocalForward 1 127.0.0.1:1\n"
     )
-    command = open_place(sftp.place).backend.client.command
+    command = open_location(sftp.location).backend.client.command
     settings = subprocess.check_output(
         ["ssh", "-G", "-F", config, *command[command.index("-o") :]], text=True
     )
@@ -242,7 +250,7 @@ def test_sftp_forwards_nothing_to_the_backup_host(sftp, tmp_path):
 
 
 def test_a_full_sftp_store_names_the_disk_space(sftp, tmp_path):
-    store = open_place(sftp.place)
+    store = open_location(sftp.location)
     store.put("a/other", b"")
     (tmp_path / "store" / "a" / f"file{INCOMPLETE}").symlink_to("/dev/full")
     with pytest.raises(StoreError, match="disk space"):

@@ -16,7 +16,7 @@ from gossamer.cli.main import main
 from gossamer.ops.data.sources import SourceError, sources_of
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter, read_key
 from gossamer.ops.stores.object_store import open_store
-from gossamer.ops.stores.stores import PART_BYTES, Absent, Store, StoreError, open_place
+from gossamer.ops.stores.stores import PART_BYTES, Absent, Store, StoreError, open_location
 from ops.backup.test_released_stores import STORES
 from support.links import Link
 from support.object_store import s3_server, seaweedfs_server, use_s3
@@ -52,12 +52,12 @@ MOTO, SEAWEEDFS = (pytest.param(name, marks=pytest.mark.peers) for name in ("s3"
 def store(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Store:
     if request.param in ("s3", "seaweedfs"):
         use_s3(monkeypatch, request.getfixturevalue(request.param))
-        return open_place(f"s3://backups/{tmp_path.name}")
+        return open_location(f"s3://backups/{tmp_path.name}")
     if request.param == "sftp":
         port, program = request.getfixturevalue("sshd")
         monkeypatch.setenv("GOSSAMER_SSH", program)
-        return open_place(f"sftp://{getpass.getuser()}@127.0.0.1:{port}{tmp_path}/new/backups")
-    return open_place(str(tmp_path / "new"))
+        return open_location(f"sftp://{getpass.getuser()}@127.0.0.1:{port}{tmp_path}/new/backups")
+    return open_location(str(tmp_path / "new"))
 
 
 def filled_folders(store: Store) -> list[str]:
@@ -124,7 +124,7 @@ def test_leftovers_of_a_killed_run_are_deleted_with_their_folder(store: Store) -
 )
 def test_an_unusable_store_is_named(place: str, part: str) -> None:
     with pytest.raises(StoreError, match=part):
-        open_place(place).put("a", b"")
+        open_location(place).put("a", b"")
 
 
 # -- the form of files --------------------------------------------------------------------------------------
@@ -146,13 +146,13 @@ def read(store: Store, name: str, key: bytes | None, sha256: str = "") -> bytes:
 @pytest.mark.parametrize("key", [None, KEY])
 @pytest.mark.parametrize("content", [b"", b"x", CONTENT])
 def test_bytes_round_trip(tmp_path: Path, key: bytes | None, content: bytes) -> None:
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     assert read(store, "a", key, stored(store, "a", key, content)) == content
 
 
 def test_an_encrypted_file_can_neither_be_changed_cut_moved_nor_read_with_another_key(tmp_path: Path) -> None:
     noise = random.Random(1).randbytes(3 << 20)  # several pieces, since it cannot be packed
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     stored(store, "a", KEY, noise)
     whole = store.get("a")
     assert noise[:64] not in whole
@@ -176,7 +176,7 @@ def test_an_encrypted_file_can_neither_be_changed_cut_moved_nor_read_with_anothe
 
 
 def test_damage_without_encryption_is_found_by_the_checksum(tmp_path: Path) -> None:
-    store = open_place(str(tmp_path))
+    store = open_location(str(tmp_path))
     sha256 = stored(store, "a", None)
     data = store.get("a")
     store.put("a", data[:-4])
@@ -214,7 +214,7 @@ def test_an_unreadable_folder_does_not_look_empty(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path / "unmounted")
     for name in ("file", "file/below", "link", "link/below"):
         with pytest.raises(StoreError) as raised:
-            open_place(str(tmp_path / name)).folders()
+            open_location(str(tmp_path / name)).folders()
         assert not isinstance(raised.value, Absent)
 
 
@@ -226,9 +226,9 @@ ON_MOTO = pytest.mark.parametrize(
 
 @ON_S3
 def test_a_missing_bucket_does_not_look_empty(store: Store, tmp_path: Path) -> None:
-    for place, status in (("s3://mistyped/x", 1), (store.place, 0)):
+    for place, status in (("s3://mistyped/x", 1), (store.location, 0)):
         assert main(["restore", place, str(tmp_path / "out.rdb"), "--if-backup-exists"]) == status
-    mistyped = open_place("s3://mistyped/x")
+    mistyped = open_location("s3://mistyped/x")
     for step in (mistyped.folders, lambda: mistyped.get("a"), lambda: mistyped.claim("a")):
         with pytest.raises(StoreError) as raised:
             step()
@@ -293,7 +293,7 @@ def test_an_aws_profile_gives_credentials_and_region(store: Store, tmp_path: Pat
         ("EC2_METADATA_DISABLED", "true"),
     ):
         monkeypatch.setenv(f"AWS_{name}", str(value))
-    other = open_place(store.place)
+    other = open_location(store.location)
     assert other.backend.store.config["region"] == "eu-west-3"
     assert other.backend.store.credential_provider()["access_key_id"] == "dummy-night"
     other.put("a", b"1")
@@ -324,7 +324,7 @@ def test_sftp_recovers_from_dropped_connections(sshd: tuple[int, str], tmp_path:
     monkeypatch.setenv("GOSSAMER_STORE_RETRY", "0")
     noise = random.Random(1).randbytes(5 << 20)
     with closing(Link(sshd[0], 0)) as link:
-        store = open_place(f"sftp://{getpass.getuser()}@127.0.0.1:{link.port}{tmp_path}")
+        store = open_location(f"sftp://{getpass.getuser()}@127.0.0.1:{link.port}{tmp_path}")
         link.cut_after(3 << 20)
         store.put("a/one", noise)
         assert link.left_bytes == -1 and (tmp_path / "a" / "one").read_bytes() == noise
@@ -344,11 +344,11 @@ def test_sftp_recovers_from_dropped_connections(sshd: tuple[int, str], tmp_path:
 def test_a_mistyped_remote_store_does_not_become_a_local_directory(place, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     with pytest.raises(StoreError, match="not a store"):
-        open_place(place)
-    open_place(f"./{place}").put("a/one", b"1")
-    assert open_place(place).folders() == ["a"]  # an existing one still opens
+        open_location(place)
+    open_location(f"./{place}").put("a/one", b"1")
+    assert open_location(place).folders() == ["a"]  # an existing one still opens
     assert "below the current one" in capsys.readouterr().err
-    assert open_place("backups-2026-01-01T10:00:00").folders() == []
+    assert open_location("backups-2026-01-01T10:00:00").folders() == []
 
 
 def test_a_store_with_a_file_url_is_restored(tmp_path):
@@ -361,6 +361,6 @@ def test_only_an_absent_object_in_an_existing_bucket_counts_as_no_backup(
     store: Store, tmp_path: Path
 ) -> None:
     store.put("store.gz/20260101-000000/manifest.json", b"{}")
-    wanted = {f"{store.place}/dump.rdb": 0, "s3://misspelled/dump.rdb": 1, f"{store.place}/store.gz": 1}
+    wanted = {f"{store.location}/dump.rdb": 0, "s3://misspelled/dump.rdb": 1, f"{store.location}/store.gz": 1}
     words = [str(tmp_path / "out.rdb"), "--if-backup-exists"]
     assert {place: main(["restore", place, *words]) for place in wanted} == wanted

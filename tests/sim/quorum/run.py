@@ -239,8 +239,8 @@ class Run:
             return False
         for membership in self.memberships():
             kept = sum(each.member_id in ids for each in membership.members)
-            has_place = any(each.address == node.address for each in membership.members)
-            if 2 * kept <= len(membership.members) + (not has_place):  # it may be about to join
+            has_center = any(each.address == node.address for each in membership.members)
+            if 2 * kept <= len(membership.members) + (not has_center):  # it may be about to join
                 return False
         return True
 

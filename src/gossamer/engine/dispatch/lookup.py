@@ -9,7 +9,7 @@ from typing import Final, final
 
 from gossamer.base.compat import Compat
 from gossamer.commands.table import Command, build_table
-from gossamer.resp.batches import name_place
+from gossamer.resp.batches import name_hash
 
 RECENT_NAMES: Final = 128
 SPELLINGS_MAX: Final = 4096
@@ -22,7 +22,7 @@ class CommandTable:
     def __init__(self) -> None:
         self.by_name: dict[bytes, Command] = {}
         self.spelled: dict[bytes, Command] = {}  # by the name as clients spelled it: GET, get, Get
-        # Cache of recent names and their commands, indexed by a hash of the name (name_place): faster than a dict.
+        # Cache of recent names and their commands, indexed by a hash of the name (name_hash): faster than a dict.
         self.recent_names: list[bytes] = [b""] * RECENT_NAMES
         self.recent: list[Command | None] = [None] * RECENT_NAMES
         self.found: list[Command] | None = None  # the result of requested(), until another command is found
@@ -35,7 +35,7 @@ class CommandTable:
     def find(self, argv: list[bytes]) -> Command | None:
         """The command or subcommand that a request names (case-insensitive), or None."""
         name = argv[0]
-        place = name_place(name, 0, len(name)) & (RECENT_NAMES - 1)
+        place = name_hash(name, 0, len(name)) & (RECENT_NAMES - 1)
         if name == self.recent_names[place]:
             return self.recent[place]
         command = self.spelled.get(name)

@@ -182,14 +182,14 @@ def json_mset(session: Session, argv: list[bytes]) -> None:
     session.reply.ok()
 
 
-def _place(match: Match) -> bytes:
+def _sort_key(match: Match) -> bytes:
     """A sort key for a match's location, prefixed by its parent's key. Members sort by name, elements last to first."""
     parent = match.parent
     if parent is None:
         return b""
     if len(match.name):
-        return _place(parent) + unquoted(match.name).replace(b"\0", b"\0\1") + b"\0\0"
-    return _place(parent) + int(0xFFFFFFFFFF - match.index).to_bytes(5, "big")
+        return _sort_key(parent) + unquoted(match.name).replace(b"\0", b"\0\1") + b"\0\0"
+    return _sort_key(parent) + int(0xFFFFFFFFFF - match.index).to_bytes(5, "big")
 
 
 def _outermost(edit: Edit) -> list[Match]:
@@ -198,7 +198,7 @@ def _outermost(edit: Edit) -> list[Match]:
         return edit.matches
     by_place: dict[bytes, Match] = {}
     for match in edit.matches:
-        place = _place(match)
+        place = _sort_key(match)
         edit.selection.spend(len(place) >> 6)
         by_place[place] = match
     kept: list[Match] = []

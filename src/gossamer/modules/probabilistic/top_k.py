@@ -111,12 +111,12 @@ class TopK:
 
     def restore(self, position: int, item: bytes | None, count: int) -> None:
         """Fill a position of a new heap."""
-        self._place(position, item, count)
+        self._set_heap_entry(position, item, count)
         if item is not None:
             self.listed += 1
             self.item_bytes += len(item)
 
-    def _place(self, position: int, item: bytes | None, count: int) -> None:
+    def _set_heap_entry(self, position: int, item: bytes | None, count: int) -> None:
         self.items[position] = item
         self.counts[position] = count
         if item is not None and self.positions is not None:
@@ -132,9 +132,9 @@ class TopK:
             # To expel items in Redis's order, move past an equal count only in the first step.
             if counts[child] > count or (counts[child] == count and position != start):
                 break
-            self._place(position, self.items[child], counts[child])
+            self._set_heap_entry(position, self.items[child], counts[child])
             position = child
-        self._place(position, item, count)
+        self._set_heap_entry(position, item, count)
 
     def count(self, item: bytes) -> i64:
         fingerprint = fingerprint_of(item)

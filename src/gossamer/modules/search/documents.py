@@ -134,7 +134,7 @@ class Documents:
         return kept
 
     def mark(self, hits: Hits) -> None:
-        """Prepare place_in() for these hits. `places` is a sparse set, so it is never cleared."""
+        """Prepare position_in() for these hits. `places` is a sparse set, so it is never cleared."""
         if hits.mark != self.last_mark:
             self.last_mark += 1
             hits.mark = self.last_mark
@@ -143,7 +143,7 @@ class Documents:
             for at in range(hits.count):
                 places[docs[at]] = at
 
-    def place_in(self, hits: Hits, doc: i64) -> i64:
+    def position_in(self, hits: Hits, doc: i64) -> i64:
         """The position of a document in the hits that were marked last, or -1."""
         at: i64 = self.places[doc]
         return at if at < hits.count and hits.docs[at] == doc else -1
@@ -154,7 +154,7 @@ class Documents:
         for at in range(source.count):
             doc: i64 = source.docs[at]
             score = source.scores[at]
-            place: i64 = self.place_in(target, doc)
+            place: i64 = self.position_in(target, doc)
             if place < 0:
                 self.places[doc] = target.count
                 target.add(doc, score)
@@ -167,7 +167,7 @@ class Documents:
         both = Hits(min(left.count, right.count))
         self.mark(left)
         for at in range(right.count):
-            place: i64 = self.place_in(left, right.docs[at])
+            place: i64 = self.position_in(left, right.docs[at])
             if place >= 0:
                 both.add(right.docs[at], left.scores[place] + right.scores[at])
         return both

@@ -219,7 +219,7 @@ class Term(Operator):
         for at in range(self.postings.count):
             stamp: i64 = entries[2 * at]
             doc: i64 = stamp & ID_MASK
-            place: i64 = documents.place_in(among, doc)
+            place: i64 = documents.position_in(among, doc)
             if place >= 0 and documents.stamps[doc] == stamp and self.in_scope(doc, entries[2 * at + 1]):
                 hits.add(doc, among.scores[place] + self.score(doc, entries[2 * at + 1]))
 
@@ -445,7 +445,7 @@ class Modifier(Operator):
         self.documents.mark(matches)
         hits = Hits(among.count)
         for at in range(among.count):
-            place: i64 = self.documents.place_in(matches, among.docs[at])
+            place: i64 = self.documents.position_in(matches, among.docs[at])
             if place < 0:
                 hits.add(among.docs[at], among.scores[at])
             elif not self.negates:

@@ -46,7 +46,7 @@ class Result:
         if not self.is_knn:
             docs = [stamp & ID_MASK for stamp in sorted([int(documents.stamps[doc]) for doc in docs])]
         documents.mark(hits)
-        return docs, [self.score(documents.place_in(hits, doc)) for doc in docs]
+        return docs, [self.score(documents.position_in(hits, doc)) for doc in docs]
 
 
 def parse_query(index: Index, text: bytes, options: QueryOptions) -> QueryNode:

@@ -10,7 +10,7 @@ from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.module_values import ModuleValue
 from gossamer.modules.search.arguments import number_or_nan
 from gossamer.modules.search.schema import NUMERIC, TAG, Field
-from gossamer.modules.search.syntax import is_place
+from gossamer.modules.search.syntax import is_valid_coordinate
 
 _json: Final[list[Any]] = []
 
@@ -100,6 +100,6 @@ def number_of(value: bytes) -> float:
 
 def geohash_of(value: bytes) -> float:
     numbers = [number_or_nan(word) for word in value.replace(b",", b" ", 1).split(None, 2)]
-    if len(numbers) != 2 or not is_place(numbers[0], numbers[1]):
+    if len(numbers) != 2 or not is_valid_coordinate(numbers[0], numbers[1]):
         raise CommandError(b"Invalid geo coordinates: '" + value[:64] + b"'")
     return float(encode(numbers[0], numbers[1]))

@@ -135,7 +135,7 @@ def range_node(field: bytes, low: bytes, high: bytes) -> QueryNode:
     return node
 
 
-def is_place(longitude: float, latitude: float) -> bool:
+def is_valid_coordinate(longitude: float, latitude: float) -> bool:
     return abs(longitude) <= LONGITUDE_MAX and abs(latitude) <= LATITUDE_MAX
 
 
@@ -146,7 +146,7 @@ def circle_node(field: bytes, words: list[bytes]) -> QueryNode:
     node.words = [words[3].lower()]
     if node.words[0] not in METRES:
         raise CommandError(b"Invalid GeoFilter unit")
-    if not is_place(node.numbers[0], node.numbers[1]):
+    if not is_valid_coordinate(node.numbers[0], node.numbers[1]):
         raise CommandError(b"Invalid GeoFilter lat/lon")
     if not node.numbers[2] > 0.0:
         raise CommandError(b"Invalid GeoFilter radius")

@@ -60,9 +60,9 @@ class RangeQuery:
                 at = self._parse_aggregation(words, at + 1, key_count)
             else:
                 at = self._parse_option(session, words, at + 1)
-        self._place_buckets(words)
+        self._parse_bucket_options(words)
 
-    def _place_buckets(self, words: list[bytes]) -> None:
+    def _parse_bucket_options(self, words: list[bytes]) -> None:
         self.buckets.offset = self.buckets.duration * self._halves // 2
         if self._alignment is not None:
             self.buckets.alignment = self._parse_alignment(self._alignment, words)

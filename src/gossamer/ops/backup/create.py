@@ -262,7 +262,7 @@ class Backup:
             self.print_line(f"warning: {error}")
         identify(manifest, catalog.backups, self.target, self.system, self.connect)
         states = states_of(self.store, catalog.of_system(manifest.system))
-        self.place_after(states, is_certain=not catalog.unreadable)
+        self.order_after(states, is_certain=not catalog.unreadable)
         if prepare is not None and not self.options.allows_shrink:
             prepare(states)
         for damage in snapshot_damage(self.store, manifest):
@@ -270,7 +270,7 @@ class Backup:
         write_manifest(self.store, manifest, self.options.key)
         return manifest
 
-    def place_after(self, states: list[State], is_certain: bool) -> None:
+    def order_after(self, states: list[State], is_certain: bool) -> None:
         """Order this backup after the states that existed when it began, and check for a key count collapse."""
         manifest = self.manifest
         elapsed_ms = int((time.monotonic() - self.begun_s) * 1000)  # an archive may have grown by so much
@@ -387,5 +387,8 @@ def try_store(store: Store, key: bytes | None) -> tuple[bool, str]:
     except StoreError as error:
         return False, str(error)
     if data != content or name in store.files():
-        return False, f"{store.place}: what was written there does not come back"
-    return True, f"{store.place} takes files, gives them back and removes them{', encrypted' if key else ''}"
+        return False, f"{store.location}: what was written there does not come back"
+    return (
+        True,
+        f"{store.location} takes files, gives them back and removes them{', encrypted' if key else ''}",
+    )

@@ -37,7 +37,7 @@ from gossamer.ops.data.shards import candidates
 from gossamer.ops.data.sources import SourceError
 from gossamer.ops.files.rdb_reading import ToolError
 from gossamer.ops.stores.object_store import is_object_url
-from gossamer.ops.stores.stores import Store, StoreError, open_place
+from gossamer.ops.stores.stores import Store, StoreError, open_location
 
 UNHEALTHY: Final = 3
 OBJECTS_EVERY_S: Final = 10.0
@@ -50,8 +50,8 @@ FAILURES: Final = (
 def run_backup(source: Target, store: str, options: BackupOptions) -> int:
     try:
         if is_dry_run():
-            return show_plan(source, open_place(store), options)
-        create_backup(source, open_place(store), options, print_line)
+            return show_plan(source, open_location(store), options)
+        create_backup(source, open_location(store), options, print_line)
     except Collapsed as error:
         print_error(str(error))
         return UNHEALTHY
@@ -81,7 +81,7 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
 def check(source: Target, store: str, key: bytes | None) -> int:
     """Try every step, and print a line for each."""
     status = 0
-    for works, line in check_path(source, open_place(store), BackupOptions(key)):
+    for works, line in check_path(source, open_location(store), BackupOptions(key)):
         print_line(f"{'ok' if works else 'NO'}  {line}")
         status = status if works else UNHEALTHY
     return status
@@ -102,21 +102,21 @@ def follow_until(
     backup_every_s: float,
 ) -> int:
     if is_dry_run():
-        return show_plan(source, open_place(store), options, follows=True)
+        return show_plan(source, open_location(store), options, follows=True)
     if every_s is None:
         every_s = OBJECTS_EVERY_S if is_object_url(store) else 1.0
     follow_options = FollowOptions(options, every_s, backup_every_s)
-    follow(source, lambda: open_place(store), follow_options, stop, report)
+    follow(source, lambda: open_location(store), follow_options, stop, report)
     return 0
 
 
 def list_all(place: str, key: bytes | None, max_age_s: float | None, form: str, system: str = "") -> int:
-    return 0 if list_backups(open_place(place), key, system, max_age_s, form) else UNHEALTHY
+    return 0 if list_backups(open_location(place), key, system, max_age_s, form) else UNHEALTHY
 
 
 def prune(place: str, options: BackupOptions) -> int:
     """Apply retention without making a backup."""
-    store, now = open_place(place), datetime.now(UTC)
+    store, now = open_location(place), datetime.now(UTC)
     backups = [each for each in backups_in(store, options.key, options.system) if each.begun() <= now]
     if not backups:
         raise StoreError(f"{place}: no backup")

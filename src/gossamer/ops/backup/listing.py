@@ -71,7 +71,7 @@ def newest_times_s(entries: list[Listed]) -> tuple[float, float]:
 
 def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float | None, form: str) -> bool:
     """Print the backups as "text", "json" or "metrics". Returns whether the store is healthy."""
-    place = without_passwords(store.place)
+    place = without_passwords(store.location)
     catalog = read_catalog(store)
     backups = catalog.of_system(system) if system else catalog.backups
     entries = [inspect(store, authenticated(store, backup, key)) for backup in backups]

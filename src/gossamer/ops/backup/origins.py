@@ -33,7 +33,7 @@ from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NothingThere, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
-from gossamer.ops.stores.stores import Absent, Store, open_place
+from gossamer.ops.stores.stores import Absent, Store, open_location
 
 NEWEST_SNAPSHOT: Final = -1
 LATEST: Final = UNENDING_MS
@@ -106,9 +106,10 @@ def parts_of(
             parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
     except (NothingThere, Absent) as error:
         if "://" not in word:
-            open_place(word).folders()  # raises if the path only looks absent: a broken link, no permission
+            # raises if the path only looks absent: a broken link, no permission
+            open_location(word).folders()
         elif is_object_url(word) and not may_be_store(word) and not word.startswith("http"):
-            if open_place(word.partition("?")[0]).folders():  # raises if the bucket is absent
+            if open_location(word.partition("?")[0]).folders():  # raises if the bucket is absent
                 raise DataError(f"{word} is no object; if it is a store, add a / at the end") from None
         if os.path.isfile(os.path.join(word, MANIFEST)):
             raise DataError(f"{word} is a renamed backup: give it the name in its {MANIFEST} again") from None
@@ -238,7 +239,7 @@ def archive_with(store: Store, states: Sequence[State], at_ms: int, print_line: 
     for word, nearest in (("before", before[-1:]), ("after", after[:1])):
         for state in nearest:
             text += f"; the nearest snapshot {word} it is {store.where(state.backup.name)} ({moment_text(state.at_ms)})"
-    raise DataError(f"{store.place}: {text}")
+    raise DataError(f"{store.location}: {text}")
 
 
 def snapshot_parts(store: Store, manifest: Manifest, key: bytes | None) -> list[Part]:

@@ -21,7 +21,7 @@ from typing import Any, Final
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.targets import shown_name
 from gossamer.ops.stores.encryption import SealedReader, mac_of
-from gossamer.ops.stores.stores import Absent, Store, StoreError, open_place
+from gossamer.ops.stores.stores import Absent, Store, StoreError, open_location
 
 MANIFEST: Final = "manifest.json"
 NAME_FORM: Final = "%Y%m%d-%H%M%S"
@@ -244,9 +244,11 @@ def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list
     names = ", ".join(map(shown_name, catalog.systems()))
     backups = catalog.of_system(system or catalog.backups[0].system) if catalog.backups else []
     if not system and len(backups) < len(catalog.backups):
-        raise StoreError(f"{store.place} holds backups of several systems; choose one with --system: {names}")
+        raise StoreError(
+            f"{store.location} holds backups of several systems; choose one with --system: {names}"
+        )
     if catalog.backups and not backups:
-        raise StoreError(f"{store.place} holds no system named {system}, only: {names}")
+        raise StoreError(f"{store.location} holds no system named {system}, only: {names}")
     return [authenticated(store, backup, key) for backup in backups]
 
 
@@ -256,9 +258,9 @@ def backups_at(word: str, key: bytes | None = None, system: str = "") -> tuple[S
         word = os.path.realpath(word)  # a link such as `latest`, or `.`
     place, slash, name = word.rstrip("/").rpartition("/")
     if not is_name(name):
-        store = open_place(word)
+        store = open_location(word)
         return store, backups_in(store, key, system)
-    store = open_place(place or slash or ".")
+    store = open_location(place or slash or ".")
     manifest = read_manifest(store, name, key)
     if system and name not in [backup.name for backup in read_catalog(store).of_system(system)]:
         raise StoreError(f"{store.where(name)} is not a backup of {system}")

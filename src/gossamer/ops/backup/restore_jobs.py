@@ -32,7 +32,7 @@ UNHEALTHY: Final = 3  # as in jobs.py, whose imports a restore need not wait for
 def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
     store, backups = backups_at(word, choice.key, choice.system)
     if not backups:
-        raise StoreError(f"{store.place}: no backup")
+        raise StoreError(f"{store.location}: no backup")
     states = states_of(store, backups)
     manifests = dict.fromkeys([newest_snapshot(states).backup.name, states[-1].backup.name])
     status = max(verify_one(store, b, choice, show_progress) for b in backups if b.name in manifests)

@@ -28,8 +28,8 @@ class Lookup:
     """A DNS name that is resolved repeatedly."""
 
     def __init__(self, name: str, resolver: str = "") -> None:
-        self.place = parse_address(name, DEFAULT_PORT)
-        self.is_srv = self.place.host.startswith("_")
+        self.address = parse_address(name, DEFAULT_PORT)
+        self.is_srv = self.address.host.startswith("_")
         self.resolver = self.make_resolver(resolver) if resolver or self.is_srv else None
 
     def make_resolver(self, given: str) -> Resolver:
@@ -58,21 +58,21 @@ class Lookup:
         if self.resolver is None:
             return self.ask_system()
         if not self.is_srv:
-            return {Address(host, self.place.port) for host in self.ask(self.place.host, "A", "AAAA")}
+            return {Address(host, self.address.port) for host in self.ask(self.address.host, "A", "AAAA")}
         found = set()
-        for record in self.ask(self.place.host, "SRV"):
+        for record in self.ask(self.address.host, "SRV"):
             _, _, port, target = record.split(" ")
             found |= {Address(host, int(port)) for host in self.ask(target, "A", "AAAA")}
         return found
 
     def ask_system(self) -> set[Address]:
         try:
-            answers = socket.getaddrinfo(self.place.host, self.place.port, type=socket.SOCK_STREAM)
+            answers = socket.getaddrinfo(self.address.host, self.address.port, type=socket.SOCK_STREAM)
         except socket.gaierror as error:
             if error.errno in (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)):
                 return set()
-            raise NoAnswer(f"{self.place.host}: {error.strerror}") from None
-        return {Address(str(answer[4][0]), self.place.port) for answer in answers}
+            raise NoAnswer(f"{self.address.host}: {error.strerror}") from None
+        return {Address(str(answer[4][0]), self.address.port) for answer in answers}
 
     def records(self, name: str, kind: str) -> set[str]:
         import dns.resolver

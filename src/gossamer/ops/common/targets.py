@@ -88,14 +88,14 @@ def shown_name(name: str) -> str:
     return name if without_passwords(name) == name else f"'{name}'"
 
 
-class PlaceError(Exception):
+class LocationError(Exception):
     """Something is wrong with a location that the user named; the text contains no password."""
 
     def __init__(self, text: str) -> None:
         super().__init__(without_passwords(text))
 
 
-class TargetError(PlaceError):
+class TargetError(LocationError):
     """A target is not valid; the text names it and says why."""
 
 

@@ -10,7 +10,7 @@ from typing import Final
 from gossamer.ops.backup.records import is_name, read_manifest
 from gossamer.ops.data.extras import UNREAD_ARCHIVE
 from gossamer.ops.stores.object_store import is_object_url
-from gossamer.ops.stores.stores import Absent, StoreError, open_place
+from gossamer.ops.stores.stores import Absent, StoreError, open_location
 
 SHARD_FILE: Final = re.compile(r"shard-\d+\.rdb\.zst")
 UNCERTAIN: Final = "so it is unknown whether the snapshots of this backup have all its keys"
@@ -33,7 +33,7 @@ def unread_data_by_path(names: Iterable[str], is_whole_folder: bool) -> dict[str
 
 def unread_data_in_folder(folder: str, present: set[str] | None) -> str:
     try:
-        manifest = read_manifest(open_place(folder), "")
+        manifest = read_manifest(open_location(folder), "")
     except Absent:
         return f"its folder has no manifest, {UNCERTAIN}" if is_name(folder.rpartition("/")[2]) else ""
     except StoreError as error:

@@ -33,7 +33,7 @@ from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import (
     Access,
-    PlaceError,
+    LocationError,
     TargetError,
     parse_target,
     without_passwords,
@@ -61,7 +61,7 @@ MAGIC_ZSTD: Final = b"\x28\xb5\x2f\xfd"
 CHUNK_BYTES: Final = 1 << 18
 
 
-class SourceError(PlaceError):
+class SourceError(LocationError):
     """A source cannot be found or read; the text names it and says why."""
 
 

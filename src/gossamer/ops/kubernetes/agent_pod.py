@@ -44,11 +44,11 @@ class ServiceLookup(Lookup):
 
     def addresses(self) -> set[Address]:
         try:
-            found = self.api.addresses(self.place.host.partition(".")[0])
+            found = self.api.addresses(self.address.host.partition(".")[0])
         except ApiError as error:
             self.log_problem(f"asking DNS instead: {error}")
             found = set()
-        return {Address(ip, self.place.port) for ip in found} or super().addresses()
+        return {Address(ip, self.address.port) for ip in found} or super().addresses()
 
 
 class AgentPod:

@@ -121,7 +121,7 @@ class KeySampler:
 
     def look(self, what: str, walk: Walk, node: NodeSample, budget: int) -> None:
         """Continue a scan for about `budget` keys."""
-        place = self.place_of(walk.address)
+        place = self.address_of(walk.address)
         own = self.monitor.links[place].own
         if walk.connection is None:
             walk.connection = self.monitor.connect(place, self.monitor.links[place].access)
@@ -168,7 +168,7 @@ class KeySampler:
     def hot_slots(self, address: str) -> list[KeyRow]:
         """The slots that use most processor time; none if the server does not count it."""
         try:
-            place = self.place_of(address)
+            place = self.address_of(address)
             with self.monitor.connect(place, self.monitor.links[place].access) as connection:
                 reply = connection.call(
                     "CLUSTER", "SLOT-STATS", "ORDERBY", "CPU-USEC", "LIMIT", SLOTS_SHOWN, "DESC"
@@ -188,7 +188,7 @@ class KeySampler:
             self.findings.looked_at, self.findings.note,
         )  # fmt: skip
 
-    def place_of(self, address: str) -> Address:
+    def address_of(self, address: str) -> Address:
         for place in list(self.monitor.links):
             if str(place) == address:
                 return place

@@ -22,7 +22,7 @@ from gossamer.ops.common.discovery import SeveralPrimaries
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
-from gossamer.ops.common.targets import PASSWORD_VARIABLE, Address, PlaceError
+from gossamer.ops.common.targets import PASSWORD_VARIABLE, Address, LocationError
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample, number_of
 
@@ -84,7 +84,7 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
         raise ActionError(f"{system.name} is read-only in the targets file")
     if node.role != REPLICA:
         raise ActionError(f"{address} is not a replica: select the replica to promote")
-    place = place_of(monitor, address)
+    place = address_of(monitor, address)
     target = replace(system.target, seeds=tuple(system.sentinels) or (place,))
     output = io.StringIO()
     try:
@@ -119,14 +119,14 @@ def backups(place: str) -> Table:
     """The newest backup of each system in a store."""
     from gossamer.ops.backup.listing import inspect, newest_times_s
     from gossamer.ops.backup.records import read_catalog
-    from gossamer.ops.stores.stores import open_place
+    from gossamer.ops.stores.stores import open_location
 
     try:
-        store = open_place(place)
+        store = open_location(place)
         store.retries.period_s, store.retries.report = 0.0, lambda _: None  # the next refresh asks again
         newest = {backup.system: backup for backup in read_catalog(store).backups}
         entries = [inspect(store, backup) for backup in newest.values()]
-    except PlaceError as error:
+    except LocationError as error:
         raise ActionError(printable(str(error))) from None
     return [
         {
@@ -143,7 +143,7 @@ def backups(place: str) -> Table:
 
 def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str, str]]:
     """Arguments and environment for `gossamer cli`, with the monitor's login, TLS, route and restrictions."""
-    place = place_of(monitor, address)
+    place = address_of(monitor, address)
     access = monitor.links[place].access
     user, password = access.user, access.password
     if access.sentinel_password and any(place in system.sentinels for system in monitor.systems):
@@ -178,7 +178,7 @@ def node_of(sample: Sample, address: str) -> NodeSample:
     raise ActionError(f"{printable(address)} is not a server of this system")
 
 
-def place_of(monitor: Monitor, address: str) -> Address:
+def address_of(monitor: Monitor, address: str) -> Address:
     place = next((place for place in list(monitor.links) if str(place) == address), None)
     if place is None:
         raise ActionError(f"{printable(address)} is not a server of this system")
@@ -187,7 +187,7 @@ def place_of(monitor: Monitor, address: str) -> Address:
 
 def ask(monitor: Monitor, address: str, *words: bytes | str | int) -> object:
     """Send a request to one member over a new connection, and return the reply."""
-    place = place_of(monitor, address)
+    place = address_of(monitor, address)
     try:
         with monitor.connect(place, monitor.links[place].access) as connection:
             return connection.call(*words)

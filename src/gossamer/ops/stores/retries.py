@@ -51,8 +51,8 @@ def configured_period_s() -> float | None:
 class Retries:
     """The retry policy of one open store. Setting `stop` ends the waiting."""
 
-    def __init__(self, place: str) -> None:
-        self.place = without_passwords(place.partition("?")[0])
+    def __init__(self, location: str) -> None:
+        self.location = without_passwords(location.partition("?")[0])
         given_s = configured_period_s()
         self.period_s = RETRY_S if given_s is None else given_s
         self.first_contact_s = FIRST_CONTACT_S if given_s is None else given_s
@@ -71,7 +71,7 @@ class Retries:
             except TemporaryFailure as failure:
                 is_first, now_s = failed_s is None, time.monotonic()
                 failed_s = now_s if failed_s is None else failed_s
-                is_known = failure.is_connected or self.place in REACHED
+                is_known = failure.is_connected or self.location in REACHED
                 period_s = self.period_s if is_known else min(self.period_s, self.first_contact_s)
                 left_s = failed_s + period_s - now_s
                 if left_s <= 0 or self.stop.is_set():
@@ -81,9 +81,9 @@ class Retries:
                 self.stop.wait(min(pause_s, left_s))
                 pause_s = min(2 * pause_s, PAUSE_MAX_S)
             else:
-                REACHED.add(self.place)
+                REACHED.add(self.location)
                 if failed_s is not None:
-                    self.report(f"{self.place} works again")
+                    self.report(f"{self.location} works again")
                 return result
 
     @contextmanager
@@ -107,4 +107,4 @@ class Retries:
         now_s = time.monotonic()
         if at_once or self.reported_s is None or now_s - self.reported_s >= REPORT_EVERY_S:
             self.reported_s = now_s
-            self.report(f"warning: {self.place}: {text}")
+            self.report(f"warning: {self.location}: {text}")

@@ -76,16 +76,16 @@ class Answer:
     def __init__(self, kind: int, body: bytes) -> None:
         self.kind = kind
         self.body = body
-        self.place = 0
+        self.position = 0
 
     def number(self, size: int = 4) -> int:
-        self.place += size
-        return int.from_bytes(self.body[self.place - size : self.place], "big")
+        self.position += size
+        return int.from_bytes(self.body[self.position - size : self.position], "big")
 
     def text(self) -> bytes:
         size = self.number()
-        self.place += size
-        return self.body[self.place - size : self.place]
+        self.position += size
+        return self.body[self.position - size : self.position]
 
     def attributes(self) -> tuple[int, int]:
         """Read the attributes of a file. Returns its size in bytes and its mode."""
@@ -347,7 +347,7 @@ class SftpFile:
         self.name = path
         self.path = text(path)
         self.flags = flags
-        self.place = 0  # file offset; the bytes before it were received, or confirmed by the server
+        self.position = 0  # file offset; the bytes before it were received, or confirmed by the server
         self.buffer = bytearray()
         self.channel: Channel | None = None
         self.handle = b""
@@ -356,7 +356,7 @@ class SftpFile:
     def handle_on(self, channel: Channel) -> bytes:
         """The file's handle. On a new connection the file is opened again, without truncating it."""
         if channel is not self.channel:
-            if self.place and channel.ask(STAT, self.path).attributes()[0] < self.place:
+            if self.position and channel.ask(STAT, self.path).attributes()[0] < self.position:
                 raise SftpFailure("the file became shorter while the connection was lost")
             attributes = permissions(0o600) if self.flags == WRITES_NEW else bytes(4)
             self.handle = text(
@@ -368,7 +368,7 @@ class SftpFile:
 
     def transfer(self, kind: int, tails: list[bytes]) -> list[Answer]:
         """Read or write consecutive blocks from `place` on."""
-        bodies = [(self.place + n * BLOCK_BYTES).to_bytes(8, "big") + tail for n, tail in enumerate(tails)]
+        bodies = [(self.position + n * BLOCK_BYTES).to_bytes(8, "big") + tail for n, tail in enumerate(tails)]
         return self.client.retrying(
             lambda on: on.ask_each(kind, [self.handle_on(on) + body for body in bodies])
         )
@@ -384,7 +384,7 @@ class SftpFile:
         with self.client.writing(self.name):
             for answer in self.transfer(WRITE, blocks):
                 answer.checked()
-        self.place += len(batch)
+        self.position += len(batch)
         del self.buffer[: len(batch)]
 
     def read(self, size: int) -> bytes:
@@ -395,7 +395,7 @@ class SftpFile:
         return data
 
     def read_batch(self) -> None:
-        count = AHEAD if self.place >= BLOCK_BYTES else 1
+        count = AHEAD if self.position >= BLOCK_BYTES else 1
         for answer in self.transfer(READ, [BLOCK_BYTES.to_bytes(4, "big")] * count):
             try:
                 block = answer.checked().text()
@@ -404,7 +404,7 @@ class SftpFile:
                     return
                 raise
             self.buffer += block
-            self.place += len(block)
+            self.position += len(block)
             if len(block) < BLOCK_BYTES:  # the following blocks would leave a hole
                 return
 

@@ -22,7 +22,7 @@ from urllib.parse import unquote, urlsplit
 
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.targets import PlaceError, without_passwords
+from gossamer.ops.common.targets import LocationError, without_passwords
 from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile, sync_directory
 from gossamer.ops.data.dataset import Readable
 from gossamer.ops.stores.object_store import (
@@ -45,7 +45,7 @@ NOT_LOCAL: Final = re.compile(r"[\w.-]+:(/(?!/)|~)|[\w.-]+@[\w.-]+:|(s3|gs|az|az
 CLAIMED: Final = "begun"  # the name of the empty object that reserves a folder in an object store
 
 
-class StoreError(PlaceError):
+class StoreError(LocationError):
     """A store cannot be read or written; the text names it and says why."""
 
 
@@ -62,8 +62,8 @@ def is_absent(error: Exception) -> bool:
 class Failures:
     """Turns every error of a store's library into a StoreError."""
 
-    def __init__(self, place: str) -> None:
-        self.place = place
+    def __init__(self, location: str) -> None:
+        self.location = location
 
     def __enter__(self) -> None:
         pass
@@ -76,7 +76,7 @@ class Failures:
         if isinstance(error, Exception) and not isinstance(error, StoreError | AssertionError | MemoryError):
             reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
             first = reason.strip().splitlines()[0] if reason.strip() else type(error).__name__
-            raise (Absent if is_absent(error) else StoreError)(f"{self.place}: {first}") from error
+            raise (Absent if is_absent(error) else StoreError)(f"{self.location}: {first}") from error
 
 
 class Upload(Protocol):
@@ -108,50 +108,50 @@ class Backend(Protocol):
 class GuardedUpload:
     """An upload whose failures are StoreErrors."""
 
-    def __init__(self, place: str, upload: Upload) -> None:
-        self.place = place
+    def __init__(self, location: str, upload: Upload) -> None:
+        self.location = location
         self.upload = upload
 
     def write(self, data: bytes) -> None:
-        with Failures(self.place):
+        with Failures(self.location):
             self.upload.write(data)
 
     def finish(self) -> None:
-        with Failures(self.place):
+        with Failures(self.location):
             self.upload.finish()
 
     def abandon(self) -> None:
-        with Failures(self.place):
+        with Failures(self.location):
             self.upload.abandon()
 
 
 class GuardedReader:
     """A file that is being read; its failures are StoreErrors."""
 
-    def __init__(self, place: str, raw: Readable) -> None:
-        self.place = place
+    def __init__(self, location: str, raw: Readable) -> None:
+        self.location = location
         self.raw = raw
 
     def read(self, size: int) -> bytes:
-        with Failures(self.place):
+        with Failures(self.location):
             return self.raw.read(size)
         raise AssertionError
 
     def close(self) -> None:
-        with Failures(self.place):
+        with Failures(self.location):
             self.raw.close()
 
 
 class Store:
     """A store for backups. Every failure is a StoreError with the name of the store."""
 
-    def __init__(self, place: str, backend: Backend, retries: Retries | None = None) -> None:
-        self.place = place
+    def __init__(self, location: str, backend: Backend, retries: Retries | None = None) -> None:
+        self.location = location
         self.backend = backend
-        self.retries = retries or Retries(place)  # shared with a remote backend
+        self.retries = retries or Retries(location)  # shared with a remote backend
 
     def where(self, name: str) -> str:
-        return f"{self.place}/{name}"
+        return f"{self.location}/{name}"
 
     def begin(self, name: str) -> GuardedUpload:
         """Begin to write a file."""
@@ -192,7 +192,7 @@ class Store:
 
     def folders(self) -> list[str]:
         """The names of the folders at the top, sorted."""
-        with Failures(self.place):
+        with Failures(self.location):
             return sorted(self.backend.folders())
         raise AssertionError
 
@@ -204,8 +204,8 @@ class Store:
 
     def delete(self, names: list[str]) -> None:
         """Delete files in this order. Missing files are ignored."""
-        check_change(f"delete {len(names)} files in {self.place}")
-        with Failures(self.place):
+        check_change(f"delete {len(names)} files in {self.location}")
+        with Failures(self.location):
             self.backend.delete(names)
 
 
@@ -436,7 +436,7 @@ class Sftp:
                 self.client.remove(path, RMDIR)
 
 
-def open_place(text: str) -> Store:
+def open_location(text: str) -> Store:
     """Open the store that a text names. Raises StoreError."""
     if not text:
         raise StoreError("the name of the store is empty")

@@ -24,7 +24,7 @@ class NodesFile:
 
     def __init__(self, host: Host, name: str) -> None:
         self.host: Host = host
-        self.name: str = host.place(name)
+        self.name: str = host.path_of(name)
         self.descriptor: int = -1
         self.is_behind: bool = False  # the last write is not durable yet
 

@@ -75,7 +75,7 @@ def run_test_server(words: list[str]) -> int:
     kind = "--tls-port" if "--tls-port" in words else "--port"
     port = int(value_of(kind, words) or 0) or ports.reserve_port()
     directory = Directory(value_of("--dir", words))
-    log_file = directory.place(value_of("--logfile", words) or LOG_FILE)
+    log_file = directory.path_of(value_of("--logfile", words) or LOG_FILE)
     has_printed = {
         "url": f"{'redis' if kind == '--port' else 'rediss'}://127.0.0.1:{port}/0",
         "host": "127.0.0.1",

@@ -54,7 +54,7 @@ class ProcessServer(Server):
     def launch(self) -> None:
         """Start the process, and wait until it answers. Raises RuntimeError."""
         options = self.options
-        settings = Path(self.scratch.place("test-server.conf"))
+        settings = Path(self.scratch.path_of("test-server.conf"))
         settings.write_bytes(options.lines(self.scratch))
         words = ["--dir", self.directory, "--include", str(settings), "--logfile", str(self.log_file())]
         words += ["--compat", options.compat.name, "--tls-port" if self.has_only_tls() else "--port"]

@@ -71,7 +71,7 @@ def leave_files(instance: Instance) -> None:
         return
     directory.path = os.path.join(directory.path, f"fork-{os.getpid()}")  # the parent removes it
     if not isinstance(instance, DataInstance):
-        config.config_file = os.fsencode(directory.place("sentinel.conf"))
+        config.config_file = os.fsencode(directory.path_of("sentinel.conf"))
         return
     persistence, cluster = instance.server.persistence, instance.server.cluster
     if persistence.rewrites.state != OFF:
@@ -80,7 +80,7 @@ def leave_files(instance: Instance) -> None:
     if cluster is not None:
         cluster.file.unlock()
         cluster.file.is_behind = False
-        cluster.file.name = directory.place("nodes.conf")
+        cluster.file.name = directory.path_of("nodes.conf")
 
 
 def watch_forks() -> None:

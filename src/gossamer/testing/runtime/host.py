@@ -64,7 +64,7 @@ class Directory:
         self.process_id = getpid()
         self.path = os.path.abspath(path) if path is not None else new_path()
 
-    def place(self, name: str) -> str:
+    def path_of(self, name: str) -> str:
         """The path of a file with that name. Creates the directory if necessary."""
         if self.is_own and not os.path.isdir(self.path):
             os.makedirs(self.path, 0o700, exist_ok=True)
@@ -94,13 +94,13 @@ class InProcessDisk(Disk):
         self.writing: dict[str, InProcessFile] = {}  # the open files by name
 
     def create(self, name: str) -> OutputFile:
-        return InProcessFile(self, name, self.disk.create(self.directory.place(name)))
+        return InProcessFile(self, name, self.disk.create(self.directory.path_of(name)))
 
     def append(self, name: str) -> OutputFile:
-        return InProcessFile(self, name, self.disk.append(self.directory.place(name)))
+        return InProcessFile(self, name, self.disk.append(self.directory.path_of(name)))
 
     def lock(self, name: str) -> bool:
-        return self.disk.lock(self.directory.place(name))
+        return self.disk.lock(self.directory.path_of(name))
 
     def unlock(self) -> None:
         self.disk.unlock()
@@ -112,7 +112,7 @@ class InProcessDisk(Disk):
         return self.disk.open(path)
 
     def rename(self, name: str, new_name: str) -> None:
-        place = self.directory.place
+        place = self.directory.path_of
         file = None if IS_POSIX else self.writing.get(name)  # Windows cannot rename an open file
         if file is not None:
             file.close()
@@ -127,14 +127,14 @@ class InProcessDisk(Disk):
         self.disk.remove(os.path.join(self.directory.path, name))
 
     def make_directory(self, name: str) -> None:
-        self.disk.make_directory(self.directory.place(name))
+        self.disk.make_directory(self.directory.path_of(name))
 
     def is_directory(self, name: str) -> bool:
         return self.disk.is_directory(os.path.join(self.directory.path, name))
 
     def sync_directory(self, name: str = ".") -> None:
         if IS_POSIX and not self.directory.is_own:
-            self.disk.sync_directory(self.directory.place(name))
+            self.disk.sync_directory(self.directory.path_of(name))
 
 
 class Bytes(InputFile):
@@ -266,7 +266,7 @@ class MemoryLog(Log):
     def put(self, line: bytes) -> None:
         self.lines.append(line.decode("utf-8", "replace").rstrip("\n"))
         if self.path:
-            with Path(self.directory.place(os.fsdecode(self.path))).open("ab") as file:
+            with Path(self.directory.path_of(os.fsdecode(self.path))).open("ab") as file:
                 file.write(line)
 
 
@@ -297,7 +297,7 @@ class InProcessConfigBackend(FileSystemBackend):
         return self.directives
 
     def check_log_file(self, path: bytes) -> None:
-        super().check_log_file(os.fsencode(self.directory.place(os.fsdecode(path))))
+        super().check_log_file(os.fsencode(self.directory.path_of(os.fsdecode(path))))
 
 
 class InProcessEnvironment(Protocol):
@@ -348,8 +348,8 @@ class InProcessHost(Host):
     def exit(self, status: int) -> NoReturn:
         raise Killed(f"it was to exit with status {status}")
 
-    def place(self, name: str) -> str:
-        return self.directory.place(name)
+    def path_of(self, name: str) -> str:
+        return self.directory.path_of(name)
 
     def sync(self, descriptor: int) -> None:
         """Do nothing: tests have no power failures."""

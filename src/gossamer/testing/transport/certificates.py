@@ -31,9 +31,9 @@ def tls_lines(tls: Any, directory: Directory) -> bytes:
 
 def write_files(tls: Any, directory: Directory) -> list[Path]:
     """Write the certificate, the key and, if known, the CA into the directory; return their paths."""
-    files = [Path(directory.place("server.pem")), Path(directory.place("server.key"))]
+    files = [Path(directory.path_of("server.pem")), Path(directory.path_of("server.key"))]
     if hasattr(tls, "issue_cert"):
-        files.append(Path(directory.place(CA_FILE)))
+        files.append(Path(directory.path_of(CA_FILE)))
         files[2].write_bytes(tls.cert_pem.bytes())
         tls = tls.issue_cert(*NAMES)
     files[0].write_bytes(b"".join(pem.bytes() for pem in tls.cert_chain_pems))
