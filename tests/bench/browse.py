@@ -82,12 +82,12 @@ def main():
 
     def measure(views):
         for name, view, query, rows in views:
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             tab.open(page, view, **query)
             if view == "console":
                 tab.run("HGETALL large:hash")
             tab.wait(rows)
-            report(name, time.monotonic() - begun_s)
+            report(name, time.monotonic() - started_s)
 
     with (
         ServerProcess(arguments.server, [*settings, "--slowlog-max-len", "20000"]) as server,
@@ -101,20 +101,22 @@ def main():
             slowest_command(server)
             print(f"{machine_description()}; {arguments.server}, {arguments.keys:,} keys\n")
             print("| View | First rows | Slowest command | Peak memory |\n|---|---|---|---|")
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             measure(VIEWS)
             page("keys/stop", id=page("keys", pattern="*user:4242*")["scan"]["id"])
             browser.open("about:blank")  # on two cores, drawing would preempt the server within its commands
             quarter = 1
             while (scan := page("keys")["scan"])["state"] == "running":
                 if scan["keys"] >= arguments.keys * quarter / 4 and quarter < 4:
-                    report(f"The scan, at {scan['keys']:,} keys", time.monotonic() - begun_s, float("inf"))
+                    report(f"The scan, at {scan['keys']:,} keys", time.monotonic() - started_s, float("inf"))
                     quarter += 1
-                if time.monotonic() - begun_s > arguments.scan_seconds:
+                if time.monotonic() - started_s > arguments.scan_seconds:
                     break
                 time.sleep(0.5)
             report(
-                f"The scan, {scan['state']}: {scan['keys']:,} keys", time.monotonic() - begun_s, float("inf")
+                f"The scan, {scan['state']}: {scan['keys']:,} keys",
+                time.monotonic() - started_s,
+                float("inf"),
             )
             measure(AFTER_THE_SCAN)
             print(f"\nCPU time of the browse process: {cpu_seconds(page.process.pid):.1f} s")

@@ -113,9 +113,9 @@ def agreement() -> Iterator[Line]:
         for slot in range(10):
             cluster.call(1, "CLUSTER", "SETSLOT", slot, "NODE", cluster.node_id(1))
             cluster.call(0, "CLUSTER", "SETSLOT", slot, "NODE", cluster.node_id(1))
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             wait_until(lambda: len(told(cluster)) == 1, 30, "agreement")
-            times.append(time.monotonic() - begun_s)
+            times.append(time.monotonic() - started_s)
         yield Line(
             "all nodes tell the same after a slot has moved", "2 s", f"{max(times):.2f} s", max(times) <= 2
         )

@@ -40,7 +40,7 @@ class Writer(threading.Thread):
         self.pause_s = 0.0
 
     def run(self) -> None:
-        begun_s = last_s = time.monotonic()
+        started_s = last_s = time.monotonic()
         number = 0
         while not self.is_over.is_set():
             number += 1
@@ -51,11 +51,11 @@ class Writer(threading.Thread):
                 self.errors.append(f"{type(error).__name__}: {error}")
             now_s = time.monotonic()
             self.pause_s = max(self.pause_s, now_s - last_s)
-            ahead_s = begun_s + number / self.rate - now_s
+            ahead_s = started_s + number / self.rate - now_s
             if ahead_s > 0:
                 time.sleep(ahead_s)
             else:
-                begun_s -= ahead_s  # what was missed in a pause is not made good
+                started_s -= ahead_s  # what was missed in a pause is not made good
             last_s = time.monotonic()
 
     def lost(self) -> int:
@@ -92,10 +92,10 @@ def move(old: ClusterOfProcesses, new: ClusterOfProcesses, writers: list[Writer]
     answered = sum(len(writer.answered) for writer in writers)
     for writer in writers:
         writer.pause_s = 0.0
-    begun_s = time.monotonic()
+    started_s = time.monotonic()
     words = ["cluster", "move", f"127.0.0.1:{old.nodes[0].port}", "--to", *names, "--yes"]
     done = subprocess.run([sys.executable, "-m", "gossamer", *words], capture_output=True, text=True)
-    took_s = time.monotonic() - begun_s
+    took_s = time.monotonic() - started_s
     assert done.returncode == 0, done.stdout + done.stderr
     written = sum(len(writer.answered) for writer in writers) - answered
     pause_s = max(writer.pause_s for writer in writers)

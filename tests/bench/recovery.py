@@ -113,7 +113,7 @@ class Job:
         with contextlib.ExitStack() as files:
             stdin = files.enter_context(source.open("rb")) if source else subprocess.DEVNULL
             stdout = files.enter_context(output.open("wb")) if output else self.log
-            self.begun_s = time.perf_counter()
+            self.started_s = time.perf_counter()
             environment = {**os.environ, "PYTHONUNBUFFERED": "1"} if output is None else None
             self.process = subprocess.Popen(
                 self.words, stdin=stdin, stdout=stdout, stderr=self.log, env=environment
@@ -138,9 +138,9 @@ class Job:
 
     def finish(self) -> Job:
         while not self.has_ended(POLL_S):
-            if time.perf_counter() - self.begun_s > LIMIT_S:
+            if time.perf_counter() - self.started_s > LIMIT_S:
                 self.process.kill()
-        self.took_s = time.perf_counter() - self.begun_s
+        self.took_s = time.perf_counter() - self.started_s
         _, status, usage = os.wait4(self.process.pid, 0)
         self.process.returncode = os.waitstatus_to_exitcode(status)
         self.cpu_s = usage.ru_utime + usage.ru_stime
@@ -225,7 +225,7 @@ class Recovery:
             ]
             for job in jobs:
                 job.finish()
-            return time.perf_counter() - jobs[0].begun_s
+            return time.perf_counter() - jobs[0].started_s
 
     def check(self, servers: Sequence[ServerProcess], what: str) -> None:
         found = content(servers, self.keys)
@@ -311,7 +311,7 @@ class Recovery:
     def follow(self) -> Iterator[Row]:
         with self.server() as target:
             with Job([*TOOL, "restore", "--follow", address(self.source), address(target)]) as job:
-                took_s = job.until(lambda: " follows " in job.text()) - job.begun_s
+                took_s = job.until(lambda: " follows " in job.text()) - job.started_s
                 job.process.send_signal(signal.SIGINT)
                 job.finish()
             self.check([target], "the first load of a live copy")
@@ -323,11 +323,11 @@ class Recovery:
                 self.pipe([source], [self.protocol])
                 source.call("SET", "last", 1)
                 job.process.send_signal(signal.SIGCONT)
-                begun_s = time.perf_counter()
+                started_s = time.perf_counter()
                 job.until(lambda: target.value("EXISTS", "last"))
                 job.process.send_signal(signal.SIGINT)
                 job.finish()  # it ends when the stale keys are copied too
-                took_s = time.perf_counter() - begun_s
+                took_s = time.perf_counter() - started_s
             target.call("DEL", "last")
             self.check([target], "the catch-up of a live copy")
         yield Row("live copy: catching up on their writes", self.keys, took_s, self.pipe_s, None, job)

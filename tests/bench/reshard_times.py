@@ -50,9 +50,9 @@ class Listener(threading.Thread):
     def run(self) -> None:
         with self.cluster.nodes[0].client() as client:
             while not self.is_over:
-                begun_s = time.perf_counter()
+                started_s = time.perf_counter()
                 client.call("PING")
-                self.times_ms.append((time.perf_counter() - begun_s) * 1000)
+                self.times_ms.append((time.perf_counter() - started_s) * 1000)
                 time.sleep(0.001)
 
     def text(self) -> str:
@@ -68,11 +68,11 @@ def reshard(cluster: ClusterOfProcesses, source: int, tool: str, options: list[s
     words = ["reshard", at, "--cluster-from", ends[0], "--cluster-to", ends[1], "--cluster-slots", str(SLOTS)]
     listener = Listener(cluster)
     listener.start()
-    begun_s = time.perf_counter()
+    started_s = time.perf_counter()
     words += ["--cluster-yes", *options]
     program = [sys.executable, "-m", "gossamer", "cluster"] if tool == "gossamer" else [tool, "--cluster"]
     done = subprocess.run([*program, *words], capture_output=True, text=True, check=False)
-    took_s = time.perf_counter() - begun_s
+    took_s = time.perf_counter() - started_s
     listener.is_over = True
     listener.join()
     assert done.returncode == 0, (done.stdout + done.stderr)[-2000:]

@@ -34,10 +34,11 @@ def main() -> None:
         environment["AWS_ENDPOINT_URL"] = f"http://127.0.0.1:{link.port}"
 
         def run(*words: str) -> None:
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             subprocess.run([sys.executable, "-m", "gossamer", *words], env=environment, check=True)
             print(
-                f"{words[0]}: {time.monotonic() - begun_s:.0f} s at {link.bytes_per_s:,} bytes/s", flush=True
+                f"{words[0]}: {time.monotonic() - started_s:.0f} s at {link.bytes_per_s:,} bytes/s",
+                flush=True,
             )
 
         for number, value in enumerate(values):

@@ -35,7 +35,7 @@ def watched_engine(serve: Callable[[], bool] = lambda: True) -> Engine:
 
 
 def test_a_compiled_install_has_the_c_bridge():
-    assert (new_engine().scripts.world().bridge is not None) == build.compiled()
+    assert (new_engine().scripts.sandbox().bridge is not None) == build.compiled()
 
 
 @pytest.mark.parametrize(

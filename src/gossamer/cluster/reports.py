@@ -23,20 +23,20 @@ class Reports:
     """The reports about one node. `lasts_ms`: how long each report is valid."""
 
     def __init__(self) -> None:
-        self.begun_ms: i64 = 0
-        self.times: vec[u8] = vec[u8]()  # by reporter: 0, or 1 + the time since `begun_ms` in parts
+        self.started_ms: i64 = 0
+        self.times: vec[u8] = vec[u8]()  # by reporter: 0, or 1 + the time since `started_ms` in parts
         self.count: i64 = 0
 
     def add(self, number: i64, now_ms: i64, lasts_ms: i64) -> bool:
         """Record a node's report, and return whether it is new."""
         part_ms: i64 = lasts_ms // PARTS + 1
         if self.count == 0:
-            self.begun_ms = now_ms
-        at: i64 = (now_ms - self.begun_ms) // part_ms + 1
+            self.started_ms = now_ms
+        at: i64 = (now_ms - self.started_ms) // part_ms + 1
         if at > LATEST:
             self.drop_older(now_ms, lasts_ms)
             self.begin_later(at - PARTS - 2, part_ms)
-            at = (now_ms - self.begun_ms) // part_ms + 1
+            at = (now_ms - self.started_ms) // part_ms + 1
         while i64(len(self.times)) <= number:
             self.times = append(self.times, u8(0))
         is_new: bool = self.times[number] == 0
@@ -48,7 +48,7 @@ class Reports:
     def begin_later(self, parts: i64, part_ms: i64) -> None:
         """Move the time base forward. The caller has dropped all older reports."""
         if self.count == 0:
-            self.begun_ms += parts * part_ms
+            self.started_ms += parts * part_ms
             return
         index: i64 = 0
         while index < i64(len(self.times)):
@@ -56,7 +56,7 @@ class Reports:
             if at:
                 self.times[index] = u8((at - parts) & 0xFF)
             index += 1
-        self.begun_ms += parts * part_ms
+        self.started_ms += parts * part_ms
 
     def drop(self, number: i64) -> bool:
         """Remove a node's report, and return whether there was one."""
@@ -68,7 +68,7 @@ class Reports:
 
     def drop_older(self, now_ms: i64, lasts_ms: i64) -> None:
         """Drop the expired reports."""
-        oldest: i64 = (now_ms - lasts_ms - self.begun_ms) // (lasts_ms // PARTS + 1) + 1
+        oldest: i64 = (now_ms - lasts_ms - self.started_ms) // (lasts_ms // PARTS + 1) + 1
         if oldest <= 1:
             return
         index: i64 = 0

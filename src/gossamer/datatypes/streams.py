@@ -532,7 +532,7 @@ class StreamWalk:
         self.stop_sequence: int = NUMBER_MAX if is_open else id_sequence(stop)
         self.bounded: bool = (start != ID_MIN) if backward else not is_open
         self.outside: bool = True  # the near end of the range is not reached yet
-        self.begun: bool = False  # the cursor is on an entry that next() returned
+        self.has_started: bool = False  # the cursor is on an entry that next() returned
         self.index: i64
         if start > stop:
             self.index = -1 if backward else i64(len(self.nodes))
@@ -547,7 +547,7 @@ class StreamWalk:
 
     def next_forward(self) -> bool:
         cursor = self.cursor
-        pos: i64 = cursor.after() if self.begun else cursor.end
+        pos: i64 = cursor.after() if self.has_started else cursor.end
         n: i64 = len(self.nodes)
         while True:
             if pos >= cursor.end:
@@ -564,7 +564,7 @@ class StreamWalk:
                     break
             pos = cursor.after()
         self.outside = False
-        self.begun = True
+        self.has_started = True
         return not self.bounded or not cursor.is_above(self.stop_milliseconds, self.stop_sequence)
 
     def begin_near_end(self) -> i64:
@@ -592,7 +592,7 @@ class StreamWalk:
 
     def next_backward(self) -> bool:
         cursor = self.cursor
-        pos: i64 = cursor.before(cursor.at) if self.begun else i64(-1)
+        pos: i64 = cursor.before(cursor.at) if self.has_started else i64(-1)
         while True:
             if pos < 0:
                 self.index -= 1
@@ -608,7 +608,7 @@ class StreamWalk:
                     break
             pos = cursor.before(pos)
         self.outside = False
-        self.begun = True
+        self.has_started = True
         return not self.bounded or not cursor.is_below(self.start_milliseconds, self.start_sequence)
 
 

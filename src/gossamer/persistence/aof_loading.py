@@ -232,7 +232,7 @@ class AofLoading:
         self.file_since_us: i64 = 0
         # The whole load
         self.since_us: i64 = 0
-        self.begun: bool = False
+        self.has_started: bool = False
         self.done: bool = False
         self.expired_before: bool = True  # `expires_now` before the load, restored by close()
         self.hid_before: bool = True  # likewise for `hides_expired`
@@ -264,7 +264,7 @@ class AofLoading:
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
         """Load some more; True when all is loaded. Raises AofLoadError."""
-        if not self.begun:
+        if not self.has_started:
             self.begin()
         engine = self.engine
         feeds = engine.effects.feeds
@@ -286,7 +286,7 @@ class AofLoading:
         return self.done
 
     def begin(self) -> None:
-        self.begun = True
+        self.has_started = True
         state = self.engine.state
         self.expired_before = state.expires_now
         self.hid_before = state.hides_expired
@@ -315,7 +315,7 @@ class AofLoading:
         self.client = None
         if client is not None:
             client.close()
-        if self.begun:
+        if self.has_started:
             self.engine.state.expires_now = self.expired_before
             self.engine.state.hides_expired = self.hid_before
 

@@ -138,7 +138,7 @@ class SnapshotLoading:
         deep = limits.sanitize_dump_payload == SANITIZE_ALWAYS
         self.source: Input = Input(b"", file.read, int(sure_bytes), deep)
         self.reader: Reader = Reader(self.source, self.loader, limits, verify_checksum)
-        self.begun: bool = False
+        self.has_started: bool = False
         self.is_read: bool = False
         self.modules: ModuleStates = keyspace.modules
 
@@ -150,8 +150,8 @@ class SnapshotLoading:
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
         """Load some more; True when the file is complete and indexed. Raises CorruptError and OSError."""
-        if not self.begun:
-            self.begun = True
+        if not self.has_started:
+            self.has_started = True
             self.reader.begin()
         if not self.is_read:
             self.is_read = self.reader.advance(limit_bytes)

@@ -61,7 +61,7 @@ def run_in_namespace(kube: Kube, variant: str, names: list[str], image: str, set
     release = Release(kube, "redis", image, VARIANTS[variant])
     try:
         for name in names:
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             try:
                 figures = getattr(scenarios, name)(release, setting)
             except AssertionError as error:
@@ -70,7 +70,7 @@ def run_in_namespace(kube: Kube, variant: str, names: list[str], image: str, set
                 path.write_text(release.logs())
                 print(f"{variant} {name}: FAILED: {error}\nlogs: {path}", flush=True)
                 return False
-            print(f"{variant} {name}: {figures} ({time.monotonic() - begun_s:.0f} s)", flush=True)
+            print(f"{variant} {name}: {figures} ({time.monotonic() - started_s:.0f} s)", flush=True)
         return True
     finally:
         kube("delete", "namespace", kube.namespace)

@@ -70,43 +70,43 @@ def install(release: Release, setting: Setting) -> str:
 
 def rolling_restart(release: Release, setting: Setting) -> str:
     """Restarted replicas need a full sync, which starts late."""
-    begun_s = time.time()
+    started_s = time.time()
     for pod in release.pods():
         slow = ("repl-diskless-sync-delay", SYNC_DELAY_S, "repl-backlog-size", 16384)
         assert release.call(pod, "CONFIG", "SET", *slow) == "OK"
     release.kube("rollout", "restart", "statefulset", "-l", f"app.kubernetes.io/instance={release.name}")
-    return release.verify(begun_s)
+    return release.verify(started_s)
 
 
 def delete_primary(release: Release, setting: Setting) -> str:
-    begun_s = time.time()
+    started_s = time.time()
     release.kube("delete", "pod", release.primary())
-    return release.verify(begun_s)
+    return release.verify(started_s)
 
 
 def delete_all(release: Release, setting: Setting) -> str:
-    begun_s = time.time()
+    started_s = time.time()
     release.kube(
         "delete", "pod", "-l", f"app in ({release.name},{release.name}-sentinel,{release.name}-agent)"
     )
-    return release.verify(begun_s)
+    return release.verify(started_s)
 
 
 def delete_all_and_volume(release: Release, setting: Setting) -> str:
     """With the Sentinels, or without them, as the clock has it."""
-    begun_s, primary = time.time(), release.primary()
+    started_s, primary = time.time(), release.primary()
     volume = release.kube.get("pvc", f"data-{primary}")["metadata"]["uid"]
     release.kube("delete", "pvc", f"data-{primary}", "--wait=false")
-    with_sentinels = f",{release.name}-sentinel" if int(begun_s) % 2 else ""
+    with_sentinels = f",{release.name}-sentinel" if int(started_s) % 2 else ""
     release.kube("delete", "pod", "-l", f"app in ({release.name}{with_sentinels})")
-    figures = release.verify(begun_s)
+    figures = release.verify(started_s)
     assert release.kube.get("pvc", f"data-{primary}")["metadata"]["uid"] != volume
     return figures
 
 
 def torn_aof(release: Release, setting: Setting) -> str:
     """The primary is killed in the middle of a write to its file."""
-    begun_s, primary = time.time(), release.primary()
+    started_s, primary = time.time(), release.primary()
 
     def restarts() -> int:
         return release.kube.get("pod", primary)["status"]["containerStatuses"][0]["restartCount"]
@@ -114,18 +114,18 @@ def torn_aof(release: Release, setting: Setting) -> str:
     before = restarts()
     release.kube("exec", primary, "--", "sh", "-c", '(sleep 1; python -c "$0") >/dev/null 2>&1 &', TEAR)
     wait(lambda: restarts() > before, "the restart")
-    figures = release.verify(begun_s, unplanned_loss(release))
+    figures = release.verify(started_s, unplanned_loss(release))
     assert "truncat" in release.kube("logs", primary).lower()
     return figures
 
 
 def scale(release: Release, setting: Setting) -> str:
     """Up, and down again with a primary on a pod that is removed; in a cluster, the shards and then the replicas."""
-    begun_s = time.time()
+    started_s = time.time()
     name = "shards" if release.topology == "cluster" else "replicas"
     usual = 3 if release.topology == "cluster" else release.copies() - 1
     release.helm({release.topology: {name: usual + 1}})
-    release.verify(begun_s)
+    release.verify(started_s)
     if release.topology == "sentinel":
         target = f"sentinel://{release.name}-sentinels/mymaster"
         options = ["--yes", "--to", release.host(release.pods()[-1]), f"--pass={release.password}"]
@@ -135,9 +135,9 @@ def scale(release: Release, setting: Setting) -> str:
     if release.topology == "cluster":
         replicas = release.copies() - 1
         for count in (replicas + 1, replicas):
-            release.verify(begun_s)
+            release.verify(started_s)
             release.helm({"cluster": {"replicas": count}})
-    figures = release.verify(begun_s)
+    figures = release.verify(started_s)
     release.test()
     if release.values.get("durability") == "quorum":
         check_members(release)
@@ -155,26 +155,26 @@ def check_members(release: Release) -> None:
 
 def switch_durability(release: Release, setting: Setting) -> str:
     """To quorum, and back by a rollback."""
-    begun_s, before = time.time(), release.values
+    started_s, before = time.time(), release.values
     release.helm({"durability": "quorum", release.topology: {"replicas": 2}})
     release.test()
     check_members(release)
-    release.verify(begun_s)
+    release.verify(started_s)
     release.kube.run("helm", "rollback", release.name, "--wait", f"--timeout={WAIT_LIMIT_S}s")
     release.values = before
     release.test()
     assert not any("quorum_state" in release.call(pod, "INFO") for pod in release.pods())
-    return release.verify(begun_s)
+    return release.verify(started_s)
 
 
 def reinstall(release: Release, setting: Setting) -> str:
     """The volumes, the passwords and the certificate outlast the release."""
-    begun_s = time.time()
+    started_s = time.time()
     release.kube.run("helm", "uninstall", release.name, "--wait")
     wait(lambda: not any(map(release.owns, release.kube.get("pods")["items"])), "the end of all pods")
     release.helm({})
     assert release.secret("REDISCLI_AUTH") == release.password
-    return release.verify(begun_s)
+    return release.verify(started_s)
 
 
 def new_certificate(hosts: list[str]) -> dict[str, bytes]:
@@ -190,7 +190,7 @@ def new_certificate(hosts: list[str]) -> dict[str, bytes]:
 
 def renew_certificate(release: Release, setting: Setting) -> str:
     """Follows the manual for another CA: all pods trust it before they present its certificate."""
-    begun_s, kube, name = time.time(), release.kube, release.name
+    started_s, kube, name = time.time(), release.kube, release.name
     domains = [f"{name}-{each}.{kube.namespace}.svc" for each in ("nodes", "sentinels")]
     files = new_certificate([name, f"{name}-replicas", *(f"*.{domain}" for domain in domains)])
     ports = {release.host(pod): 6379 for pod in release.pods()}
@@ -212,14 +212,14 @@ def renew_certificate(release: Release, setting: Setting) -> str:
     patch(files)
     for host, port in ports.items():
         wait(lambda host=host, port=port: "renewed" in release.client("issuer", host, port), host)
-    figures = release.verify(begun_s)
+    figures = release.verify(started_s)
     release.test()
     return figures
 
 
 def rotate_password(release: Release, setting: Setting) -> str:
     """Follows the manual. An ACL user is added on the way, and no pod restarts."""
-    begun_s, old, new = time.time(), release.password, f'a "b\\ #{secrets.token_hex(8)}'
+    started_s, old, new = time.time(), release.password, f'a "b\\ #{secrets.token_hex(8)}'
 
     def pod_ids() -> set[str]:
         return {pod["metadata"]["uid"] for pod in release.kube.get("pods")["items"] if release.owns(pod)}
@@ -236,19 +236,19 @@ def rotate_password(release: Release, setting: Setting) -> str:
             pod,
         )
     assert "NOPERM" in release.client("call", release.name, "shop", release.secret("USER_shop"), "GET", "k:1")
-    figures = release.verify(begun_s)
+    figures = release.verify(started_s)
     assert pod_ids() == before and release.longest_gap_s < 5, figures
     return figures
 
 
 def replace_password(release: Release, setting: Setting) -> str:
     """Against the manual: the old password is dropped at once, and the pods are restarted."""
-    begun_s, new = time.time(), secrets.token_hex(8)
+    started_s, new = time.time(), secrets.token_hex(8)
     release.helm({"auth": {"password": new}})
     release.kube("rollout", "restart", "statefulset", "-l", f"app.kubernetes.io/instance={release.name}")
     wait(lambda: release.client("call", release.name, "default", new, "PING") == "PONG", "the new password")
     release.set_password(new)
-    return release.verify(begun_s)
+    return release.verify(started_s)
 
 
 def metrics(release: Release, setting: Setting) -> str:
@@ -325,13 +325,13 @@ def restore(release: Release, setting: Setting) -> str:
 
 def two_releases(release: Release, other: Release) -> str:
     """Both have the same password, and their pods are replaced together."""
-    begun_s = time.time()
+    started_s = time.time()
     other.start_client()
     other.settle()
     apps = [f"{name}{suffix}" for name in (release.name, other.name) for suffix in ("", "-sentinel")]
     release.kube("delete", "pod", "-l", f"app in ({','.join(apps)})")
-    figures = release.verify(begun_s)
-    other.verify(begun_s)
+    figures = release.verify(started_s)
+    other.verify(started_s)
     release.kube("delete", "pod", f"{other.name}-client")
     for pod in release.pods():
         assert f"{other.name}-nodes" not in release.call(pod, "CLUSTER", "NODES") + release.call(pod, "INFO")
@@ -358,25 +358,25 @@ def upgrade(release: Release, setting: Setting) -> str:
                 )
         release.start_client()
         wait(lambda: float(release.client("last")) < 1, "writes")
-        begun_s = time.time()
+        started_s = time.time()
         if release.topology == "standalone":
             kube("delete", "pod/released", "service/redis", "secret/redis")
             release.helm({"auth": {"password": release.password}})
-            return release.verify(begun_s)
+            return release.verify(started_s)
         shutil.copytree(PROJECT / "deploy/kubernetes", Path(directory) / "today")
         keep_route = release.topology == "sentinel"
         apply_kustomization(release, Path(directory) / "today", release.image, keep_route)
         if keep_route:
             wait(lambda: kube.get("pods", "-l", "gossamer/role=primary")["items"], "a labelled primary")
             apply_kustomization(release, Path(directory) / "today", release.image)
-        return release.verify(begun_s)
+        return release.verify(started_s)
 
 
 def adopt(release: Release, setting: Setting) -> str:
     """From the manifests to the chart."""
-    begun_s = time.time()
+    started_s = time.time()
     release.helm({"auth": {"existingSecret": "redis"}}, "--take-ownership", "--force-conflicts")
-    return release.verify(begun_s)
+    return release.verify(started_s)
 
 
 def service_spec(selector: dict[str, str]) -> dict[str, object]:

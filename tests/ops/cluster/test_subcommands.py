@@ -55,9 +55,9 @@ def test_create_names_the_nodes_that_cannot_reach_each_other(nodes: ClusterOfPro
     wrong_bus = ["--cluster-announce-bus-port", str(free_port())]
     with ServerProcess("redis-server", [*hidden.arguments, *wrong_bus]) as again:
         words = [places(nodes)[0], f"127.0.0.1:{again.port}", places(nodes)[2]]
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
         status, output, _ = run(["create", *words, "--yes", "--wait", "4"])
-        assert status == 1 and time.monotonic() - begun_s < 15
+        assert status == 1 and time.monotonic() - started_s < 15
         assert f"cannot reach 127.0.0.1:{again.port} on its bus port {wrong_bus[1]}" in output
 
 

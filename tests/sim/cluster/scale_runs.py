@@ -123,11 +123,11 @@ class Recovery:
 
 def recover(shards: int, percent: float, rules: str) -> tuple[str, int]:
     gc.disable()
-    begun_s = time.process_time()
+    started_s = time.process_time()
     recovery = Recovery(shards, percent, rules)
     gigabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
     theirs = f"{VALKEY_S[percent]:8}" if shards == 1000 and percent in VALKEY_S else "        "
-    used = f"   {time.process_time() - begun_s:5.0f} s, {gigabytes:.1f} GB"
+    used = f"   {time.process_time() - started_s:5.0f} s, {gigabytes:.1f} GB"
     left = recovery.left_behind()
     return (
         f"{shards:>6}{percent:>7}%{recovery.killed:>7}  {rules:<10}{recovery.text()}{theirs}{left:>8}{used}",
@@ -138,13 +138,13 @@ def recover(shards: int, percent: float, rules: str) -> tuple[str, int]:
 def idle_minute(nodes: int) -> str:
     """What a cluster without any trouble sends, and how long its minute takes here."""
     gc.disable()
-    begun_s = time.process_time()
+    started_s = time.process_time()
     simulator = ScaleSimulator(nodes, 0, NODE_TIMEOUT_MS)
     simulator.connect_all()
     simulator.start()
     simulator.run_until(simulator.now + 60_000)
     took_s, gigabytes = (
-        time.process_time() - begun_s,
+        time.process_time() - started_s,
         resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20,
     )
     each = simulator.sent / nodes / 60
@@ -158,14 +158,14 @@ def idle_minute(nodes: int) -> str:
 def joining(nodes: int) -> str:
     """Every node meets the one before it; how long until all know and reach all."""
     gc.disable()
-    begun_s = time.process_time()
+    started_s = time.process_time()
     simulator = ScaleSimulator(nodes, 0, NODE_TIMEOUT_MS)
     simulator.start()
     simulator.meet_in_a_chain()
     begun_ms = simulator.now
     while not simulator.is_joined() and simulator.now - begun_ms < 300_000:
         simulator.run_until(simulator.now + LOOK_MS)
-    joined_s, took_s = (simulator.now - begun_ms) / 1000, time.process_time() - begun_s
+    joined_s, took_s = (simulator.now - begun_ms) / 1000, time.process_time() - started_s
     how = f"know one another after {joined_s:.1f} s" if simulator.is_joined() else "do not know one another"
     kilobytes = simulator.sent_bytes() / nodes / 1000
     sent = f"{kilobytes:.0f} kB sent by each"

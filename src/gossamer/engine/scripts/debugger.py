@@ -330,18 +330,18 @@ def debug_script(
     try:
         script = scripts.load(argv[1], True)
         scripts.debugger = debugger
-        function = scripts.world().compile(
+        function = scripts.sandbox().compile(
             read_first_line(script.body, scripts.limits.compat)[1]
         )  # the source as written
         script = Script(script.body, script.digest, function, script.flags, True)
-        scripts.world().debug(debugger)
+        scripts.sandbox().debug(debugger)
         scripts.run(caller, argv, keys_count, script, read_only)
     except CommandError as error:
         out.truncate(mark)
         caller.reply.error(error.message)
     finally:
         scripts.debugger = None
-        scripts.world().debug(None)
+        scripts.sandbox().debug(None)
     debugger.log_line(b"<endsession>")
     debugger.send()
     reply = out.getvalue()[mark:]

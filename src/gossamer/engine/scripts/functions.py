@@ -140,26 +140,26 @@ class Functions:
         self.functions: dict[bytes, Function] = {}  # by lower-case name
         self.codes: list[bytes] = []
         self.registrar: LibraryRegistrar = LibraryRegistrar()
-        self.made: LuaSandbox | None = None  # the Lua runtime, once world() has created it
+        self.sandbox_if_created: LuaSandbox | None = None  # the Lua runtime, once sandbox() has created it
 
-    def world(self) -> LuaSandbox:
+    def sandbox(self) -> LuaSandbox:
         """The functions' Lua runtime, created on first use."""
-        world = self.made
-        if world is None:
+        sandbox = self.sandbox_if_created
+        if sandbox is None:
             host = EngineLuaHost(self.scripts, self.registrar)
-            world = LuaSandbox(host, lua_constants(self.scripts.limits.compat), True)
-            host.world = world
-            self.made = world
-        return world
+            sandbox = LuaSandbox(host, lua_constants(self.scripts.limits.compat), True)
+            host.sandbox = sandbox
+            self.sandbox_if_created = sandbox
+        return sandbox
 
     def memory_bytes(self) -> int:
         """The memory of the Lua runtime."""
-        return 0 if self.made is None else self.made.memory_bytes()
+        return 0 if self.sandbox_if_created is None else self.sandbox_if_created.memory_bytes()
 
     def collect(self) -> None:
         """Collect garbage in the functions' runtime."""
-        if self.made is not None:
-            self.made.collect()
+        if self.sandbox_if_created is not None:
+            self.sandbox_if_created.collect()
 
     # -- libraries ----------------------------------------------------------------------------------------
 
@@ -181,14 +181,14 @@ class Functions:
         """Run the code of a library and collect its functions; raises CommandError."""
         library = Library(name, code)
         scripts = self.scripts
-        world = self.world()
+        sandbox = self.sandbox()
         self.registrar.library = library
         scripts.load_until_us = self.scripts.loop_state.clock.now_us() + LOAD_TIMEOUT_US
         try:
-            world.load_library(body)
+            sandbox.load_library(body)
         except ScriptError as error:
             scripts.load_until_us = 0
-            world.watch_again()
+            sandbox.watch_again()
             raise CommandError(
                 b"ERR " + load_error(str(error).encode("utf-8", "replace"), scripts.limits.compat)
             ) from None
@@ -221,20 +221,20 @@ class Functions:
         self.libraries = {}
         self.functions = {}
         self.codes.clear()
-        if self.made is not None:
-            self.made.close()
-            self.made = None
+        if self.sandbox_if_created is not None:
+            self.sandbox_if_created.close()
+            self.sandbox_if_created = None
 
     def load_all(self, codes: list[bytes]) -> None:
         """Replace all libraries with a snapshot's. If one is invalid, change nothing and raise CommandError."""
-        libraries, functions, made = self.libraries, self.functions, self.made
+        libraries, functions, made = self.libraries, self.functions, self.sandbox_if_created
         known = self.codes.copy()
         self.clear()
         try:
             for code in codes:
                 self.load(code, False)
         except CommandError:
-            self.libraries, self.functions, self.made = libraries, functions, made
+            self.libraries, self.functions, self.sandbox_if_created = libraries, functions, made
             self.codes[:] = known
             raise
 
@@ -287,8 +287,8 @@ class Functions:
         scripts = self.scripts
         scripts.begin(caller, argv, name, function.flags, True)
         try:
-            if self.world().run_registered(function.callback, name, keys_count, argv, caller.reply):
+            if self.sandbox().run_registered(function.callback, name, keys_count, argv, caller.reply):
                 self.scripts.calls.statistics.is_counted = True
         finally:
             if scripts.end():
-                self.world().watch_again()
+                self.sandbox().watch_again()

@@ -131,7 +131,7 @@ class EngineLuaHost(LuaHost):
     def __init__(self, scripts: Scripts, registrar: Registrar) -> None:
         self.scripts: Scripts = scripts
         self.registrar: Registrar = registrar
-        self.world: LuaSandbox | None = None  # the runtime that this host serves
+        self.sandbox: LuaSandbox | None = None  # the runtime that this host serves
 
     def register(self, name: bytes, callback: object, description: object, flags: bytes) -> bytes | None:
         return self.registrar.register(name, callback, description, flags)
@@ -148,7 +148,11 @@ class EngineLuaHost(LuaHost):
     def command(self, argv: list[bytes]) -> bytes:
         try:
             reply = self.scripts.call(argv)
-            if len(reply) > LARGE_BYTES and self.world is not None and not self.world.has_room(len(reply)):
+            if (
+                len(reply) > LARGE_BYTES
+                and self.sandbox is not None
+                and not self.sandbox.has_room(len(reply))
+            ):
                 return NO_ROOM
             return reply
         except Exception as bug:
@@ -187,7 +191,7 @@ class EngineLuaHost(LuaHost):
         return self.scripts.may_use_signals
 
     def release_runtime(self) -> None:
-        self.world = None
+        self.sandbox = None
 
     def check_acl(self, *arguments: object) -> bytes:
         try:
@@ -262,7 +266,7 @@ class Scripts:
         self.cached_bytes: i64 = 0
         self.evicted: i64 = 0
         self.running: ScriptRun | None = None
-        self.made: LuaSandbox | None = None  # the Lua runtime, once world() has created it
+        self.sandbox_if_created: LuaSandbox | None = None  # the Lua runtime, once sandbox() has created it
         self.parser: SyntaxChecker | None = None
         self.debugger: LuaDebugger | None = None  # while a client debugs
         self.load_until_us: i64 = 0  # deadline for the library being loaded
@@ -270,15 +274,15 @@ class Scripts:
         self.client.deny_blocking = True
         self.client.reply.set_limit(fits_runtime)
 
-    def world(self) -> LuaSandbox:
+    def sandbox(self) -> LuaSandbox:
         """The runtime, created on first use."""
-        world = self.made
-        if world is None:
+        sandbox = self.sandbox_if_created
+        if sandbox is None:
             host = EngineLuaHost(self, Registrar())
-            world = LuaSandbox(host, lua_constants(self.limits.compat))
-            host.world = world
-            self.made = world
-        return world
+            sandbox = LuaSandbox(host, lua_constants(self.limits.compat))
+            host.sandbox = sandbox
+            self.sandbox_if_created = sandbox
+        return sandbox
 
     def syntax_checker(self) -> SyntaxChecker:
         """The Lua 5.1 syntax checker, shared by scripts and functions."""
@@ -292,12 +296,16 @@ class Scripts:
         """The memory of the Lua runtime and of the syntax checker's."""
         parser = self.parser
         parsing: int = 0 if parser is None else parser.memory_bytes()
-        return parsing if self.made is None else parsing + int(self.made.memory_bytes())
+        return (
+            parsing
+            if self.sandbox_if_created is None
+            else parsing + int(self.sandbox_if_created.memory_bytes())
+        )
 
     def collect(self) -> None:
         """Collect Lua garbage."""
-        if self.made is not None:
-            self.made.collect()
+        if self.sandbox_if_created is not None:
+            self.sandbox_if_created.collect()
 
     # -- the cache ----------------------------------------------------------------------------------------
 
@@ -311,7 +319,7 @@ class Scripts:
             return script
         flags, text = read_first_line(body, self.limits.compat)
         try:
-            function = self.world().compile(text)
+            function = self.sandbox().compile(text)
         except ScriptError as error:
             message = f"ERR Error compiling script (new function): {error}"
             raise CommandError(message.encode("utf-8", "replace")) from None
@@ -344,9 +352,9 @@ class Scripts:
         self.by_body = {}
         self.from_eval = 0
         self.cached_bytes = 0
-        if self.made is not None:
-            self.made.close()
-            self.made = None
+        if self.sandbox_if_created is not None:
+            self.sandbox_if_created.close()
+            self.sandbox_if_created = None
 
     # -- running ------------------------------------------------------------------------------------------
 
@@ -364,11 +372,11 @@ class Scripts:
         flags = script.flags | NO_WRITES if read_only else script.flags
         self.begin(caller, argv, script.digest, flags, False)
         try:
-            if self.world().run(script.function, script.digest, keys_count, argv, caller.reply):
+            if self.sandbox().run(script.function, script.digest, keys_count, argv, caller.reply):
                 self.calls.statistics.is_counted = True
         finally:
             if self.end():
-                self.world().watch_again()
+                self.sandbox().watch_again()
 
     def begin(self, caller: Client, argv: list[bytes], name: bytes, flags: i64, is_function: bool) -> None:
         """Prepare to run a script; raises CommandError if it may not run now."""

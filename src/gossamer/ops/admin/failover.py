@@ -215,7 +215,7 @@ def direct_failover(
         session, f"{successor} takes over from {primary}; its replicas are then {primary}{followers}"
     ):
         return declined(session)
-    begun_s = time.monotonic()
+    started_s = time.monotonic()
     place = successor.node.address
     try:
         timeout_ms = int(session.options.wait_s * 1000)
@@ -238,7 +238,7 @@ def direct_failover(
         for other in others:  # the successor needs their votes
             other.call("REPLICAOF", place.host, place.port)
         wait_until_serving(session, successor)
-    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
     follow(session, successor, [primary, *others])
     for node, _ in opened.absent:
         session.print_line(f"*** {node.address} does not answer: it still follows {primary}.")
@@ -304,10 +304,10 @@ def by_election(session: ClusterSession, target: Target, group: QuorumGroup, req
         session, f"{successor} becomes the primary; a majority of the members has every acknowledged write"
     ):
         return declined(session)
-    begun_s = time.monotonic()
+    started_s = time.monotonic()
     others = group.point_at(successor)
     wait_until_serving(session, successor)
-    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+    session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
     follow(session, successor, others)
     for member in group.missing():
         session.print_line(
@@ -430,7 +430,7 @@ def by_sentinels(session: ClusterSession, target: Target, request: FailoverReque
         plan = f"promote {successor}, which" if request.to else f"choose a replica of {name} that"
         if not agreed(session, f"The Sentinels {plan} takes over from {before}"):
             return declined(session)
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
         with preferred(session, target, sentinel, priorities, successor if needs_preference else None):
             after = switch(session, target, sentinel, before)
         if request.to is not None and after != successor:
@@ -438,7 +438,7 @@ def by_sentinels(session: ClusterSession, target: Target, request: FailoverReque
                 f"[ERR] The Sentinels promoted {after} instead of {successor}: see the log of {sentinel.address}."
             )
         confirm_serving(session, target, after)
-        session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+        session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - started_s:.1f} s.")
         session.document["primary"] = str(after)
 
         def is_settled() -> bool:
@@ -635,8 +635,8 @@ def in_cluster(session: ClusterSession, target: Target, request: FailoverRequest
         name = str(primary) if primary is not successor else "its primary, which is gone"
         if not agreed(session, f"{successor} takes over from {name}"):
             return declined(session)
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
         hand_over(session, view, primary, successor, is_forced)
-        session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+        session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
         session.document["primary"] = str(successor)
         return 0

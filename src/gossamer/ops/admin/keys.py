@@ -96,13 +96,13 @@ def batches(server: InspectedServer, job: KeysJob, databases: Sequence[int]) -> 
 
 def paced_scan(server: InspectedServer, job: KeysJob) -> Iterator[list[bytes]]:
     """The keys in batches, with pauses in between. The longer a server worked, the longer the pause."""
-    begun_s = time.monotonic()
+    started_s = time.monotonic()
     for keys in scan(server.connection, job.pattern, SCAN_COUNT):
         yield keys
-        took_s = time.monotonic() - begun_s
+        took_s = time.monotonic() - started_s
         if not job.at_full_speed:
             time.sleep(min(took_s * (1 / SHARE - 1), REST_MAX_S))
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
 
 
 def count(opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> Found:

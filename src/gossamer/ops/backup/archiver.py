@@ -219,9 +219,9 @@ class Archiver:
         self.warned_ms = 0
         self.is_source_down = False
         self.store_error = ""
-        self.begun_s = self.stored_s = self.matched_s = time.monotonic()
+        self.started_s = self.stored_s = self.matched_s = time.monotonic()
         self.checkpoint_ms = 0
-        self.inspected_s = self.begun_s
+        self.inspected_s = self.started_s
         self.unknown: set[bytes] = set()  # the commands that were warned of
         self.damage = ""  # why nothing of this backup can be restored any more
         self.timeline = Timeline(len(backup.shards), self.receivers)
@@ -336,7 +336,7 @@ class Archiver:
         """Try to confirm the present moment. Either way, hand what has arrived to the writers."""
         timeline = self.timeline
         asked_ms = timeline.now_ms() - 1
-        if not timeline.confirmed_ms or not all(receiver.feed.is_begun for receiver in self.receivers):
+        if not timeline.confirmed_ms or not all(receiver.feed.has_started for receiver in self.receivers):
             timeline.hand_over(asked_ms)
             return
         if timeline.is_clock_set_back and self.problem is None:

@@ -192,7 +192,7 @@ class Backup:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
         self.predecessors = set(store.folders())
-        self.begun_s = time.monotonic()
+        self.started_s = time.monotonic()
         now = datetime.now(UTC)
         self.manifest = Manifest(
             free_name(store, now),
@@ -273,7 +273,7 @@ class Backup:
     def order_after(self, states: list[State], is_certain: bool) -> None:
         """Order this backup after the states that existed when it began, and check for a key count collapse."""
         manifest = self.manifest
-        elapsed_ms = int((time.monotonic() - self.begun_s) * 1000)  # an archive may have grown by so much
+        elapsed_ms = int((time.monotonic() - self.started_s) * 1000)  # an archive may have grown by so much
         earlier = [state for state in states if state.backup.name in self.predecessors]
         latest_ms = max((s.order_ms() - (elapsed_ms if s.window else 0) for s in earlier), default=0)
         if latest_ms > manifest.begun_ms:

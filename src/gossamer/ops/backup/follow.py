@@ -120,7 +120,7 @@ def watch(
                 )
             except StoreError as error:
                 print_line(f"warning: {error}")  # archiving matters more
-        is_due = time.monotonic() - archiver.begun_s >= options.base_s
+        is_due = time.monotonic() - archiver.started_s >= options.base_s
         if stop.wait(ITERATION_S) or (is_due and (is_applied or archiver.delay or archiver.store_error)):
             return
         if archiver.problem is not None:

@@ -43,7 +43,7 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
 
 
 def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: bool | None) -> int:
-    begun_s = time.monotonic()
+    started_s = time.monotonic()
     print_line(f"backup   {manifest.name}")
     try:
         verdict = verify(
@@ -57,7 +57,7 @@ def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: 
     for line in [*verdict.lines, *verdict.problems]:
         print_line(line)
     print_line(
-        f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(time.monotonic() - begun_s)}"
+        f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(time.monotonic() - started_s)}"
     )
     return 0 if verdict.is_equal else UNHEALTHY
 

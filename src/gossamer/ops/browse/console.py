@@ -189,9 +189,9 @@ def run_command(
         keys = keys_of(router, words)
         if not confirmed:
             check_cost(router, db_index, words, keys)
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
         replies = send(router, db_index, words, keys, confirmed)
-        elapsed_ms = (time.monotonic() - begun_s) * 1000
+        elapsed_ms = (time.monotonic() - started_s) * 1000
         document = {
             "replies": [
                 {"node": str(address) if router.is_cluster() else "", **reply_document(words, reply)}

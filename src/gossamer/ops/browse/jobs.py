@@ -36,7 +36,7 @@ class Job:
         self.error = ""
         self.stopped = threading.Event()
         self.ended = threading.Event()
-        self.begun_s = self.polled_s = self.ended_s = time.monotonic()
+        self.started_s = self.polled_s = self.ended_s = time.monotonic()
 
     def work(self) -> None:
         raise NotImplementedError

@@ -141,9 +141,9 @@ class KeyScan(Job):
                 for words in commands
             ]
             data = b"".join([b"%b$%d\r\n%b\r\n" % (head, len(key), key) for key in keys for head in heads])
-            begun_s = time.monotonic()
+            started_s = time.monotonic()
             replies: list[Any] | None = router.send(address, db_index, data, len(keys) * len(heads)).wait()
-            self.walk.busy_s += time.monotonic() - begun_s
+            self.walk.busy_s += time.monotonic() - started_s
             if replies and all(each.code() == b"NOPERM" for each in replies if isinstance(each, ErrorReply)):
                 return replies
         lines: list[list[list[Word]]] = [[[*words, key] for words in commands] for key in keys]
@@ -156,7 +156,7 @@ class KeyScan(Job):
         """Whether a page that opens now should get a new scan. The cheaper a scan is, the sooner it is repeated."""
         if not self.ended.is_set() or self.state != "complete":
             return self.ended.is_set()
-        age_s, duration_s = time.monotonic() - self.ended_s, self.ended_s - self.begun_s
+        age_s, duration_s = time.monotonic() - self.ended_s, self.ended_s - self.started_s
         return self.source.kind == "live" and age_s > RENEWAL_FACTOR * duration_s
 
     def wait_for_rows(self) -> None:

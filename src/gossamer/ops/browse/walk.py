@@ -99,10 +99,10 @@ class KeyWalk:
             if not waiting:
                 return
             for shard in waiting:
-                begun_s, self.busy_s = time.monotonic(), 0.0
+                started_s, self.busy_s = time.monotonic(), 0.0
                 if step := self.try_step(shard):
                     yield shard.address, *step
-                idle_s = begun_s + self.busy_s / SERVER_SHARE - time.monotonic()
+                idle_s = started_s + self.busy_s / SERVER_SHARE - time.monotonic()
                 self.job.pause(max(idle_s, 0))
             if all(shard.problem for shard in waiting):
                 self.job.pause(RETRY_S)
@@ -144,9 +144,9 @@ class KeyWalk:
             self.note(f"Not scanned: {error}")
             del shard.databases[0]
             return None
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
         shard.cursor, keys = connection.scan(shard.cursor, *self.options, "COUNT", count)
-        self.busy_s += time.monotonic() - begun_s
+        self.busy_s += time.monotonic() - started_s
         shard.examined += max(count, len(keys))
         if shard.cursor == b"0":
             del shard.databases[0]

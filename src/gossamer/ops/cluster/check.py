@@ -278,13 +278,13 @@ def clock_differences(view: ClusterView) -> list[str]:
     """Clocks that differ from the first node's: expire times shift when such a replica takes over."""
     offsets = []
     for member in view.members:
-        begun_s = time.time()
+        started_s = time.time()
         try:
             reply = member.call("TIME")
         except Refused:
             return []
         assert isinstance(reply, list)
-        offsets.append(int(reply[0]) + int(reply[1]) / 1e6 - (begun_s + time.time()) / 2)
+        offsets.append(int(reply[0]) + int(reply[1]) / 1e6 - (started_s + time.time()) / 2)
     return [
         f"the clock of {member} is {abs(offset - offsets[0]):.1f} s "
         f"{'ahead of' if offset > offsets[0] else 'behind'} that of {view.members[0]}"

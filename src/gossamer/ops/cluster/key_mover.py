@@ -77,9 +77,9 @@ class KeyMover:
         """Move the keys that a migrating slot has in one database."""
         with self.source.selected(database), self.target.selected(database):
             while keys := self.source.keys_in_slot(slot, self.pace.keys):
-                begun_s = time.monotonic()
+                started_s = time.monotonic()
                 self.move(slot, keys)
-                self.pace.record(len(keys), time.monotonic() - begun_s)
+                self.pace.record(len(keys), time.monotonic() - started_s)
                 on_batch()
 
     def move_small(self, database: int, counts: dict[int, int]) -> set[int]:
@@ -100,9 +100,9 @@ class KeyMover:
                 batches = {slot: keys for (slot, _), keys in found if keys}
                 words = migrate_words(self.place(), database, options.timeout_ms, options.access, False)
                 source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
-                begun_s = time.monotonic()
+                started_s = time.monotonic()
                 replies = source.connection.call_each([[*words, "KEYS", *keys] for keys in batches.values()])
-                self.pace.record(sum(map(len, batches.values())), time.monotonic() - begun_s)
+                self.pace.record(sum(map(len, batches.values())), time.monotonic() - started_s)
                 for slot, reply in zip(batches, replies, strict=True):
                     if not isinstance(reply, ErrorReply):
                         moved.add(slot)

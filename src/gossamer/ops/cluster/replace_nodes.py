@@ -227,9 +227,9 @@ def replace_primary(session: ClusterSession, view: ClusterView, old: Member, hei
     refuse_rejecting(heir)
     for voter in uninformed_voters(view, heir):
         heir.cluster("MEET", *voter.bus())  # Redis may let a minute pass before two nodes exchange a PING
-    begun_s = time.monotonic()
+    started_s = time.monotonic()
     hand_over(session, view, old, heir)
-    session.print_line(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")
+    session.print_line(f">>> {heir} has taken over from {old}, in {time.monotonic() - started_s:.1f} s")
 
 
 def wait_for_membership(session: ClusterSession, replica: Member, primary: Member) -> None:

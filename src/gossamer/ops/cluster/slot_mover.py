@@ -42,13 +42,13 @@ class Mover:
         self.session = session
         self.view = view
         self.style = style
-        self.begun_s = self.reported_s = time.monotonic()
+        self.started_s = self.reported_s = time.monotonic()
         self.done = self.total = 0  # slots
         self.keys = 0
 
     def carry_out(self, moves: Sequence[Move]) -> None:
         """Make all moves, and finish those that an earlier run began. Raises Stop if one fails."""
-        self.begun_s = self.reported_s = time.monotonic()
+        self.started_s = self.reported_s = time.monotonic()
         self.done, self.total = 0, len(moves)
         try:
             warn_before_moves(self.session, self.view, moves)
@@ -87,7 +87,7 @@ class Mover:
         size = SLOTS_AT_ONCE_GENTLY if keys.pace.rests else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
             batch = slots[begin : begin + size]
-            self.finish_begun([slot for slot in batch if slot not in owned], keys)
+            self.finish_started([slot for slot in batch if slot not in owned], keys)
             self.move_batch([slot for slot in batch if slot in owned], keys)
             self.report_progress(len(batch))
 
@@ -101,7 +101,7 @@ class Mover:
             self.report_end()
         self.report_progress(len(slots))
 
-    def finish_begun(self, slots: Sequence[int], keys: KeyMover) -> None:
+    def finish_started(self, slots: Sequence[int], keys: KeyMover) -> None:
         """Close slots that the source no longer owns. Raises Stop for one that a third node has."""
         if not slots:
             return
@@ -197,7 +197,7 @@ class Mover:
         done, total, now_s = self.done, self.total, time.monotonic()
         if now_s - self.reported_s >= REPORT_EVERY_S and sys.stderr.isatty():
             self.reported_s = now_s
-            left_s = (now_s - self.begun_s) / done * (total - done)
+            left_s = (now_s - self.started_s) / done * (total - done)
             self.session.print_error(f"{done} of {total} slots, {duration_text(left_s)} left")
 
 

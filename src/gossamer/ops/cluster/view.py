@@ -301,10 +301,10 @@ def view_cluster(seeds: Sequence[Address], access: Access, connect: Connect = Co
 
 def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[], None] | None = None) -> bool:
     """Wait until the condition holds; returns False after the timeout. Calls `each` about once a second."""
-    begun_s = reported_s = time.monotonic()
+    started_s = reported_s = time.monotonic()
     while not condition():
         now_s = time.monotonic()
-        if now_s - begun_s > timeout_s:
+        if now_s - started_s > timeout_s:
             return False
         if each is not None and now_s - reported_s >= 1:
             reported_s = now_s

@@ -49,7 +49,7 @@ class Progress:
         self.unit = ""
         self.total_bytes = 0
         self.done_bytes = 0
-        self.begun_s = 0.0
+        self.started_s = 0.0
         self.drawn_s = 0.0
         self.drawn_tenth = -1
         self.drawn_characters = 0
@@ -63,7 +63,7 @@ class Progress:
         self.unit = unit
         self.total_bytes = total_bytes
         self.done_bytes = 0
-        self.begun_s = self.now_s()
+        self.started_s = self.now_s()
         self.drawn_s = 0.0
         self.drawn_tenth = -1
 
@@ -73,7 +73,7 @@ class Progress:
         if not self.enabled:
             return
         now_s = self.now_s()
-        if now_s - self.begun_s < QUIET_S and not self.eager:
+        if now_s - self.started_s < QUIET_S and not self.eager:
             return
         if self.terminal:
             if now_s - self.drawn_s >= REDRAW_S:
@@ -98,13 +98,13 @@ class Progress:
 
     def text(self, now_s: float) -> str:
         if self.total_bytes < 0:
-            speed = self.done_bytes / max(now_s - self.begun_s, 0.001)
+            speed = self.done_bytes / max(now_s - self.started_s, 0.001)
             return f"{self.title}  {self.amount_text(self.done_bytes)}, {self.amount_text(speed)} a second"
         part = min(self.done_bytes / self.total_bytes, 1.0) if self.total_bytes else 1.0
         bar = ("#" * int(part * BAR_CHARACTERS)).ljust(BAR_CHARACTERS, ".")
         done = f"{self.done_bytes:,}" if self.unit else size_text(self.done_bytes)
         text = f"{self.title}  {part:4.0%} [{bar}] {done} of {self.amount_text(self.total_bytes)}"
-        elapsed_s = now_s - self.begun_s
+        elapsed_s = now_s - self.started_s
         if 0 < part < 1 and elapsed_s > 0:
             text += f", {duration_text(elapsed_s * (1 - part) / part)} left"
         return text

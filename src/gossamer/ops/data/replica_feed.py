@@ -68,7 +68,7 @@ class ReplicaFeed:
         self.last_received_s = 0.0
         self.acknowledged_s = 0.0
         self.snapshot: ReplicaSnapshot | None = None
-        self.is_begun = False  # the server has started the stream
+        self.has_started = False  # the server has started the stream
         self.goal = -1  # the offset at which we have caught up; -1 while unknown
         self.stored_offset: int | None = None
         self.acknowledged = -1
@@ -119,7 +119,7 @@ class ReplicaFeed:
             assert self.snapshot.is_complete
             self.rest, self.snapshot = self.snapshot.rest, None
             self.last_received_s = time.monotonic()
-            self.is_begun = False
+            self.has_started = False
             self.goal = -1
         if self.is_silent and self.connection is None:
             time.sleep(timeout_s)
@@ -169,13 +169,13 @@ class ReplicaFeed:
         try:
             with self.connect(self.node.address, self.access) as connection:
                 fields = info_fields(text_of(connection.call("INFO", "replication")))
-                if not self.is_begun and is_online(fields, self.acknowledged):
-                    self.is_begun = True
+                if not self.has_started and is_online(fields, self.acknowledged):
+                    self.has_started = True
                     self.acknowledge(True)
                     fields = info_fields(text_of(connection.call("INFO", "replication")))
         except Refused as error:
             raise Unreachable(self.node.address, str(error)) from None
-        if self.is_begun:
+        if self.has_started:
             self.goal = int(fields["master_repl_offset"])
 
     def acknowledge(self, at_once: bool = False) -> None:
@@ -213,7 +213,7 @@ class ReplicaFeed:
                 self.replication_id = words[1] if len(words) > 1 else self.replication_id
                 self.last_received_s = time.monotonic()
                 self.acknowledged_s = 0.0
-                self.is_begun = True
+                self.has_started = True
                 return
             connection.close()
             if words[:1] == ["+FULLRESYNC"]:

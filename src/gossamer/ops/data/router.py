@@ -262,8 +262,8 @@ class Router:
                 return
             deadline_s = deadline_s or time.monotonic() + self.wait_limit_s
             for request in requests:
-                is_begun = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
-                if request.drops >= DROPS_MAX or (is_begun and not is_repeatable):
+                has_started = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
+                if request.drops >= DROPS_MAX or (has_started and not is_repeatable):
                     raise Interrupted(f"key {key_text(request.key)}: {request.problem}")
             # One slow attempt is not enough to give up.
             if attempt >= DROPS_MAX and time.monotonic() > deadline_s:

@@ -52,14 +52,14 @@ class SharedProgress(Progress):
         super().__init__(StringIO(), False)
         self.done = done
         self.shares = shares
-        self.begun_bytes = 0
+        self.started_bytes = 0
 
     def advance(self, more_bytes: int) -> None:
-        self.begun_bytes += more_bytes
-        if self.begun_bytes >= self.shares:
+        self.started_bytes += more_bytes
+        if self.started_bytes >= self.shares:
             with self.done.get_lock():
-                self.done.value += self.begun_bytes // self.shares
-            self.begun_bytes %= self.shares
+                self.done.value += self.started_bytes // self.shares
+            self.started_bytes %= self.shares
 
 
 DONE: list[Any] = []  # in a worker process: the counter that all workers share

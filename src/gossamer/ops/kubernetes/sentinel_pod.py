@@ -29,7 +29,7 @@ class SentinelPod(Supervisor):
         super().__init__(release, pod, release.sentinels, stop)
         self.path = pod.data_directory / "sentinel.conf"
         self.status.has_files = self.path.exists()
-        self.begun_s = time.monotonic()
+        self.started_s = time.monotonic()
         self.has_joined = False
         self.pruned_s = 0.0
 
@@ -69,7 +69,7 @@ class SentinelPod(Supervisor):
             [(view.epoch, view.primary) for view in self.observer.sentinels()],
             self.observer.servers(self.release.server_addresses()),
             self.observer.pods(others),
-            time.monotonic() - self.begun_s,
+            time.monotonic() - self.started_s,
         )
         if found is None:
             raise NotYet("this volume is empty, and another Sentinel may know the primary")

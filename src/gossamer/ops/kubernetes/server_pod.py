@@ -147,14 +147,14 @@ class ReplicatedPod(ServerPod):
 
     def drain(self, end_s: float) -> None:
         log_problem = StatusLog()
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
         while time.monotonic() < end_s:
             if self.me().role != "master":
                 self.stop_replica(end_s)
                 if self.me().role != "master":
                     return
                 continue  # it was promoted meanwhile
-            time.sleep(max(begun_s + LINGER_S / 2 - time.monotonic(), TICK_S / 2))
+            time.sleep(max(started_s + LINGER_S / 2 - time.monotonic(), TICK_S / 2))
             replicas = self.replicas()
             found = zip(replicas, in_parallel(self.observer.server, replicas), strict=True)
             staying = {address: peer for address, peer in found if peer and peer.phase != STOPPING}

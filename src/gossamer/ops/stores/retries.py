@@ -89,12 +89,12 @@ class Retries:
     @contextmanager
     def watching(self) -> Iterator[None]:
         """Print a warning while the block is slow, because a hanging request raises nothing until its timeout."""
-        begun_s, done = time.monotonic(), threading.Event()
+        started_s, done = time.monotonic(), threading.Event()
 
         def watch() -> None:
             while not done.wait(SLOW_S):
                 self.warn(
-                    f"slow or unavailable; still waiting after {duration_text(time.monotonic() - begun_s)}"
+                    f"slow or unavailable; still waiting after {duration_text(time.monotonic() - started_s)}"
                 )
 
         threading.Thread(target=watch, name="store-watch", daemon=True).start()

@@ -131,8 +131,8 @@ class SlotExport(OutgoingHandler):
         self.feed: ExportFeed | None = None
         self.out: BytesWriter = BytesWriter()
         self.database: int = 0  # the one selected on the connection
-        self.coming: list[int] = []  # slots not started yet, the next one last
-        self.not_begun: set[int] = set()
+        self.queued_slots: list[int] = []  # slots not started yet, the next one last
+        self.unstarted: set[int] = set()
         self.pending: dict[Place, None] = {}  # unsent keys of the current slot
         self.changed: dict[Place, None] = {}  # keys to resend with their latest value
         self.unnamed: set[Place] = set()  # keys that this iteration wrote without naming them as keys
@@ -212,7 +212,7 @@ class SlotExport(OutgoingHandler):
         state = self.links.engine.state
         state.unnamed_writes = [places for places in state.unnamed_writes if places is not self.unnamed]
         self.has_left_out = False
-        self.coming = []
+        self.queued_slots = []
         self.pending = {}
         self.changed = {}
         if self in self.links.exports:
@@ -222,8 +222,8 @@ class SlotExport(OutgoingHandler):
     # -- keys ---------------------------------------------------------------------------------------------
 
     def send_keys(self) -> None:
-        self.coming = sorted(self.job.slots, reverse=True)
-        self.not_begun = set(self.job.slots)
+        self.queued_slots = sorted(self.job.slots, reverse=True)
+        self.unstarted = set(self.job.slots)
         self.feed = ExportFeed(self)
         self.links.engine.state.unnamed_writes.append(self.unnamed)
         self.links.engine.effects.switch_feed(self.feed, True)
@@ -252,8 +252,8 @@ class SlotExport(OutgoingHandler):
             if self.pending:
                 place = self.pending.popitem()[0]  # popping the first item gets slower each time
                 self.send_group(place, False)
-            elif self.coming:
-                self.begin_slot(self.coming.pop())
+            elif self.queued_slots:
+                self.begin_slot(self.queued_slots.pop())
             else:
                 self.settle()
                 self.select(0)  # a Gossamer target selects database 0 at SNAPSHOT-EOF
@@ -263,7 +263,7 @@ class SlotExport(OutgoingHandler):
         return 0
 
     def begin_slot(self, slot: int) -> None:
-        self.not_begun.discard(slot)
+        self.unstarted.discard(slot)
         for database in self.links.engine.keyspace.databases:
             for key in database.keys_in_slot(slot, -1):
                 self.pending[int(database.index), key] = None
@@ -329,7 +329,7 @@ class SlotExport(OutgoingHandler):
         if self.job.record is not None:  # handover has begun: only expiry and eviction still write
             return
         keys = [argv[reference.position] for reference in find_keys(command, argv)]
-        if not keys or not self.is_begun(keys[0]):
+        if not keys or not self.has_started(keys[0]):
             return
         indices = range(len(engine.keyspace.databases)) if name in BETWEEN_DATABASES else [index]
         places = [(i, key) for i in indices for key in keys]
@@ -349,9 +349,9 @@ class SlotExport(OutgoingHandler):
             self.select(index)
             write_request(self.out, argv)
 
-    def is_begun(self, key: bytes) -> bool:
+    def has_started(self, key: bytes) -> bool:
         slot = int(key_slot(key))
-        return slot in self.job.slots and slot not in self.not_begun
+        return slot in self.job.slots and slot not in self.unstarted
 
     def on_flushed(self) -> int:
         self.links.router.slot_jobs.on_flushed()
@@ -361,7 +361,7 @@ class SlotExport(OutgoingHandler):
         """At the end of the event loop iteration, resend changed keys and flush the output."""
         if self.has_left_out:
             for place in self.unnamed:
-                if self.is_begun(place[1]) and place not in self.pending:
+                if self.has_started(place[1]) and place not in self.pending:
                     self.changed[place] = None
         self.has_left_out = False
         self.unnamed.clear()

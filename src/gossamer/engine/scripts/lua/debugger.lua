@@ -3,7 +3,7 @@
 -- The host (debugger.py) decides where to stop and talks to the client. host_line(line, is_count) returns nil to
 -- continue, or a request and its argument; host_answer receives the response lines and returns the next request.
 
-local getinfo, getlocal, sethook, compile, world, ordered, host_line, host_answer, host_source_line, host_note, host_break = ...
+local getinfo, getlocal, sethook, compile, sandbox, ordered, host_line, host_answer, host_source_line, host_note, host_break = ...
 local byte, concat, find, format, gsub = string.byte, table.concat, string.find, string.format, string.gsub
 local error, next, pcall, rawget, select, tostring, type = error, next, pcall, rawget, select, tostring, type
 local running, setmetatable = coroutine.running, setmetatable
@@ -83,7 +83,7 @@ local function variable(name)
     level = level + 1
   end
   if name == "KEYS" or name == "ARGV" then
-    return "<value> " .. show(world[name], 0)
+    return "<value> " .. show(sandbox[name], 0)
   end
   return "No such variable."
 end

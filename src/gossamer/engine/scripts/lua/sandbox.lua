@@ -81,38 +81,38 @@ end
 
 -- Globals -----------------------------------------------------------------------------------------------------
 
-local world = {} -- the globals of every script
+local sandbox = {} -- the globals of every script
 local globals_metatable = {
-  __index = world,
+  __index = sandbox,
   __newindex = deny,
   __metatable = protect({}),
 }
 local globals = setmetatable({}, globals_metatable)
-proxied[globals] = world
+proxied[globals] = sandbox
 local strict = {
   __index = function(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
   end,
 }
-setmetatable(world, strict)
+setmetatable(sandbox, strict)
 
 for _, name in ipairs({
   "assert", "error", "gcinfo", "getmetatable", "ipairs", "rawequal", "select", "tonumber", "type", "_VERSION",
 }) do
-  world[name] = originals[name] or _G[name]
+  sandbox[name] = originals[name] or _G[name]
 end
 if is_luajit then
-  world.tonumber = bounds.conversions.tonumber
+  sandbox.tonumber = bounds.conversions.tonumber
 end
-world._G = globals
-world.collectgarbage, world.tostring, world.unpack = bounds.collectgarbage, bounds.tostring, bounds.unpack
+sandbox._G = globals
+sandbox.collectgarbage, sandbox.tostring, sandbox.unpack = bounds.collectgarbage, bounds.tostring, bounds.unpack
 
-function world.next(t, key)
+function sandbox.next(t, key)
   expect_table(t, "next", 1)
   return next(proxied[t] or t, key)
 end
 
-function world.pairs(...)
+function sandbox.pairs(...)
   local t = ...
   if type(t) ~= "table" then
     expect_table(t, "pairs", select("#", ...))
@@ -126,12 +126,12 @@ function world.pairs(...)
   end, t, nil
 end
 
-function world.rawget(t, key)
+function sandbox.rawget(t, key)
   expect_table(t, "rawget", 1)
   return rawget(proxied[t] or t, key)
 end
 
-function world.rawset(t, key, value)
+function sandbox.rawset(t, key, value)
   expect_table(t, "rawset", 1)
   if proxied[t] then
     refuse()
@@ -139,7 +139,7 @@ function world.rawset(t, key, value)
   return rawset(t, key, value)
 end
 
-function world.setmetatable(...)
+function sandbox.setmetatable(...)
   local t, metatable = ...
   expect_table(t, "setmetatable", select("#", ...))
   if proxied[t] then
@@ -158,7 +158,7 @@ local function caught(ok, problem, ...)
   return ok, problem, ...
 end
 
-function world.pcall(...)
+function sandbox.pcall(...)
   if select("#", ...) == 0 then
     error("bad argument #1 to 'pcall' (value expected)", 2)
   end
@@ -167,7 +167,7 @@ end
 
 -- Skip the error handler when a script is being aborted: Lua would call it inside the hook, where it cannot be
 -- interrupted.
-function world.xpcall(...)
+function sandbox.xpcall(...)
   local body, handler = ...
   if select("#", ...) < 2 then
     error("bad argument #2 to 'xpcall' (value expected)", 2)
@@ -186,7 +186,7 @@ local function main_function(text, name, head, libraries)
   local tables, count = {}, 0
   for library in gmatch(libraries, "%a+") do
     count = count + 1
-    tables[count] = proxied[world[library]]
+    tables[count] = proxied[sandbox[library]]
   end
   local given = count > 0 and "local " .. libraries .. " = ... " or ""
   local maker = loadstring(given .. "return function" .. head .. text .. "\nend", name)
@@ -231,7 +231,7 @@ local function compile(text, name, is_main)
   return made, problem
 end
 
-function world.loadstring(text, name)
+function sandbox.loadstring(text, name)
   if type(text) ~= "string" and type(text) ~= "number" then
     local got = text == nil and "no value" or type(text)
     error(format("bad argument #1 to 'loadstring' (string expected, got %s)", got), 2)
@@ -240,7 +240,7 @@ function world.loadstring(text, name)
   return compile(text, name and tostring(name) or text)
 end
 
-function world.load(reader, name)
+function sandbox.load(reader, name)
   if type(reader) ~= "function" then
     local got = reader == nil and "no value" or type(reader)
     error(format("bad argument #1 to 'load' (function expected, got %s)", got), 2)
@@ -347,13 +347,13 @@ local function bounded(library, own)
   return protect(result)
 end
 
-world.string = bounded(string, bounds.string)
-world.table = bounded(copy(table, { "move" }), bounds.table)
-world.coroutine = protect(coroutine_library)
+sandbox.string = bounded(string, bounds.string)
+sandbox.table = bounded(copy(table, { "move" }), bounds.table)
+sandbox.coroutine = protect(coroutine_library)
 
 local string_metatable = getmetatable("")
-string_metatable.__index = world.string
-string_metatable.__metatable = protect({ __index = world.string })
+string_metatable.__index = sandbox.string
+string_metatable.__metatable = protect({ __index = sandbox.string })
 
 -- The server --------------------------------------------------------------------------------------------------
 
@@ -548,10 +548,10 @@ for name, value in string.gmatch(constants, "(%S+)=(%S+)") do
   server[name] = tonumber(value) or value
 end
 local api = protect(server)
-world.redis = api
+sandbox.redis = api
 if server.SERVER_NAME then
-  world.server = api
-  world.os = protect({ clock = os.clock })
+  sandbox.server = api
+  sandbox.os = protect({ clock = os.clock })
 end
 
 -- Running -----------------------------------------------------------------------------------------------------
@@ -589,7 +589,7 @@ local function describe(problem)
 end
 
 if not for_functions then
-  world.__redis__err__handler = describe
+  sandbox.__redis__err__handler = describe
 end
 
 local is_reply_limited = false
@@ -669,7 +669,7 @@ end
 local function run_script(f, protocol, keys, arguments)
   is_ended, script_protocol = false, 2
   bounds.begin()
-  world.KEYS, world.ARGV = keys, arguments
+  sandbox.KEYS, sandbox.ARGV = keys, arguments
   return answer(protocol, xpcall(f, describe, keys, arguments))
 end
 
@@ -834,8 +834,8 @@ local function load_library(body)
   sethook(on_watch, "", INSTRUCTIONS)
   local ok, reason = xpcall(chunk, describe)
   watch()
-  globals_metatable.__index = world
-  proxied[globals] = world
+  globals_metatable.__index = sandbox
+  proxied[globals] = sandbox
   bounds.restore()
   if not ok then
     local text = type(reason) == "table" and rawget(reason, "err")
@@ -860,16 +860,16 @@ local getlocal = debug.getlocal
 local function open_debugger(chunk, ...)
   debugger = nil
   if chunk then
-    setfenv(chunk, world) -- the libraries as scripts see them
+    setfenv(chunk, sandbox) -- the libraries as scripts see them
     no_machine_code(chunk, true)
-    debugger = chunk(getinfo, getlocal, sethook, compile, world, bounds.ordered, ...)
+    debugger = chunk(getinfo, getlocal, sethook, compile, sandbox, bounds.ordered, ...)
     debugger.watch()
   end
 end
 
 -- Add a library to the sandbox. Its chunk returns a table, and may use all of Lua to build it.
 local function add_library(name, chunk)
-  world[name] = protect(chunk(bounds.ordered, bounds.worked, codecs or {}))
+  sandbox[name] = protect(chunk(bounds.ordered, bounds.worked, codecs or {}))
 end
 
 -- Final step: empty the runtime's real globals, which no script should ever see.
