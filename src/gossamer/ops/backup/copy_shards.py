@@ -62,10 +62,10 @@ class Reporter:
         self.allows_loss = allows_loss
         self.reported: set[str] = set()
 
-    def report(self, ledger: KeyTally) -> None:
-        if ledger.losses.counts and not self.allows_loss:
-            raise DataError(f"the target cannot hold everything: {'; '.join(loss_lines(ledger.losses))}")
-        for title, losses in (("note", ledger.notes), ("lost", ledger.losses)):
+    def report(self, tally: KeyTally) -> None:
+        if tally.losses.counts and not self.allows_loss:
+            raise DataError(f"the target cannot hold everything: {'; '.join(loss_lines(tally.losses))}")
+        for title, losses in (("note", tally.notes), ("lost", tally.losses)):
             if not self.reported.issuperset(losses.counts):
                 self.reported.update(losses.counts)
                 self.print_line(f"{title}: {'; '.join(loss_lines(losses))}")
@@ -109,7 +109,7 @@ class ShardCopy:
             copy.reading.target.access,
             copy.reading.connect,
         )
-        self.ledger = KeyTally()
+        self.tally = KeyTally()
         self.is_loaded = threading.Event()
         self.stopping = threading.Event()
         self.problem: BaseException | None = None
@@ -147,12 +147,12 @@ class ShardCopy:
 
     def load(self) -> int:
         """Write the snapshot. Returns the database in which the stream begins."""
-        copy, ledger = self.copy, self.ledger
+        copy, tally = self.copy, self.tally
         part = Part(self.name, -1, 0, lambda: Kept(self.feed.begin()), is_live=True)
         part.key_estimate = self.key_estimate()
         ranks = None if self.origin.slots is None else slot_ranks(replace(part, slots=self.slots))
-        reader = DataReader([part], copy.applier.scope, ledger, copy.reporter.progress)
-        destination = Destination(copy.writing, ledger, True, copy.reporter.allows_loss)
+        reader = DataReader([part], copy.applier.scope, tally, copy.reporter.progress)
+        destination = Destination(copy.writing, tally, True, copy.reporter.allows_loss)
         with closing(destination), closing(reader.batches()) as batches:
             for number, batch in enumerate(batches):
                 if number == 0:
@@ -165,9 +165,9 @@ class ShardCopy:
                     copy.applier.record_import(self.origin, entry.key)
                     copy.applier.mark_stale([(copy.applier.scope.source_db(entry.db_index), entry.key)])
             destination.writer.flush()
-        reader.extras.report(ledger.losses, carries_modules=False, carries_definitions=True)
+        reader.extras.report(tally.losses, carries_modules=False, carries_definitions=True)
         copy.applier.keep_only_indexes(reader.extras.index_names())
-        carry_indexes(copy.writing, reader.extras, copy.applier.scope, True, ledger.losses)
+        carry_indexes(copy.writing, reader.extras, copy.applier.scope, True, tally.losses)
         copy.applier.has_new_libraries |= bool(reader.extras.libraries)
         return first_database(reader.aux)
 
@@ -321,10 +321,10 @@ class SourceShards:
             if self.stop.is_set() and not self.is_following:
                 raise DataError("stopped before everything was copied")
         if copy.problem is None:
-            self.reporter.report(copy.ledger)
-            self.reporter.print_line(f"{copy.name}: {copy.ledger.written:,} keys copied")
+            self.reporter.report(copy.tally)
+            self.reporter.print_line(f"{copy.name}: {copy.tally.written:,} keys copied")
             # A new shard's keys came from other shards, whose deletions may be applied after this snapshot.
-            self.applier.needs_repair |= self.is_following and copy.ledger.read > 0
+            self.applier.needs_repair |= self.is_following and copy.tally.read > 0
 
     def drop(self, copy: ShardCopy) -> None:
         """End a thread whose shard is gone, or whose stream cannot continue."""

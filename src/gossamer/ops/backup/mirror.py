@@ -70,9 +70,9 @@ class Mirror:
         self.applier.needs_repair |= not before.processes() <= self.info_snapshot.processes()
         self.applier.has_new_libraries |= before.processes() != self.info_snapshot.processes()
         if evictions := self.info_snapshot.evictions_since(before):
-            ledger = KeyTally()
-            ledger.losses.add("target out of memory", evictions.encode())
-            self.report(ledger)
+            tally = KeyTally()
+            tally.losses.add("target out of memory", evictions.encode())
+            self.report(tally)
 
     def in_source(self, name: Name) -> Name:
         return self.scope.source_db(name[0]), name[1]
@@ -102,13 +102,13 @@ class Mirror:
             if entry is not None:
                 if entry.value_type == TYPE_MODULE_2:
                     if not recover_rules(self.reading, entry):
-                        writer.ledger.losses.add(RULES.decode(), label(db_index, entry.key))
+                        writer.tally.losses.add(RULES.decode(), label(db_index, entry.key))
                     linked |= linked_keys(entry)
                 entry.db_index = self.scope.target_db(db_index)
                 writer.add(entry)
         self.shards.confirm_source()
         writer.flush()
-        self.report(writer.ledger)
+        self.report(writer.tally)
         deletions = [Request(db_index, key, [("DEL", key)]) for db_index, key in sorted(unwritten)]
         self.writing.run(deletions)
         for request in deletions:
@@ -121,9 +121,9 @@ class Mirror:
         nodes = self.reading.on_primaries(libraries_of).values()
         libraries = {library_name(code): code for codes in nodes for code in codes}
         self.shards.confirm_source()
-        ledger = KeyTally()
-        carry_libraries(self.writing, libraries, self.scope, True, ledger)
-        self.report(ledger)
+        tally = KeyTally()
+        carry_libraries(self.writing, libraries, self.scope, True, tally)
+        self.report(tally)
         deleted, self.libraries = self.libraries - set(libraries), set(libraries)
 
         def delete(link: RouterLink) -> None:

@@ -93,7 +93,7 @@ def time_fields(entries: list[Entry], reader: DataReader, ttl: str) -> None:
     elif ttl != "keep" and not reader.parts[reader.index].is_live:
         with decoding():
             for entry in with_fields_expiring(entries, reader.taken_ms[reader.index], now_ms()):
-                reader.ledger.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
+                reader.tally.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
 
 
 def timed_batches(reader: DataReader, ttl: str) -> Generator[list[Entry]]:
@@ -110,7 +110,7 @@ def timed_batches(reader: DataReader, ttl: str) -> Generator[list[Entry]]:
                 is_shifted = ttl == "shift" and not reader.parts[index].is_live
                 shift_ms = max(at_ms - reader.taken_ms[index], -TIME_MAX_MS) if is_shifted else 0
                 batch = shifted(batch, shift_ms, at_ms)
-                reader.ledger.expired += count - len(batch)
+                reader.tally.expired += count - len(batch)
             if batch:
                 yield batch
 
@@ -119,8 +119,8 @@ def restore_to_file(
     parts: Sequence[Part], path: str, options: BackupRestoreOptions, progress: Progress
 ) -> KeyTally:
     """Write all parts into one RDB file, in the version of the first part that has keys."""
-    ledger = KeyTally()
-    reader = DataReader(parts, options.scope(), ledger, progress)
+    tally = KeyTally()
+    reader = DataReader(parts, options.scope(), tally, progress)
     with closing(timed_batches(reader, options.ttl)) as batches:
         entries = chain.from_iterable(batches)
         first = list(islice(entries, 1))
@@ -131,12 +131,12 @@ def restore_to_file(
             file.writer.aux(b"ctime", b"%d" % (created_ms // 1000))
             file.add_extras(reader.extras)
             for entry in chain(first, entries):
-                file.add(entry, ledger)
+                file.add(entry, tally)
             file.add_extras(reader.extras)
-            file.report(reader.extras, ledger.losses)
-            ledger.check_balance()
+            file.report(reader.extras, tally.losses)
+            tally.check_balance()
             file.finish()
-    return ledger
+    return tally
 
 
 class ServerRestore:
@@ -248,28 +248,28 @@ class ServerRestore:
     def run(self) -> KeyTally:
         self.mark(self.done)
         for attempt in range(1, PASSES + 1):
-            ledger, has_failed_over = self.write()
-            if not has_failed_over and not (self.done and LOST_MISSING in ledger.losses.counts):
+            tally, has_failed_over = self.write()
+            if not has_failed_over and not (self.done and LOST_MISSING in tally.losses.counts):
                 break
             self.done, self.is_resumed = 0, True
             self.mark(0)
             if attempt == PASSES or not all(part.is_repeatable for part in self.parts):
                 raise DataError(f"{self.target}: a failover may have dropped writes; run the restore again")
             self.print_line(f"{self.target}: a failover or restart may have dropped writes; restoring again")
-        ledger.check_balance()
+        tally.check_balance()
         self.unmark()
-        ledger.held -= self.marks
-        return ledger
+        tally.held -= self.marks
+        return tally
 
     def write(self) -> tuple[KeyTally, bool]:
-        ledger = KeyTally()
+        tally = KeyTally()
         width = min(len(self.router.addresses), SHARDS_AT_ONCE)
-        reader = DataReader(self.parts, self.scope, ledger, self.progress, width)
+        reader = DataReader(self.parts, self.scope, tally, self.progress, width)
         with closing(
-            Destination(self.router, ledger, self.replaces, self.options.allows_loss, self.progress)
+            Destination(self.router, tally, self.replaces, self.options.allows_loss, self.progress)
         ) as destination:
             if self.options.dry_run:
-                destination.writer = TrialWriter(self.router, ledger, self.replaces)
+                destination.writer = TrialWriter(self.router, tally, self.replaces)
             try:
                 self.write_keys(reader, destination)
                 if not self.options.dry_run:
@@ -283,18 +283,16 @@ class ServerRestore:
                         self.unmark()
                 raise
             if self.scope.patterns:
-                reader.extras.report(ledger.notes, carries_modules=False)
+                reader.extras.report(tally.notes, carries_modules=False)
             else:
-                reader.extras.report(ledger.losses, carries_modules=False, carries_definitions=True)
+                reader.extras.report(tally.losses, carries_modules=False, carries_definitions=True)
                 if not self.options.dry_run:
-                    carry_indexes(
-                        self.router, reader.extras, self.scope, self.options.replaces, ledger.losses
-                    )
+                    carry_indexes(self.router, reader.extras, self.scope, self.options.replaces, tally.losses)
             if not self.options.dry_run:
                 carry_libraries(
-                    self.router, reader.extras.libraries, self.scope, self.options.replaces, ledger
+                    self.router, reader.extras.libraries, self.scope, self.options.replaces, tally
                 )
-            return ledger, destination.has_failed_over
+            return tally, destination.has_failed_over
 
     def write_keys(self, reader: DataReader, destination: Destination) -> None:
         current = self.done
@@ -308,7 +306,7 @@ class ServerRestore:
                     destination.writer.flush()
                     self.mark(current := reader.completed)
                 if reader.index < self.done and not reader.is_releasing:
-                    reader.ledger.identical += len(batch)
+                    reader.tally.identical += len(batch)
                     destination.expect(batch)
                 else:
                     destination.add_all(batch)

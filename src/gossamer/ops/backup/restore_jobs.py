@@ -65,16 +65,16 @@ def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: 
 def run_restore(
     word: str, destination: Target | str, access: Access, options: BackupRestoreOptions, progress: Progress
 ) -> int:
-    ledger = restore(word, destination, access, options, progress, print_line)
-    if ledger is None:
+    tally = restore(word, destination, access, options, progress, print_line)
+    if tally is None:
         return 0
-    print_line(f"{ledger.written:,} keys {'would be written' if options.dry_run else 'written'}")
-    print_line(f"{'dry run' if options.dry_run else 'checked'}: {ledger}")
-    for line in loss_lines(ledger.notes):
+    print_line(f"{tally.written:,} keys {'would be written' if options.dry_run else 'written'}")
+    print_line(f"{'dry run' if options.dry_run else 'checked'}: {tally}")
+    for line in loss_lines(tally.notes):
         print_line(f"note: {line}")
-    for line in loss_lines(ledger.losses):
+    for line in loss_lines(tally.losses):
         print_error(f"lost: {line}")
-    return 1 if ledger.losses.counts and not options.allows_loss else 0
+    return 1 if tally.losses.counts and not options.allows_loss else 0
 
 
 def run_compare(

@@ -93,20 +93,20 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
     restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True)])
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
         reader = comparison.source_reader
-        ledger = reader.ledger
+        tally = reader.tally
         with Router(server.address, SCRATCH, Connection) as router:
-            loader = Loader(KeyWriter(router, ledger, False))
+            loader = Loader(KeyWriter(router, tally, False))
             comparison.source_pass.read(loader.load)
             loader.writer.flush()
-            load_libraries(router, reader.extras.libraries, False, ledger.losses)
-            carry_indexes(router, reader.extras, Scope(), False, ledger.losses)
-        restored.parts[0].key_estimate = ledger.written
+            load_libraries(router, reader.extras.libraries, False, tally.losses)
+            carry_indexes(router, reader.extras, Scope(), False, tally.losses)
+        restored.parts[0].key_estimate = tally.written
         comparison.scan()
         differences = comparison.differences(with_opaque=False)
     opaque, foreign = loader.opaque, loader.foreign
-    verdict.lines += [f"saved    {ledger.read:,} keys", f"restored {comparison.target_keys:,} keys"]
-    if ledger.expired or ledger.duplicates or ledger.filtered:
-        verdict.lines.append(f"         {ledger}")
+    verdict.lines += [f"saved    {tally.read:,} keys", f"restored {comparison.target_keys:,} keys"]
+    if tally.expired or tally.duplicates or tally.filtered:
+        verdict.lines.append(f"         {tally}")
     if foreign:
         verdict.lines.append(
             f"decoded  {foreign:,} sets with expiring members, path hashes or long bitmaps: "
@@ -117,7 +117,7 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
             f"modules  {opaque:,} values and {len(reader.extras.opaque())} aux records, checked by checksum only"
         )
     verdict.lines += [f"omitted  {key_text(each)}" for each in sorted(reader.extras.omitted)]
-    verdict.problems += dict.fromkeys([*loss_lines(ledger.losses), *loss_lines(differences)])
+    verdict.problems += dict.fromkeys([*loss_lines(tally.losses), *loss_lines(differences)])
 
 
 def verify_archive(
@@ -129,11 +129,11 @@ def verify_archive(
     end_ms = 0
     if window.periods():
         parts = replayed_parts(store, manifest, window, choice)
-        ledger = KeyTally()
-        count = sum(map(len, DataReader(parts, Scope(), ledger, progress).batches()))
+        tally = KeyTally()
+        count = sum(map(len, DataReader(parts, Scope(), tally, progress).batches()))
         if any(part.missing for part in parts):
-            verdict.problems += loss_lines(ledger.losses)
-        verdict.lines += [f"note     {line}" for line in loss_lines(ledger.notes)]
+            verdict.problems += loss_lines(tally.losses)
+        verdict.lines += [f"note     {line}" for line in loss_lines(tally.notes)]
         end_ms = parts[0].taken_ms
         verdict.lines.append(
             f"archive  {len(segments):,} segments replayed to {moment_text(end_ms)}: {count:,} keys"

@@ -85,27 +85,27 @@ class Import:
         self.writing = writing
         self.scope = scope
         self.source = reading.link(reading.owners[0])
-        self.ledger = KeyTally()  # counts what happened to each key
+        self.tally = KeyTally()  # counts what happened to each key
         self.copied = copied  # the digest of each key when it was copied
         self.left_out = ""  # why the other databases were not imported
 
     def run(self) -> None:
         session, options = self.session, self.session.options
         self.plan()
-        with closing(Destination(self.writing, self.ledger, options.replace)) as destination:
+        with closing(Destination(self.writing, self.tally, options.replace)) as destination:
             if options.dry_run:
-                destination.writer = TrialWriter(self.writing, self.ledger, options.replace)
+                destination.writer = TrialWriter(self.writing, self.tally, options.replace)
             self.copy(destination)
             for batch in () if options.dry_run else destination.stored.batches(BATCH_KEYS):
                 for _, names in groupby(batch, lambda name: name[0]) if not options.copy else ():
                     self.remove(list(names))
                 for _, key in batch:
                     session.print_line(f"Migrating {text_of(key)} to {place(self.writing.owner_of(key))}: OK")
-        for line in loss_lines(self.ledger.notes):
+        for line in loss_lines(self.tally.notes):
             session.print_line(f"*** {line}")
         if self.left_out:
             raise DataError(self.left_out)
-        session.print_line(f"[OK] {'Dry run: ' * options.dry_run}{self.ledger}")
+        session.print_line(f"[OK] {'Dry run: ' * options.dry_run}{self.tally}")
         if not options.copy and not options.dry_run and (left := sum(self.databases().values())):
             session.print_line(
                 f"[WARNING] The source has {left:,} keys that were created or expired meanwhile."
@@ -145,23 +145,23 @@ class Import:
         options, link = self.session.options, self.source
         opener = partial(ScanSnapshot, DiscoveredNode(link.address), link.access, link.connect, self.scope)
         part = Part(str(link.address), -1, 0, opener, is_live=True)
-        reader = DataReader([part], self.scope, self.ledger, Progress(sys.stderr))
+        reader = DataReader([part], self.scope, self.tally, Progress(sys.stderr))
         with closing(reader.entries()) as entries:
             for entry in entries:
                 destination.add(entry)
                 if not options.copy:
                     self.copied.add((entry.db_index, entry.key), tuple(digest_of(entry)))
-        reader.extras.report(self.ledger.losses, carries_modules=False)
+        reader.extras.report(self.tally.losses, carries_modules=False)
         if not options.dry_run:
-            load_libraries(self.writing, reader.extras.libraries, options.replace, self.ledger.losses)
+            load_libraries(self.writing, reader.extras.libraries, options.replace, self.tally.losses)
         destination.reconcile()
-        self.ledger.check_balance()
+        self.tally.check_balance()
         if destination.has_failed_over:
             raise DataError(
                 "a failover may have dropped writes; the source is unchanged, run the import again"
             )
-        if self.ledger.losses.counts:
-            raise DataError(f"{'; '.join(loss_lines(self.ledger.losses))}. The source is unchanged")
+        if self.tally.losses.counts:
+            raise DataError(f"{'; '.join(loss_lines(self.tally.losses))}. The source is unchanged")
 
     def remove(self, names: list[Name]) -> None:
         """Delete keys of one database from the source; one by one if a client changes any of them."""
@@ -187,9 +187,9 @@ class Import:
         for name, (_, entry) in zip(names, ours, strict=True):
             if entry is not None and (name in absent or digest_of(entry) != self.copied.pop(name)):
                 if not recover_rules(self.reading, entry):
-                    writer.ledger.losses.add(RULES.decode(), entry.key)
+                    writer.tally.losses.add(RULES.decode(), entry.key)
                 entry.db_index = name[0]
                 writer.add(entry)
         writer.flush()
-        if writer.ledger.losses.counts:
-            raise DataError("; ".join(loss_lines(writer.ledger.losses)))
+        if writer.tally.losses.counts:
+            raise DataError("; ".join(loss_lines(writer.tally.losses)))

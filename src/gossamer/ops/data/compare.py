@@ -169,14 +169,14 @@ class Comparison:
 
     def wait_for(self, live: list[SideReader]) -> None:
         estimates = [part.key_estimate for each in live for part in each.reader.parts]
-        done = sum(each.reader.ledger.read for each in live)
+        done = sum(each.reader.tally.read for each in live)
         is_known = self.scope.is_whole() and -1 not in estimates
         self.progress.begin("comparing", max(sum(estimates) - done, 0) if is_known else -1, "keys")
         try:
             while running := [each for each in live if each.is_alive()]:
                 running[0].join(POLL_S)
                 raise_failure(live)
-                before, done = done, sum(each.reader.ledger.read for each in live)
+                before, done = done, sum(each.reader.tally.read for each in live)
                 self.progress.advance(done - before)
             raise_failure(live)
         finally:
@@ -308,8 +308,8 @@ class Comparison:
         """All that differs. Libraries and module data count only if whole data sets are compared."""
         found = self.key_differences()
         for reader in (self.source_reader, self.target_reader):
-            found.counts.update(reader.ledger.losses.counts)
-            found.examples.update(reader.ledger.losses.examples)
+            found.counts.update(reader.tally.losses.counts)
+            found.examples.update(reader.tally.losses.examples)
         if not self.scope.is_whole():
             return found
         for name in self.differing_libraries():

@@ -87,7 +87,7 @@ def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> N
 
 
 def carry_libraries(
-    router: Router, libraries: Mapping[bytes, bytes], scope: Scope, replaces: bool, ledger: KeyTally
+    router: Router, libraries: Mapping[bytes, bytes], scope: Scope, replaces: bool, tally: KeyTally
 ) -> None:
     """Load the function libraries that a job's scope calls for.
 
@@ -95,11 +95,11 @@ def carry_libraries(
     """
     if scope.patterns:
         for name in libraries:
-            ledger.notes.add("function libraries are left out because of --keys", name)
+            tally.notes.add("function libraries are left out because of --keys", name)
     elif scope.is_whole():
-        load_libraries(router, libraries, replaces, ledger.losses)
+        load_libraries(router, libraries, replaces, tally.losses)
     else:
-        load_libraries(router, libraries, False, ledger.notes)
+        load_libraries(router, libraries, False, tally.notes)
 
 
 def load_libraries(router: Router, libraries: Mapping[bytes, bytes], replaces: bool, losses: Losses) -> None:
@@ -129,19 +129,19 @@ class Destination:
     def __init__(
         self,
         router: Router,
-        ledger: KeyTally,
+        tally: KeyTally,
         replaces: bool,
         allows_loss: bool = False,
         progress: Progress | None = None,
     ) -> None:
         self.progress = progress or Progress(sys.stderr, False)
         self.router = router
-        self.ledger = ledger
+        self.tally = tally
         self.allows_loss = allows_loss
         self.before = InfoSnapshot(router)
         self.stored = KeyLog()
         self.expected = self.before.databases()
-        self.writer = KeyWriter(router, ledger, replaces, self.expect)
+        self.writer = KeyWriter(router, tally, replaces, self.expect)
         if not allows_loss and any(map(may_evict, self.before.nodes.values())):
             self.writer.before_batch = self.check_memory
         self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
@@ -176,7 +176,7 @@ class Destination:
             ):
                 raise DataError(
                     f"out of memory: {address} would evict keys (maxmemory {fields.get('maxmemory_human')}); "
-                    f"stopped before key {key_text(entries[0].key)}, with {self.ledger.written:,} keys written"
+                    f"stopped before key {key_text(entries[0].key)}, with {self.tally.written:,} keys written"
                 )
 
     def reconcile(self) -> None:
@@ -184,19 +184,19 @@ class Destination:
         self.writer.flush()
         self.router.refresh()
         after = InfoSnapshot(self.router)
-        self.ledger.held = after.key_count()
+        self.tally.held = after.key_count()
         self.has_failed_over = not self.before.processes() <= after.processes()
         evictions = after.evictions_since(self.before)
-        if evictions or self.ledger.identical or after.databases() != +self.expected:
+        if evictions or self.tally.identical or after.databases() != +self.expected:
             self.progress.begin("checking the target", self.stored.count, "keys")
             try:
                 self.find_missing()
             finally:
                 self.progress.end()
         if evictions and not self.allows_loss:
-            raise DataError("; ".join([f"out of memory: {evictions}", *loss_lines(self.ledger.losses)]))
+            raise DataError("; ".join([f"out of memory: {evictions}", *loss_lines(self.tally.losses)]))
         if evictions:
-            self.ledger.losses.add("target out of memory", evictions.encode())
+            self.tally.losses.add("target out of memory", evictions.encode())
 
     def find_missing(self) -> None:
         for db_index, keys, ends_ms in self.stored.records():
@@ -205,9 +205,9 @@ class Destination:
             times_ms = dict(zip(keys, ends_ms, strict=True)) if absent else {}
             for key in absent:
                 if 0 <= times_ms[key] <= now_ms() + CLOCK_TOLERANCE_MS:
-                    self.ledger.notes.add("keys have expired since they were written", label(db_index, key))
+                    self.tally.notes.add("keys have expired since they were written", label(db_index, key))
                 else:
-                    self.ledger.losses.add(LOST_MISSING, label(db_index, key))
+                    self.tally.losses.add(LOST_MISSING, label(db_index, key))
 
     def close(self) -> None:
         self.stored.close()

@@ -18,15 +18,15 @@ def copy_keys(
 
     It uses connections of its own, so a WATCH on `source` stays in force. Nothing is deleted.
     """
-    ledger = KeyTally()
+    tally = KeyTally()
     with (
         Router(source.address, source.access, Connection, asks=True) as origin,
         Router(target.address, target.access, Connection, asks=True) as destination,
     ):
-        writer = KeyWriter(destination, ledger, replaces)
+        writer = KeyWriter(destination, tally, replaces)
         for _, entry in KeyReader(origin).read([(db_index, key) for key in keys]):
             if entry is not None:
                 writer.add(entry)
         writer.flush()
-    if ledger.losses.counts:
-        raise DataError(f"{target.address}: {'; '.join(loss_lines(ledger.losses))}")
+    if tally.losses.counts:
+        raise DataError(f"{target.address}: {'; '.join(loss_lines(tally.losses))}")

@@ -159,11 +159,11 @@ class DataReader:
     """
 
     def __init__(
-        self, parts: Sequence[Part], scope: Scope, ledger: KeyTally, progress: Progress, width: int = 1
+        self, parts: Sequence[Part], scope: Scope, tally: KeyTally, progress: Progress, width: int = 1
     ) -> None:
         self.parts = parts
         self.scope = scope
-        self.ledger = ledger
+        self.tally = tally
         self.progress = progress
         self.width = width if are_independent(parts) else 1
         self.extras = Extras()
@@ -199,9 +199,9 @@ class DataReader:
                             self.hold_back(entry, foreign if is_foreign else importing)
                     if may_repeat:
                         batch, duplicates = seen.split(batch)
-                        self.ledger.duplicates += len(duplicates)
+                        self.tally.duplicates += len(duplicates)
                         for entry in duplicates if merges or not reader.part.has_repeats else ():
-                            self.ledger.losses.add(LOST_DUPLICATE, label(entry.db_index, entry.key))
+                            self.tally.losses.add(LOST_DUPLICATE, label(entry.db_index, entry.key))
                     if batch:
                         yield batch
             self.is_releasing = True
@@ -212,8 +212,8 @@ class DataReader:
         """The entries of one database that are in the scope, moved to their database in the target."""
         db_index, scope = batch[0].db_index, self.scope
         kept = scope.selection.covered(batch)
-        self.ledger.read += len(batch)
-        self.ledger.filtered += len(batch) - len(kept)
+        self.tally.read += len(batch)
+        self.tally.filtered += len(batch) - len(kept)
         if kept:
             self.databases.add(db_index)
         if (target_db := scope.target_db(db_index)) != db_index:
@@ -233,7 +233,7 @@ class DataReader:
             entry.is_protected,
         )
         if not table.add(name, record):
-            self.ledger.duplicates += 1
+            self.tally.duplicates += 1
             if self.width > 1:  # the copy of the first part is used, whichever was read first
                 table.add(name, min(table.pop(name), record, key=lambda each: each[0]))
 
@@ -243,7 +243,7 @@ class DataReader:
         for records in table.batches(1):
             for (db_index, key), record in records.items():
                 if not seen.unseen(db_index, [key]):
-                    self.ledger.duplicates += 1
+                    self.tally.duplicates += 1
                     continue
                 if batch and (
                     size >= BATCH_BYTES or (self.index, batch[0].db_index) != (record[0], db_index)
@@ -306,9 +306,9 @@ class DataReader:
 
     def record_replay(self, part: Part) -> None:
         if part.missing:
-            self.ledger.losses.add(f"replay with missing keys ({part.missing})", part.name.encode())
+            self.tally.losses.add(f"replay with missing keys ({part.missing})", part.name.encode())
         if part.surplus:
-            self.ledger.notes.add(f"replay with extra keys ({part.surplus})", part.name.encode())
+            self.tally.notes.add(f"replay with extra keys ({part.surplus})", part.name.encode())
 
     def record_head(self, part_reader: PartReader) -> None:
         reader, part_reader.has_head = part_reader.reader, True

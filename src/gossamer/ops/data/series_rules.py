@@ -41,11 +41,11 @@ class SplitRules:
     def __init__(self) -> None:
         self.links: set[tuple[Name, Name]] = set()
 
-    def check(self, entry: Entry, ledger: KeyTally) -> None:
+    def check(self, entry: Entry, tally: KeyTally) -> None:
         name = (entry.db_index, entry.key)
         for other in linked_keys(entry):
             if (other, name) in self.links:
-                ledger.losses.add(SPLIT_RULES, b"%b and %b" % (label(*other), label(*name)))
+                tally.losses.add(SPLIT_RULES, b"%b and %b" % (label(*other), label(*name)))
             elif key_slot(other[1]) != key_slot(entry.key):
                 self.links.add((name, other))
 

@@ -91,12 +91,12 @@ class SnapshotFile:
         for name in extras.libraries if self.version < VERSION_WITH_LISTPACKS else ():
             losses.add(LOST_FUNCTIONS, name)
 
-    def add(self, original: Entry, ledger: KeyTally) -> None:
+    def add(self, original: Entry, tally: KeyTally) -> None:
         encoded = encoded_for(original, self.version)
-        encoded.report(ledger)
+        encoded.report(tally)
         entry = encoded.entry
         if entry is None:
-            ledger.rejected += 1
+            tally.rejected += 1
             return
         if is_ambiguous(entry):
             output = self.writer.output
@@ -106,13 +106,13 @@ class SnapshotFile:
             self.writer.select(entry.db_index)
             self.db_index = entry.db_index
         if original.is_protected and not self.writer.protect_next():
-            ledger.notes.add(LOST_PROTECTION, label(entry.db_index, entry.key))
+            tally.notes.add(LOST_PROTECTION, label(entry.db_index, entry.key))
         self.writer.raw_key(
             entry.key, entry.value_type, b"", entry.expire_at_ms, entry.idle_seconds, entry.frequency
         )
         for start in range(0, len(entry.value), PIECE_BYTES):
             self.writer.raw(entry.value[start : start + PIECE_BYTES])
-        ledger.written += 1
+        tally.written += 1
 
     def finish(self) -> None:
         """Complete the file, and give it its name durably."""

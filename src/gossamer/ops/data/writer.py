@@ -74,11 +74,11 @@ class Encoded(NamedTuple):
     entry: Entry | None
     lost: tuple[str, ...] = ()
 
-    def report(self, ledger: KeyTally) -> None:
+    def report(self, tally: KeyTally) -> None:
         """Record what the conversion lost. Metadata, such as the time of a consumer's last read, gets only a note."""
         for what in self.lost:
             is_minor = self.entry is not None and same_value(self.original, self.entry)
-            (ledger.notes if is_minor else ledger.losses).add(
+            (tally.notes if is_minor else tally.losses).add(
                 what, label(self.original.db_index, self.original.key)
             )
 
@@ -163,12 +163,12 @@ class KeyWriter:
     def __init__(
         self,
         router: Router,
-        ledger: KeyTally,
+        tally: KeyTally,
         replaces: bool,
         on_stored: Callable[[list[Entry]], object] | None = None,
     ) -> None:
         self.router = router
-        self.ledger = ledger
+        self.tally = tally
         self.replaces = replaces
         self.on_stored = on_stored
         self.before_batch: Callable[[list[Entry]], None] | None = None
@@ -197,8 +197,8 @@ class KeyWriter:
     def submit_pending(self) -> None:
         entries, self.pending, self.pending_bytes = self.pending, [], 0
         for entry in of_types(entries, [TYPE_MODULE_2]) if self.router.is_cluster() else ():
-            self.split_rules.check(entry, self.ledger)
-        limit = PIPELINED_KEYS if self.ledger.written else PENDING_KEYS
+            self.split_rules.check(entry, self.tally)
+        limit = PIPELINED_KEYS if self.tally.written else PENDING_KEYS
         with decoding():
             for batch in batches_of(entries, limit, PENDING_BYTES):
                 self.submit(batch)
@@ -220,13 +220,13 @@ class KeyWriter:
         left = entries if self.router.asks else [entry for batch in batches.values() for entry in batch.left]
         sent = []
         for address, batch in batches.items():
-            self.ledger.expired += batch.expired
+            self.tally.expired += batch.expired
             if batch.entries:
                 pipeline = self.router.send(address, entries[0].db_index, batch.data, len(batch.entries))
                 self.may_have_written = True
                 sent.append(Sent(pipeline, batch.entries, batch.lost))
         self.receive(sent)
-        if left or not self.ledger.written:  # a target that refuses everything gets only one batch
+        if left or not self.tally.written:  # a target that refuses everything gets only one batch
             self.receive([])
             self.write_each(left)
 
@@ -235,7 +235,7 @@ class KeyWriter:
         sent, self.in_flight = self.in_flight, following
         failed = [entry for each in sent for entry in self.count_replies(each)]
         if sent and not following:
-            self.may_have_written = self.ledger.written > 0 or self.has_lost_replies
+            self.may_have_written = self.tally.written > 0 or self.has_lost_replies
         self.write_each(failed)
 
     def count_replies(self, sent: Sent) -> list[Entry]:
@@ -257,10 +257,10 @@ class KeyWriter:
                     failed.append(entry)
                     if entry.value_type == TYPE_STRING and code in (b"ERR", b"NOPERM"):
                         self.encoders[sent.pipeline.link.address].uses_set = False  # such as PXAT before 6.2
-        self.ledger.written += len(written)
+        self.tally.written += len(written)
         for entry in written if sent.lost else ():
             if what := sent.lost.get(entry):
-                self.ledger.losses.add(what, label(entry.db_index, entry.key))
+                self.tally.losses.add(what, label(entry.db_index, entry.key))
         if written and self.on_stored is not None:
             self.on_stored(written)
         return failed
@@ -292,7 +292,7 @@ class KeyWriter:
                 continue
             batch.append((encoded, request))
         self.router.run(small)
-        if not self.ledger.written and not self.has_lost_replies and not self.in_flight:
+        if not self.tally.written and not self.has_lost_replies and not self.in_flight:
             self.may_have_written = not all(request.error() for _, request in batch)
         return [encoded.original for encoded, request in batch if not self.settle(encoded, request)]
 
@@ -308,8 +308,8 @@ class KeyWriter:
                 continue
             encoded = encoded_for(entry, version)
             if encoded.entry is None:
-                self.ledger.rejected += 1
-                encoded.report(self.ledger)
+                self.tally.rejected += 1
+                encoded.report(self.tally)
                 return None
             if oldest_version(encoded.entry.value_type) not in unknown:
                 return encoded
@@ -331,7 +331,7 @@ class KeyWriter:
 
     def count_if_expired(self, entry: Entry) -> bool:
         is_expired = has_expired(entry, now_ms())
-        self.ledger.expired += is_expired
+        self.tally.expired += is_expired
         return is_expired
 
     def restore_command(self, entry: Entry) -> list[Word]:
@@ -362,7 +362,7 @@ class KeyWriter:
         error, entry = request.error(), encoded.entry
         assert entry is not None
         if error is None:
-            self.ledger.written += 1
+            self.tally.written += 1
             self.stored(encoded)
         elif error.code() == b"BUSYKEY":
             self.conflicts.append(encoded)
@@ -380,15 +380,15 @@ class KeyWriter:
         return True
 
     def stored(self, encoded: Encoded) -> None:
-        encoded.report(self.ledger)
+        encoded.report(self.tally)
         if encoded.original.is_protected:
-            self.ledger.notes.add(LOST_PROTECTION, label(encoded.original.db_index, encoded.original.key))
+            self.tally.notes.add(LOST_PROTECTION, label(encoded.original.db_index, encoded.original.key))
         if self.on_stored is not None:
             self.on_stored([encoded.original])
 
     def reject(self, entry: Entry, what: str) -> None:
-        self.ledger.rejected += 1
-        self.ledger.losses.add(what, label(entry.db_index, entry.key))
+        self.tally.rejected += 1
+        self.tally.losses.add(what, label(entry.db_index, entry.key))
 
     def write_pieces(self, entry: Entry, lacks_permission: bool = False) -> None:
         """Write a value by ordinary commands instead of RESTORE, or count it as rejected.
@@ -420,7 +420,7 @@ class KeyWriter:
                 reason = text_of(error.error.message).partition(", with args")[0]
                 break
             if is_written:
-                self.ledger.written += 1
+                self.tally.written += 1
                 self.stored(Encoded(entry, None, tuple(pieces.lost)))
             else:
                 self.conflicts.append(Encoded(entry, entry))
@@ -437,11 +437,11 @@ class KeyWriter:
         entries = [each.entry for each in conflicts if each.entry]
         for encoded, is_held in zip(conflicts, already_held(self.router, entries), strict=True):
             if is_held:
-                self.ledger.identical += 1
+                self.tally.identical += 1
                 self.stored(encoded)
             else:
-                self.ledger.existing += 1
-                self.ledger.losses.add(LOST_EXISTING, label(encoded.original.db_index, encoded.original.key))
+                self.tally.existing += 1
+                self.tally.losses.add(LOST_EXISTING, label(encoded.original.db_index, encoded.original.key))
 
 
 class TrialWriter(KeyWriter):
@@ -453,6 +453,6 @@ class TrialWriter(KeyWriter):
             return
         absent = set(absent_keys(self.router, entries[0].db_index, keys_of(entries)))
         existing = [] if self.replaces else [entry for entry in entries if entry.key not in absent]
-        self.ledger.written += len(entries) - len(existing)
+        self.tally.written += len(entries) - len(existing)
         self.conflicts += [Encoded(entry, entry) for entry in existing]
         self.settle_conflicts()
