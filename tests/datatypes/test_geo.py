@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from gossamer.datatypes.geo import (
     LATITUDE_MAX,
     LONGITUDE_MAX,
-    Cover,
+    CellRanges,
     Shape,
     bits_of,
     distance,
@@ -76,7 +76,7 @@ def test_no_position_inside_a_shape_is_outside_its_cover(
     if far or abs(there_x) > 175 or abs(longitude) > 175 or not shape.contains(there_x, there_y):
         return
     score = float(encode(there_x, there_y))
-    cover = Cover(shape)
+    cover = CellRanges(shape)
     assert any(low <= score < high for low, high in zip(cover.lows, cover.highs, strict=True))
 
 
@@ -86,7 +86,7 @@ def test_the_cells_of_a_cover_are_few_and_distinct_enough(
 ) -> None:
     shape = Shape()
     shape.longitude, shape.latitude, shape.radius = longitude, latitude, radius
-    cover = Cover(shape)
+    cover = CellRanges(shape)
     assert 1 <= len(cover.lows) <= 9
     assert all(low < high for low, high in zip(cover.lows, cover.highs, strict=True))
 

@@ -63,7 +63,7 @@ def forget(line: Line) -> Job:
 
 
 def join(line: Line) -> Job:
-    from gossamer.ops.cluster.agent import Joining, run_join
+    from gossamer.ops.cluster.agent import JoinOptions, run_join
     from gossamer.ops.cluster.dns_lookup import Lookup
     from gossamer.ops.cluster.steps import DesiredLayout
 
@@ -71,7 +71,7 @@ def join(line: Line) -> Job:
     options = line.options
     wanted = DesiredLayout(line.arguments.shards, options.replicas, options.scales_in, options.grace_s)
     once = options.once or options.dry_run
-    joining = Joining(Lookup(options.dns, options.resolver), wanted, once, options.interval_s)
+    joining = JoinOptions(Lookup(options.dns, options.resolver), wanted, once, options.interval_s)
     if not once and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 of a container has no default handler
     return lambda session: run_join(session, joining)

@@ -34,14 +34,14 @@ The options of redis-cli --cluster work with and without their prefix: --cluster
 To resume an interrupted command, run it again."""
 
 
-class HelpWanted(Exception):
+class HelpRequested(Exception):
     """Raised when help is requested; the message is the help text."""
 
 
 def run_cluster(subcommands: Sequence[Subcommand], argv: list[str]) -> int:
     try:
         subcommand, arguments = parse(subcommands, argv)
-    except HelpWanted as text:
+    except HelpRequested as text:
         print(text)
         return 0
     except UsageError as error:
@@ -51,7 +51,7 @@ def run_cluster(subcommands: Sequence[Subcommand], argv: list[str]) -> int:
 
 
 def parse(subcommands: Sequence[Subcommand], argv: list[str]) -> tuple[Subcommand, Arguments]:
-    """The subcommand and its arguments; the positional ones are in `rest`. Raises UsageError and HelpWanted."""
+    """The subcommand and its arguments; the positional ones are in `rest`. Raises UsageError and HelpRequested."""
     every = [*WITHOUT_EFFECT, *(option for each in subcommands for option in each.all_options())]
     known = {flag: option for option in every for flag in option.flags}
     rest, given = split(argv or ["help"], known)
@@ -59,7 +59,7 @@ def parse(subcommands: Sequence[Subcommand], argv: list[str]) -> tuple[Subcomman
     name = "".join(rest[1:2] if wants_help else rest[:1])
     subcommand = next((each for each in subcommands if each.name == f"cluster {name}"), None)
     if wants_help:
-        raise HelpWanted(HELP.format(overview(subcommands)) if subcommand is None else subcommand.help())
+        raise HelpRequested(HELP.format(overview(subcommands)) if subcommand is None else subcommand.help())
     if subcommand is None:
         raise UsageError(f"Unknown --cluster subcommand: {name}; gossamer cluster help lists them")
     own = {flag for option in subcommand.all_options() for flag in option.flags}

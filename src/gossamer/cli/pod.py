@@ -105,13 +105,13 @@ def sentinel(given: Arguments) -> int:
 
 
 def agent(given: Arguments) -> int:
-    from gossamer.ops.cluster.agent import Joining
+    from gossamer.ops.cluster.agent import JoinOptions
     from gossamer.ops.cluster.dns_lookup import Lookup
     from gossamer.ops.cluster.steps import DesiredLayout
     from gossamer.ops.kubernetes.agent_pod import AgentPod, ServiceLookup
 
     lookup = ServiceLookup(given.dns) if given.statefulset else Lookup(given.dns)
-    joining = Joining(lookup, DesiredLayout(given.shards, given.replicas, given.scale_in, given.grace))
+    joining = JoinOptions(lookup, DesiredLayout(given.shards, given.replicas, given.scale_in, given.grace))
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 of a container has no default handler
     return AgentPod(release_of(given), joining, given.statefulset).run(given.ip)
 

@@ -52,7 +52,7 @@ class Election:
 
 
 @final
-class Pace:
+class FailoverStagger:
     """How simultaneous failovers are staggered. Only the simulator changes this, to compare with Valkey."""
 
     def __init__(self) -> None:
@@ -93,7 +93,7 @@ class Core:
         self.refused_until_ms: i64 = 0  # reported as replaced: do not serve until then (succession.py)
         self.election: Election = Election()
         self.manual: ManualFailover = ManualFailover()
-        self.pace: Pace = Pace()
+        self.pace: FailoverStagger = FailoverStagger()
         self.is_silent: bool = False  # sends no heartbeats, so that a replica with more data takes over
         self.asked_ms: i64 = 0  # when a replica was last asked to take over
         self.suspects: i64 = 0  # nodes with PFAIL, as of the last tick

@@ -24,7 +24,7 @@ from gossamer.datatypes import listpack
 from gossamer.datatypes.geo import (
     LATITUDE_MAX,
     LONGITUDE_MAX,
-    Cover,
+    CellRanges,
     Shape,
     bits_of,
     distance,
@@ -218,7 +218,7 @@ class Found:
     def search(self, zset: ZSet, shape: Shape, limit: i64) -> None:
         """Collect the members of a sorted set inside the shape, at most `limit` if that is above 0."""
         shape.prepare()
-        cover = Cover(shape)
+        cover = CellRanges(shape)
         i: i64 = 0
         while i < len(cover.lows):
             if limit > 0 and len(self.members) >= limit:

@@ -368,7 +368,7 @@ _NORTHWARD: Final = b"\1\2\0\1\1\2\2\0\0"
 
 @final
 @mypyc_attr(acyclic=True)
-class Cover:
+class CellRanges:
     """The cells that may hold positions of a shape: ranges of scores from lows[i] to before highs[i]."""
 
     def __init__(self, shape: Shape) -> None:

@@ -51,7 +51,7 @@ def skip_value(source: Input, value_type: i64, is_valkey: bool) -> None:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Gatherer:
+class ValueJoiner:
     """Joins the pieces of a value that spans several reads."""
 
     def __init__(self) -> None:
@@ -71,8 +71,8 @@ class Gatherer:
 class _Collector(RawValueHandler):
     """Collects the entries read since the last batch."""
 
-    def __init__(self, gatherer: Gatherer) -> None:
-        self.gatherer: Gatherer = gatherer
+    def __init__(self, gatherer: ValueJoiner) -> None:
+        self.gatherer: ValueJoiner = gatherer
         self.add_piece: Callable[[bytes], object] = gatherer.add
         self.is_valkey: bool = False
         self.entries: list[Entry] = []
@@ -116,9 +116,9 @@ class EntryReader:
     """The entries of one file, in batches. Damage raises CorruptError; a wrong checksum only at the end."""
 
     def __init__(
-        self, read: Callable[[int], bytes], verify_checksum: bool = True, gatherer: Gatherer | None = None
+        self, read: Callable[[int], bytes], verify_checksum: bool = True, gatherer: ValueJoiner | None = None
     ) -> None:
-        self.collector: _Collector = _Collector(Gatherer() if gatherer is None else gatherer)
+        self.collector: _Collector = _Collector(ValueJoiner() if gatherer is None else gatherer)
         self.head: _Head = _Head(self.collector)
         source = Input(b"", read)
         self.reader: Reader = Reader(source, self.head, Limits(), verify_checksum, self.collector)

@@ -61,7 +61,7 @@ class Fault:
         self.fail_count = 0
         self.commands = list(commands)  # empty after end()
         for command in commands:
-            command.function = Faulty(self, command.function)
+            command.function = FaultyHandler(self, command.function)
 
     def inject(self, client: Client) -> bool:
         """Count a call and return whether its connection was closed. Raises CommandError if it should fail."""
@@ -87,7 +87,7 @@ class Fault:
         """Restore the commands' normal behavior."""
         commands, self.commands = self.commands, []
         for command in commands:  # an ended fault that an active one wraps stays in place, as a no-op
-            while isinstance(command.function, Faulty) and not command.function.fault.commands:
+            while isinstance(command.function, FaultyHandler) and not command.function.fault.commands:
                 command.function = command.function.function
 
     def __enter__(self) -> Fault:
@@ -97,7 +97,7 @@ class Fault:
         self.end()
 
 
-class Faulty:
+class FaultyHandler:
     """A command's function, wrapped with a fault."""
 
     def __init__(self, fault: Fault, function: Handler | None) -> None:

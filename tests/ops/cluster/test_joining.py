@@ -18,10 +18,10 @@ from gossamer.ops.cluster.steps import (
     Meet,
     Migrate,
     Promote,
+    PromoteReplica,
     Release,
     State,
     Step,
-    Succeed,
     Wait,
 )
 from gossamer.ops.cluster.view import Member, ranges_of
@@ -289,9 +289,9 @@ def test_the_fullest_replica_succeeds_a_primary_that_lost_its_volume() -> None:
     state = pods_after_lost_volumes([0])
     state.keys = {"id1": 0, "id2": 500}
     step = next_step(state, DesiredLayout(3, 2))
-    assert isinstance(step, Succeed) and (step.replica, step.has_majority) == ("id2", True)
+    assert isinstance(step, PromoteReplica) and (step.replica, step.has_majority) == ("id2", True)
     step = next_step(pods_after_lost_volumes([0, 3]), DesiredLayout(3, 2))
-    assert isinstance(step, Succeed) and not step.has_majority
+    assert isinstance(step, PromoteReplica) and not step.has_majority
 
 
 def test_a_higher_offset_in_another_history_does_not_promote_an_emptied_replica() -> None:

@@ -9,7 +9,7 @@ from typing import cast
 import pytest
 
 from gossamer.ops.cluster.create import interleave_hosts, spread
-from gossamer.ops.cluster.key_mover import Pace
+from gossamer.ops.cluster.key_mover import BatchSizer
 from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json, moves_to_journal
 from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
 from gossamer.ops.cluster.reshard import choose_slots
@@ -75,13 +75,13 @@ def test_a_zone_counts_where_the_hosts_all_differ() -> None:
 def test_the_pace_follows_how_long_keys_take(monkeypatch: pytest.MonkeyPatch) -> None:
     rests: list[float] = []
     monkeypatch.setattr("time.sleep", rests.append)
-    pace = Pace(0, 5.0)
+    pace = BatchSizer(0, 5.0)
     for _ in range(4):
         pace.record(pace.keys, 0.0005)
     assert (pace.keys, len(rests)) == (16, 4)
     pace.record(pace.keys, 0.01)
     assert pace.keys == 3, "so many as would have taken less than half of the bound"
-    fixed = Pace(10, 0.0)
+    fixed = BatchSizer(10, 0.0)
     fixed.record(10, 5.0)
     assert fixed.keys == 10
 

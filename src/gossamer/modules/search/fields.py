@@ -34,7 +34,7 @@ class Failures:
 
 
 @final
-class Prepared:
+class ValidatedValue:
     """A field's value after validation."""
 
     def __init__(self, is_missing: bool) -> None:
@@ -62,10 +62,10 @@ class FieldIndex:
             plugin_of(field.kind).new_index(field) if field.kind in (VECTOR, GEOSHAPE) else None
         )
 
-    def prepare(self, matches: list[bytes], from_json: bool) -> Prepared:
+    def prepare(self, matches: list[bytes], from_json: bool) -> ValidatedValue:
         """Convert a field's values. Raises CommandError for one that keeps its document out of the index."""
         field = self.field
-        prepared = Prepared(len(matches) == 0)
+        prepared = ValidatedValue(len(matches) == 0)
         if not matches or (field.noindex and not field.sortable and field.kind != NUMERIC):
             return prepared
         if self.plugin is not None:
@@ -86,7 +86,7 @@ class FieldIndex:
             ]
         return prepared
 
-    def add(self, doc: i64, prepared: Prepared) -> None:
+    def add(self, doc: i64, prepared: ValidatedValue) -> None:
         field = self.field
         if prepared.is_missing and field.index_missing:
             self.missing.add(doc)

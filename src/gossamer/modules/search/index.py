@@ -10,7 +10,7 @@ from gossamer.keyspace.database import Database
 from gossamer.modules.search.analysis import VALUE_GAP, add_text
 from gossamer.modules.search.arguments import number_or_nan
 from gossamer.modules.search.documents import ID_MASK, Documents
-from gossamer.modules.search.fields import Failures, FieldIndex, Prepared
+from gossamer.modules.search.fields import Failures, FieldIndex, ValidatedValue
 from gossamer.modules.search.postings import MAX_OCCURRENCES, MAX_POSITION, DocumentWriter, InvertedIndex
 from gossamer.modules.search.schema import LANGUAGES, NUMERIC, Field, Schema, load_part
 from gossamer.modules.search.sources import Source, is_document
@@ -127,8 +127,8 @@ class Index:
             self.store_text(doc, prepared, language)
         return doc
 
-    def prepare(self, key: bytes, matches: list[list[bytes]]) -> list[Prepared]:
-        prepared: list[Prepared] = []
+    def prepare(self, key: bytes, matches: list[list[bytes]]) -> list[ValidatedValue]:
+        prepared: list[ValidatedValue] = []
         for part in self.fields:
             try:
                 prepared.append(part.prepare(matches[part.field.number], self.schema.on_json))
@@ -148,7 +148,7 @@ class Index:
             raise CommandError(b"Index has too many documents")
         return prepared
 
-    def store_text(self, doc: i64, prepared: list[Prepared], named_language: bytes | None) -> None:
+    def store_text(self, doc: i64, prepared: list[ValidatedValue], named_language: bytes | None) -> None:
         language = self.schema.language
         if named_language is not None and named_language.lower() in LANGUAGES:
             language = LANGUAGES[LANGUAGES.index(named_language.lower())]  # stems are cached by its identity

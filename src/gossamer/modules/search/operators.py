@@ -104,7 +104,7 @@ def _merge_positions(target: list[int], added_from: i64) -> None:
 
 
 @final
-class Everything(Operator):
+class AllDocuments(Operator):
     def __init__(self, scorer: Scorer, budget: Budget, weight: float) -> None:
         super().__init__(scorer, budget, b"WILDCARD", scorer.documents.count)
         self.weight: float = weight
@@ -121,7 +121,7 @@ class Everything(Operator):
 
 
 @final
-class Listed(Operator):
+class GivenDocuments(Operator):
     """Documents that were found some other way. They add nothing to a score."""
 
     def __init__(self, scorer: Scorer, budget: Budget, kind: bytes, docs: set[int]) -> None:

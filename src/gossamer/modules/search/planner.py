@@ -6,15 +6,15 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
-from gossamer.datatypes.geo import Cover, Shape
+from gossamer.datatypes.geo import CellRanges, Shape
 from gossamer.modules.search import schema, syntax
 from gossamer.modules.search.analysis import phonetic_term, synonym_terms
 from gossamer.modules.search.fields import FieldIndex
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.operators import (
-    Everything,
+    AllDocuments,
+    GivenDocuments,
     Intersection,
-    Listed,
     Modifier,
     Operator,
     Ranges,
@@ -110,7 +110,7 @@ class Planner:
         if kind == syntax.RANGE or kind == syntax.CIRCLE:
             return self.ranges(node, weight)
         if kind == syntax.ALL:
-            return Everything(self.scorer, self.budget, weight)
+            return AllDocuments(self.scorer, self.budget, weight)
         if kind == syntax.MISSING:
             return self.missing(node)
         if kind == syntax.SHAPE:
@@ -313,7 +313,7 @@ class Planner:
         circle.latitude = node.numbers[1]
         circle.radius = min(node.numbers[2] * syntax.METRES[node.words[0]], 3e7)
         circle.prepare()
-        cover = Cover(circle)
+        cover = CellRanges(circle)
         cells = list({(low, cover.highs[at] - 1.0) for at, low in enumerate(cover.lows)})
         return Ranges(self.scorer, self.budget, part.numbers, cells, circle, weight)
 
@@ -325,14 +325,14 @@ class Planner:
             raise CommandError(
                 b"'ismissing' requires field '" + node.text + b"' to be defined with 'INDEXMISSING'"
             )
-        return Listed(self.scorer, self.budget, b"MISSING", part.missing)
+        return GivenDocuments(self.scorer, self.budget, b"MISSING", part.missing)
 
     def shape(self, node: QueryNode) -> Operator:
         part = self.part(node.text, schema.GEOSHAPE)
         if part is None:
             return self.nothing()
         self.budget.spend(20_000 + 10 * self.index.documents.count)
-        return Listed(
+        return GivenDocuments(
             self.scorer, self.budget, b"GEOSHAPE", set(part.plugin.matching(node.words[0], node.words[1]))
         )
 
@@ -344,7 +344,7 @@ class Planner:
             self.budget.spend(10_000 + 10 * self.index.documents.count)
             docs, distances = part.plugin.within(node.words[1], node.numbers[0], node.attributes)
         self.yield_distances(node, docs, distances)
-        return Listed(self.scorer, self.budget, b"VECTOR", set(docs))
+        return GivenDocuments(self.scorer, self.budget, b"VECTOR", set(docs))
 
     def yield_distances(self, node: QueryNode, docs: list[int], distances: list[float]) -> None:
         if node.alias in self.index.schema.by_name:

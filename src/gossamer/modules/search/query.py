@@ -9,7 +9,7 @@ from gossamer.modules.search import syntax
 from gossamer.modules.search.documents import ID_MASK, Hits
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.loading import load_payload
-from gossamer.modules.search.operators import Listed, Operator
+from gossamer.modules.search.operators import GivenDocuments, Operator
 from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.parser import Parser
 from gossamer.modules.search.planner import Planner
@@ -66,7 +66,7 @@ def _plan(planner: Planner, node: QueryNode) -> Operator:
     if options.in_keys is not None:
         ids = planner.index.documents.ids
         docs = {ids[key] for key in options.in_keys if key in ids}
-        operators.append(Listed(planner.scorer, planner.budget, b"ID-LIST", docs))
+        operators.append(GivenDocuments(planner.scorer, planner.budget, b"ID-LIST", docs))
     return planner.intersection(operators, -1, False)
 
 

@@ -50,7 +50,7 @@ def check_finite(vector: Array) -> None:
         raise CommandError(INVALID_VECTOR + b": its length is not a finite float32")
 
 
-class Addition:
+class VaddArguments:
     """The arguments of VADD."""
 
     def __init__(self, argv: list[bytes]) -> None:

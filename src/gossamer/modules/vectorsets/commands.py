@@ -8,8 +8,8 @@ import numpy as np
 from gossamer.datatypes.score_index import AFTER_MEMBER, BEFORE_MEMBER
 from gossamer.modules.api import CommandError, ModuleValue, Session, lookup
 from gossamer.modules.vectorsets.arguments import (
-    Addition,
     Query,
+    VaddArguments,
     check_finite,
     integer,
     read_vector,
@@ -52,7 +52,7 @@ def _save(session: Session, key: bytes, value: ModuleValue) -> None:
     session.changed(key, 0, b"")
 
 
-def _new_set(addition: Addition) -> VectorSet:
+def _new_set(addition: VaddArguments) -> VectorSet:
     inputs = len(addition.vector)
     if inputs * addition.reduced > MAX_PROJECTION_CELLS:
         raise CommandError(b"ERR REDUCE needs a matrix of more than %d numbers" % MAX_PROJECTION_CELLS)
@@ -60,7 +60,7 @@ def _new_set(addition: Addition) -> VectorSet:
     return VectorSet(addition.reduced or inputs, addition.quantization, addition.m, projection)
 
 
-def _check_fit(content: VectorSet, addition: Addition) -> None:
+def _check_fit(content: VectorSet, addition: VaddArguments) -> None:
     given, dimensions = len(addition.vector), content.vectors.dimensions
     if addition.quantization != content.vectors.quantization:
         raise CommandError(b"ERR asked quantization mismatch with existing vector set")
@@ -82,7 +82,7 @@ def _projected(content: VectorSet, vector: Array) -> Array:
 
 def vadd(session: Session, argv: list[bytes]) -> None:
     with np.errstate(all="ignore"):
-        addition = Addition(argv)
+        addition = VaddArguments(argv)
         if not session.state.is_replaying():  # Redis accepts such vectors
             check_finite(addition.vector)
         value = lookup(session, argv[1], VECTOR_SET, True) or ModuleValue(VECTOR_SET, _new_set(addition))

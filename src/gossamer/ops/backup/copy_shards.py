@@ -15,7 +15,7 @@ from typing import Final
 from gossamer.base.copies import Copy
 from gossamer.ops.backup.applier import Applier, Origin
 from gossamer.ops.backup.primaries import ShardNodes
-from gossamer.ops.backup.source_guard import Followed, SourceGuard, ranges_of, record_of
+from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, ranges_of, record_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard
 from gossamer.ops.common.progress import Progress
@@ -84,7 +84,7 @@ def confirmed_info(primary: RouterLink) -> dict[str, str]:
     return fields
 
 
-class Kept:
+class KeptOpenSnapshot:
     """Wraps a snapshot so that `close` leaves its connection open for the replication stream."""
 
     def __init__(self, snapshot: ReplicaSnapshot) -> None:
@@ -148,7 +148,7 @@ class ShardCopy:
     def load(self) -> int:
         """Write the snapshot. Returns the database in which the stream begins."""
         copy, tally = self.copy, self.tally
-        part = Part(self.name, -1, 0, lambda: Kept(self.feed.begin()), is_live=True)
+        part = Part(self.name, -1, 0, lambda: KeptOpenSnapshot(self.feed.begin()), is_live=True)
         part.key_estimate = self.key_estimate()
         ranks = None if self.origin.slots is None else slot_ranks(replace(part, slots=self.slots))
         reader = DataReader([part], copy.applier.scope, tally, copy.reporter.progress)
@@ -185,11 +185,11 @@ class ShardCopy:
         self.name, self.slots = str(shard.primary.address), ranges_of(shard)
         return before != (self.origin.slots, self.epoch)
 
-    def followed(self) -> Followed:
+    def followed(self) -> ShardPosition:
         offset = self.feed.offset  # read before the ID, which the thread may change meanwhile
-        return Followed(self.name, self.slots, Copy(0, self.feed.replication_id, offset), self.process)
+        return ShardPosition(self.name, self.slots, Copy(0, self.feed.replication_id, offset), self.process)
 
-    def written(self) -> Followed:
+    def written(self) -> ShardPosition:
         """Like `followed`, but with the offset of the last write, so that trailing PINGs do not count."""
         followed = self.followed()
         if self.written_offset >= 0:

@@ -75,7 +75,7 @@ class Snapshot(Protocol):
     def read(self, size: int, /) -> bytes: ...
 
 
-class Passing:
+class StoringReader:
     """Hands the bytes of a snapshot to its reader, and stores them at the same time."""
 
     def __init__(self, snapshot: Snapshot, writer: SealedWriter) -> None:
@@ -112,7 +112,7 @@ def store_snapshot(
     upload = store.begin(path)
     try:
         writer = SealedWriter(upload, path, key)
-        passing = Passing(snapshot, writer)
+        passing = StoringReader(snapshot, writer)
         keys: Counter[int] = Counter()
         version = 0
         try:

@@ -23,7 +23,7 @@ CLOCKS_DIFFER_S: Final = 300.0  # tolerated clock skew; a backup dated further a
 
 
 @dataclass
-class Listed:
+class ListedBackup:
     backup: Manifest
     window: Window | None
     damage: list[str]
@@ -50,15 +50,15 @@ class Listed:
         return {**asdict(self.backup), "windows_ms": periods, "damage": self.damage}
 
 
-def inspect(store: Store, backup: Manifest) -> Listed:
+def inspect(store: Store, backup: Manifest) -> ListedBackup:
     damage = backup_damage(store, backup)
     if damage or not backup.follows:
-        return Listed(backup, None, damage)
+        return ListedBackup(backup, None, damage)
     window = archive_of(store, backup)
-    return Listed(backup, window if window.periods() else None, window.damage)
+    return ListedBackup(backup, window if window.periods() else None, window.damage)
 
 
-def newest_times_s(entries: list[Listed]) -> tuple[float, float]:
+def newest_times_s(entries: list[ListedBackup]) -> tuple[float, float]:
     """When the newest intact backup began, and where the newest archive ends; 0 if there is none."""
     limit_s = time.time() + CLOCKS_DIFFER_S
     begun = [each.backup.begun_ms / 1000 for each in entries if not each.damage]
@@ -75,7 +75,7 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
     catalog = read_catalog(store)
     backups = catalog.of_system(system) if system else catalog.backups
     entries = [inspect(store, authenticated(store, backup, key)) for backup in backups]
-    systems: dict[str, list[Listed]] = {}
+    systems: dict[str, list[ListedBackup]] = {}
     for each in entries:
         systems.setdefault(each.backup.system, []).append(each)
         if each.backup.begun_ms / 1000 > time.time() + CLOCKS_DIFFER_S:
@@ -107,7 +107,7 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
     return not stale and (is_reported or not (is_empty or damage or collapses))
 
 
-def too_old(place: str, systems: dict[str, list[Listed]], max_age_s: float) -> list[str]:
+def too_old(place: str, systems: dict[str, list[ListedBackup]], max_age_s: float) -> list[str]:
     lines = []
     for name, entries in systems.items():
         newest_s = max(newest_times_s(entries))
@@ -119,7 +119,7 @@ def too_old(place: str, systems: dict[str, list[Listed]], max_age_s: float) -> l
 
 
 def print_metrics(
-    place: str, systems: dict[str, list[Listed]], unreadable: int, collapsed: Container[str]
+    place: str, systems: dict[str, list[ListedBackup]], unreadable: int, collapsed: Container[str]
 ) -> None:
     """One series for each system. The label `system` appears only if there are several."""
     metrics = {

@@ -21,7 +21,7 @@ from gossamer.ops.backup.archive import (
     with_counts,
 )
 from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, read_catalog
-from gossamer.ops.backup.replay import Replayed
+from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.restarts import changed_keys, restarted_slots, restarts_before
 from gossamer.ops.backup.states import State, collapse_at, end_of, loss, newest_snapshot, states_of
 from gossamer.ops.common.client import Connection
@@ -31,7 +31,7 @@ from gossamer.ops.common.targets import Access, parse_target, without_passwords
 from gossamer.ops.data.dataset import DataError, Part, PrintLine, Readable, Scope, loss_lines, now_ms
 from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
-from gossamer.ops.data.sources import NothingThere, is_server, sources_of
+from gossamer.ops.data.sources import NoSnapshotFound, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
 
@@ -89,7 +89,7 @@ def parts_of(
                 return parts_of_backups(store, backups, choice, print_line)
             check_no_manifest_is_lost(store)
             if word.startswith("sftp://"):
-                raise NothingThere(without_passwords(word))
+                raise NoSnapshotFound(without_passwords(word))
         if is_server(word):
             live = LiveSource(parse_target(word, access), connect, print_line, choice.scans)
             live.scope = scope
@@ -104,7 +104,7 @@ def parts_of(
                 if source.unread_data:
                     print_line(f"warning: {source.name}: {source.unread_data}")
             parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
-    except (NothingThere, Absent) as error:
+    except (NoSnapshotFound, Absent) as error:
         if "://" not in word:
             # raises if the path only looks absent: a broken link, no permission
             open_location(word).folders()
@@ -113,7 +113,7 @@ def parts_of(
                 raise DataError(f"{word} is no object; if it is a store, add a / at the end") from None
         if os.path.isfile(os.path.join(word, MANIFEST)):
             raise DataError(f"{word} is a renamed backup: give it the name in its {MANIFEST} again") from None
-        if isinstance(error, NothingThere) and may_be_store(word) and "*" not in word:
+        if isinstance(error, NoSnapshotFound) and may_be_store(word) and "*" not in word:
             raise NoBackup(f"no backup: {without_passwords(word)} holds no backup and no RDB file") from None
         raise NoBackup(f"no backup: {error}") from None
     if choice.to_ms != NEWEST_SNAPSHOT or choice.system:
@@ -270,7 +270,7 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
         end = max((each.end for each in window.segments[index] if each.first_ms <= to_ms), default=offset)
         progress.begin(f"replaying {parts[index].name}", snapshots[index].size_bytes + max(end - offset, 0))
         try:
-            replayed = Replayed(snapshots[index], stream, manifest, progress, choice.replay_server)
+            replayed = ReplayedSnapshot(snapshots[index], stream, manifest, progress, choice.replay_server)
         finally:
             progress.end()
         parts[index].key_estimate = replayed.key_count

@@ -37,7 +37,7 @@ ADVICE: Final = (
 )
 
 
-class Replayed:
+class ReplayedSnapshot:
     """The snapshot that a shard would have given at a past moment. `read` works as for any snapshot."""
 
     def __init__(

@@ -31,7 +31,7 @@ SCAN_COUNT: Final = 1000
 
 
 @dataclass
-class Followed:
+class ShardPosition:
     """A source shard, and the position in its replication history that the target has reached."""
 
     name: str  # the address of its primary
@@ -62,17 +62,17 @@ def ranges_of(shard: Shard) -> list[tuple[int, int]]:
     return shard.primary.slots if shard.primary.node_id else [(0, SLOTS - 1)]
 
 
-def record_of(shards: Iterable[Followed]) -> bytes:
+def record_of(shards: Iterable[ShardPosition]) -> bytes:
     return json.dumps(
         [[s.name, s.slots, s.history.replication_id, s.history.offset, s.process] for s in shards]
     ).encode()
 
 
-def recorded(record: bytes, source: System) -> list[Followed]:
+def recorded(record: bytes, source: System) -> list[ShardPosition]:
     """What an interrupted copy had followed. Without a record: the present shards, with unknown histories."""
     try:
         shards = [
-            Followed(
+            ShardPosition(
                 str(name),
                 [(int(a), int(b)) for a, b in slots],
                 Copy(0, str(history), int(offset)),
@@ -82,7 +82,9 @@ def recorded(record: bytes, source: System) -> list[Followed]:
         ]
     except (ValueError, TypeError):
         shards = []
-    return shards or [Followed(str(s.primary.address), ranges_of(s), Copy(0)) for s in data_shards(source)]
+    return shards or [
+        ShardPosition(str(s.primary.address), ranges_of(s), Copy(0)) for s in data_shards(source)
+    ]
 
 
 def keys_by_slot(router: SystemRouter, scope: Scope) -> Counter[int]:
@@ -107,14 +109,15 @@ class SourceGuard:
     def __init__(self, comparer: LiveComparer) -> None:
         self.comparer = comparer
         self.reading, self.writing, self.scope = comparer.reading, comparer.writing, comparer.scope
-        self.dropped: list[Followed] = []  # shards whose streams have ended, until all are followed again
+        # shards whose streams have ended, until all are followed again
+        self.dropped: list[ShardPosition] = []
         # The last check that passed: number of dropped shards, source processes.
         self.accepted: tuple[int, set[str]] = (0, set())
 
     def clear(self) -> None:
         self.dropped, self.accepted = [], (0, set())
 
-    def check(self, running: Sequence[Followed] = ()) -> None:
+    def check(self, running: Sequence[ShardPosition] = ()) -> None:
         """Raise DataError unless the source may replace what the target has of the dropped shards."""
         while self.dropped:
             info_snapshot = InfoSnapshot(self.reading)
@@ -128,7 +131,7 @@ class SourceGuard:
                 self.check_contents(broken, self.unrelated_slots(info_snapshot, [*self.dropped, *running]))
             self.accepted = len(self.dropped), info_snapshot.processes()
 
-    def check_counts(self, broken: list[Followed], primaries: dict[str, Copy]) -> None:
+    def check_counts(self, broken: list[ShardPosition], primaries: dict[str, Copy]) -> None:
         offered = keys_by_slot(self.reading, self.scope)
         held = keys_by_slot(self.writing, self.scope.in_target())
         for each in broken:
@@ -142,7 +145,7 @@ class SourceGuard:
             if reason := objection(candidate, each.history):
                 raise self.refusal(f"{each.name} has lost data: {reason}")
 
-    def unrelated_slots(self, source: InfoSnapshot, known: Sequence[Followed]) -> set[int]:
+    def unrelated_slots(self, source: InfoSnapshot, known: Sequence[ShardPosition]) -> set[int]:
         """The slots of the primaries that have no history in common with any followed shard."""
         slots: set[int] = set()
         for shard in data_shards(self.reading.system):
@@ -151,7 +154,7 @@ class SourceGuard:
                 slots |= slots_in(ranges_of(shard))
         return slots
 
-    def check_contents(self, broken: list[Followed], unrelated: set[int]) -> None:
+    def check_contents(self, broken: list[ShardPosition], unrelated: set[int]) -> None:
         """Raise DataError if copied keys in the `unrelated` slots are missing or different in the source.
 
         Keys that only the source has are ignored: copying them overwrites nothing.

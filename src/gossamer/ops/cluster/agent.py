@@ -36,11 +36,11 @@ from gossamer.ops.cluster.steps import (
     Meet,
     Migrate,
     Promote,
+    PromoteReplica,
     Release,
     RemoveMember,
     State,
     Step,
-    Succeed,
     Wait,
 )
 from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
@@ -64,7 +64,7 @@ WARN_AFTER_S: Final = 30.0  # nodes that are not connected after this time canno
 
 
 @dataclass(frozen=True)
-class Joining:
+class JoinOptions:
     """The options of the agent."""
 
     lookup: Lookup
@@ -76,7 +76,7 @@ class Joining:
 class Agent:
     """Runs the rounds, and holds the state that is kept between them."""
 
-    def __init__(self, session: ClusterSession, joining: Joining) -> None:
+    def __init__(self, session: ClusterSession, joining: JoinOptions) -> None:
         self.session = session
         self.joining = joining
         self.token = secrets.token_hex(8)
@@ -261,7 +261,7 @@ class Agent:
             replica = by_id[step.replica]
             refuse_rejecting(replica)
             hand_over(self.session, view, by_id[replica.me.primary], replica)
-        elif isinstance(step, Succeed):
+        elif isinstance(step, PromoteReplica):
             replica = by_id[step.replica]
             replica.cluster("FAILOVER", "FORCE" if step.has_majority else "TAKEOVER")
             wait_for(lambda: replica.info("replication").get("role") == "master", MANUAL_FAILOVER_S)
@@ -359,7 +359,7 @@ def is_foreign_with_keys(member: Member) -> bool:
     return len(member.known) == 1 and not member.me.slots and bool(member.databases())
 
 
-def run_join(session: ClusterSession, joining: Joining) -> int:
+def run_join(session: ClusterSession, joining: JoinOptions) -> int:
     """Run rounds until everything is as wanted, or for ever."""
     agent = Agent(session, joining)
     end_s = time.monotonic() + session.options.wait_s

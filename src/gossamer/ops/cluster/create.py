@@ -31,7 +31,7 @@ NOT_EMPTY: Final = (
 )
 
 
-class Design:
+class RolePlan:
     """The role of each node in the new cluster."""
 
     def __init__(self) -> None:
@@ -51,12 +51,12 @@ def run_create(session: ClusterSession) -> int:
             if not is_ours and not is_empty(member):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         has_quorum = check_durability(session, view)
-        design = design_of(begun, view)
+        design = role_plan_of(begun, view)
         if design is not None:
             session.print_line(f">>> Resuming the run of {begun.get('begun')}")
         else:
-            design = design_cluster(session, view)
-            report_design(session, view, design)
+            design = plan_roles(session, view)
+            report_role_plan(session, view, design)
             if options.dry_run or not session.agreed(
                 "Can I set the above configuration? (type 'yes' to accept): "
             ):
@@ -136,14 +136,14 @@ def is_empty(member: Member) -> bool:
     return len(member.known) == 1 and not member.databases()
 
 
-def design_of(begun: dict[str, object], view: ClusterView) -> Design | None:
+def role_plan_of(begun: dict[str, object], view: ClusterView) -> RolePlan | None:
     """The planned roles from `begun`, the journal of an earlier run, if that run had exactly the same nodes."""
     slots, primary_of = begun.get("slots"), begun.get("primary_of")
     if not isinstance(slots, dict) or not isinstance(primary_of, dict):
         return None
     if {*slots, *primary_of} != {member.node_id for member in view.members}:
         return None
-    design = Design()
+    design = RolePlan()
     design.slots = {node_id: (int(first), int(last)) for node_id, (first, last) in slots.items()}
     design.primary_of = dict(primary_of)
     return design
@@ -152,7 +152,7 @@ def design_of(begun: dict[str, object], view: ClusterView) -> Design | None:
 # -- the design ---------------------------------------------------------------------------------------------
 
 
-def design_cluster(session: ClusterSession, view: ClusterView) -> Design:
+def plan_roles(session: ClusterSession, view: ClusterView) -> RolePlan:
     """Choose primaries on as many hosts as possible, and replicas on other hosts than their primaries."""
     replicas = session.options.replicas
     count = len(view.members) // (replicas + 1)
@@ -166,7 +166,7 @@ def design_cluster(session: ClusterSession, view: ClusterView) -> Design:
     session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
     ordered = interleave_hosts(view.members)
     primaries, others = ordered[:count], ordered[count:]
-    design = Design()
+    design = RolePlan()
     first = 0
     for index, member in enumerate(primaries):
         last = SLOTS - 1 if index == count - 1 else round(SLOTS / count * (index + 1) - 1)
@@ -252,7 +252,7 @@ def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Memb
         )
 
 
-def report_design(session: ClusterSession, view: ClusterView, design: Design) -> None:
+def report_role_plan(session: ClusterSession, view: ClusterView, design: RolePlan) -> None:
     plan = []
     for member in view.members:
         node_id = member.node_id
@@ -271,7 +271,7 @@ def report_design(session: ClusterSession, view: ClusterView, design: Design) ->
 # -- building the cluster -----------------------------------------------------------------------------------
 
 
-def build(session: ClusterSession, view: ClusterView, design: Design) -> None:
+def build(session: ClusterSession, view: ClusterView, design: RolePlan) -> None:
     """Carry out the design. An earlier run may already have taken any of the steps."""
     try:
         for node_id, (first, last) in design.slots.items():

@@ -35,9 +35,9 @@ from gossamer.ops.cluster.steps import (
     Forget,
     Meet,
     Migrate,
+    PromoteReplica,
     State,
     Step,
-    Succeed,
     Wait,
 )
 from gossamer.ops.cluster.view import Member, ranges_text
@@ -326,7 +326,9 @@ def orphaned(state: State, members: Sequence[Member]) -> Step | None:
         is_one_missing = any(node.primary == node_id and other not in gone for other, node in absent.items())
         if replicas and not is_one_missing and state.absent_s.get(node_id, 0.0) > ELECTION_S:
             best = best_replica(state, replicas)
-            return Succeed(f"{best}, because its primary has lost its volume", best.node_id, has_majority)
+            return PromoteReplica(
+                f"{best}, because its primary has lost its volume", best.node_id, has_majority
+            )
     return None
 
 

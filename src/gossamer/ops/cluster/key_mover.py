@@ -40,7 +40,7 @@ RETRY_FOR_S: Final = 30.0
 KEPT_FILE: Final = "kept-keys.jsonl"
 
 
-class Pace:
+class BatchSizer:
     """Chooses how many keys to move at once, from the time that the last batch took."""
 
     def __init__(self, fixed_keys: int, max_latency_ms: float) -> None:
@@ -69,7 +69,7 @@ class KeyMover:
         self.session = session
         self.source = source
         self.target = target
-        self.pace = Pace(session.options.pipeline, session.options.max_latency_ms)
+        self.pace = BatchSizer(session.options.pipeline, session.options.max_latency_ms)
         self.source_wins = session.options.replace  # whether different copies at the target are replaced
         self.duplicates = 0  # keys that both nodes had
 

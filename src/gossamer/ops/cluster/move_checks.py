@@ -100,7 +100,7 @@ def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
                         )
 
 
-class Balance:
+class KeyCountsBefore:
     """The key counts of some slots before their move, to compare with those after it."""
 
     def __init__(self, slots: Sequence[int], source: Member, target: Member, merges: bool) -> None:

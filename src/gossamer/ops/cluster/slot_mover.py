@@ -19,7 +19,7 @@ from typing import Final
 from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically, uses_atomic, wait_until_idle
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_epoch_known
 from gossamer.ops.cluster.key_mover import KeyMover
-from gossamer.ops.cluster.move_checks import Balance, check_memory, check_target, copy_functions
+from gossamer.ops.cluster.move_checks import KeyCountsBefore, check_memory, check_target, copy_functions
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.session import ClusterSession, Stop
@@ -92,7 +92,7 @@ class Mover:
             self.report_progress(len(batch))
 
     def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> None:
-        balance = Balance(slots, source, target, merges=False)
+        balance = KeyCountsBefore(slots, source, target, merges=False)
         move_atomically(self.session, slots, source, target)
         balance.check(self.session, 0)
         self.keys += balance.keys
@@ -119,7 +119,7 @@ class Mover:
         source, target = keys.source, keys.target
         taken = target.slots()  # an interrupted run may have updated only the target
         check_target([slot for slot in slots if slot not in source.me.migrating], source, target)
-        balance = Balance(slots, source, target, merges=True)
+        balance = KeyCountsBefore(slots, source, target, merges=True)
         demand(
             target, [("SETSLOT", slot, "IMPORTING", source.node_id) for slot in slots if slot not in taken]
         )

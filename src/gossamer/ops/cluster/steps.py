@@ -122,7 +122,7 @@ class Promote(Step):
 
 
 @dataclass(frozen=True)
-class Succeed(Step):
+class PromoteReplica(Step):
     """Promote the replica of a primary that will never return.
 
     Without a majority of the primaries, no election is possible.

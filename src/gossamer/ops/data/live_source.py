@@ -135,7 +135,7 @@ class LiveSource:
             return result
 
     def open_shard(self, shard: Shard) -> Readable:
-        return self.read_shard(shard, lambda _, snapshot: Checked(snapshot, self.layout, shard))
+        return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self.layout, shard))
 
     def databases(self, shard: Shard) -> dict[int, int] | None:
         """The number of keys in each database."""
@@ -157,7 +157,7 @@ class LiveSource:
         return [self.part(shard) for shard in ([self.only_shard] if self.only_shard else self.layout.shards)]
 
 
-class Checked:
+class SlotCheckedSnapshot:
     """A snapshot that has begun to arrive. Reading past the end of the last shard checks that no slot moved."""
 
     def __init__(self, snapshot: Readable, layout: Layout, shard: Shard) -> None:

@@ -30,7 +30,7 @@ from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.key_table import KeyTable
-from gossamer.rdb.entries import Entry, EntryReader, Gatherer
+from gossamer.rdb.entries import Entry, EntryReader, ValueJoiner
 from gossamer.rdb.entry_batches import batches_of, of_types, split_by_slots
 from gossamer.rdb.format import (
     TYPE_HASH_LISTPACK_EX_PRE_GA,
@@ -47,7 +47,7 @@ LOST_DUPLICATE: Final = "keys that occur more than once in the source (the first
 OWNED, FOREIGN, IMPORTING = range(3)
 
 
-class SingleCopy(Gatherer):
+class SingleCopy(ValueJoiner):
     """Collects a large value in a BytesIO, which returns its buffer uncopied; joining pieces would double memory."""
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class SingleCopy(Gatherer):
         return buffer.getvalue()
 
 
-class Discarding(Gatherer):
+class Discarding(ValueJoiner):
     """For a pass that only checks and counts: large values are not kept."""
 
     def add(self, piece: bytes) -> None:

@@ -65,7 +65,7 @@ class SourceError(LocationError):
     """A source cannot be found or read; the text names it and says why."""
 
 
-class NothingThere(SourceError):
+class NoSnapshotFound(SourceError):
     """The location is accessible, and has no snapshot."""
 
 
@@ -241,7 +241,7 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
             path for p in FOLDER_PATTERNS for path in glob.glob(os.path.join(glob.escape(word), p))
         )
         if not found:
-            raise NothingThere(f"{word}: no .rdb file in this folder")
+            raise NoSnapshotFound(f"{word}: no .rdb file in this folder")
         increments = map(file_source, glob.glob(os.path.join(glob.escape(word), "*.incr.aof")))
         has_writes = any(each.size_bytes for each in increments)
         for source in map(file_source, found):
@@ -252,12 +252,12 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
     elif glob.has_magic(word):
         found = sorted(glob.glob(word, recursive=True))
         if not found:
-            raise NothingThere(f"{word}: nothing matches")
+            raise NoSnapshotFound(f"{word}: nothing matches")
         yield from map(file_source, found)
     else:
         with Failures(without_passwords(word)), suppress(FileNotFoundError):
             os.stat(word)  # a directory above it may be unreadable
-        raise NothingThere(f"{word}: no such file (a server is HOST:PORT or redis://HOST)")
+        raise NoSnapshotFound(f"{word}: no such file (a server is HOST:PORT or redis://HOST)")
 
 
 def file_source(path: str) -> Source:
@@ -297,13 +297,13 @@ def objects(url: str) -> Iterator[Source]:
             if any(fnmatch.fnmatchcase(entry["path"].rpartition("/")[2], each) for each in wanted)
         }
         if not paths:
-            raise NothingThere(f"{url}: nothing matches")
+            raise NoSnapshotFound(f"{url}: nothing matches")
     for each, size in paths.items():
         if size < 0:
             try:
                 size = request(retries, partial(store.head, each))["size"]
             except FileNotFoundError:
-                raise NothingThere(f"{url}: no such object") from None
+                raise NoSnapshotFound(f"{url}: no such object") from None
 
         def opener(path: str = each) -> Readable:
             return ObjectReader(store, path, retries)

@@ -30,7 +30,7 @@ def parts_for(sources: Sequence[Source]) -> int:
     return min(max(sum(source.size_bytes for source in sources) // PART_BYTES, 1), PARTS_MAX)
 
 
-class Chosen(RawValueHandler):
+class FilteredHandler(RawValueHandler):
     """Passes on only the keys that match a selection."""
 
     def __init__(self, records: KeyRecords, selection: Selection) -> None:
@@ -72,7 +72,9 @@ class KeyParts:
     ) -> None:
         """Add the records of a snapshot."""
         records = KeyRecords(self.write, self.parts, with_content, is_valkey)
-        raw_handler: KeyRecords | Chosen = records if selection == Selection() else Chosen(records, selection)
+        raw_handler: KeyRecords | FilteredHandler = (
+            records if selection == Selection() else FilteredHandler(records, selection)
+        )
         read_source(source, raw_handler, Head(raw_handler), progress)
         records.end()
 

@@ -45,7 +45,7 @@ class PrefixNode:
 
 
 @dataclass
-class Large:
+class LargeKey:
     """One of the largest keys of the snapshots."""
 
     memory_bytes: int
@@ -73,7 +73,7 @@ class Report:
         self.unseen_bytes = 0  # memory that MEMORY USAGE does not count; see rdb/memory.py
         self.tables: dict[Any, Row] = {}  # by snapshot and database, since each has its own hash table
         self.rows: dict[str, dict[Any, Row]] = {name: {} for name in SECTIONS}
-        self.largest: list[Large] = []
+        self.largest: list[LargeKey] = []
 
     def add(self, name: str, export: dict[str, object]) -> None:
         """Add what a Summary exported for one snapshot, or for a part of it."""
@@ -96,7 +96,7 @@ class Report:
         for index, row in sums["databases"].items():
             add_row(self.tables, (name, index), row)
         self.largest += [
-            Large(size, kind, key, database, ENCODINGS[encoding].decode(), elements, expire_at_ms)
+            LargeKey(size, kind, key, database, ENCODINGS[encoding].decode(), elements, expire_at_ms)
             for size, kind, key, (database, encoding, elements, expire_at_ms) in sums["largest"]
         ]
         self.largest.sort(key=lambda large: (-large.memory_bytes, large.key))

@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.agent import ROUND_S, Agent, Joining
+from gossamer.ops.cluster.agent import ROUND_S, Agent, JoinOptions
 from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.placement import ordinal
 from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
@@ -54,7 +54,7 @@ class ServiceLookup(Lookup):
 class AgentPod:
     """Runs the agent, and scales the StatefulSet. `statefulset` is empty if the user scales it instead."""
 
-    def __init__(self, release: Release, joining: Joining, statefulset: str) -> None:
+    def __init__(self, release: Release, joining: JoinOptions, statefulset: str) -> None:
         self.release = release
         self.credentials = Credentials(release)
         self.options = ClusterOptions(access=self.credentials.access(), yes=True)

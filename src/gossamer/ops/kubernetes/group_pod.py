@@ -21,7 +21,7 @@ from gossamer.ops.kubernetes.peers import absent_members
 from gossamer.ops.kubernetes.release import Release, connect, log
 from gossamer.ops.kubernetes.role_label import RoleLabel
 from gossamer.ops.kubernetes.server_pod import ReplicatedPod
-from gossamer.ops.kubernetes.supervisor import LINGER_S, NotYet, Pod
+from gossamer.ops.kubernetes.supervisor import LINGER_S, NotReadyToStart, Pod
 
 PRIORITY: Final = 100
 BEHIND_S: Final = 3.0  # time without a link before a replica counts as behind; longer than a reconnect
@@ -62,7 +62,7 @@ class GroupPod(ReplicatedPod):
         if primary != self.pod.name:
             self.named_s = 0.0
             if not primary:
-                raise NotYet(
+                raise NotReadyToStart(
                     f"no majority of the {self.release.number('sentinels')} Sentinels names a primary"
                 )
             log(f"starting as a replica of {primary}")
@@ -71,9 +71,9 @@ class GroupPod(ReplicatedPod):
         self.named_s = self.named_s or time.monotonic()
         peers = self.observer.servers(self.replicas())
         if reason := why_not_primary(self.status.has_files, peers, time.monotonic() - self.named_s):
-            raise NotYet(reason)
+            raise NotReadyToStart(reason)
         if self.observer.primary_in(self.observer.sentinels()) != self.pod.name:
-            raise NotYet("the Sentinels have changed the primary")
+            raise NotReadyToStart("the Sentinels have changed the primary")
         log("starting as the primary")
         return own
 

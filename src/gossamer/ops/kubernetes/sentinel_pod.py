@@ -17,7 +17,14 @@ from gossamer.ops.kubernetes.config_files import (
 from gossamer.ops.kubernetes.decisions import first_primary
 from gossamer.ops.kubernetes.peers import SentinelView
 from gossamer.ops.kubernetes.release import Release, log
-from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, NotYet, Pod, Supervisor, write_private
+from gossamer.ops.kubernetes.supervisor import (
+    LINGER_S,
+    TICK_S,
+    NotReadyToStart,
+    Pod,
+    Supervisor,
+    write_private,
+)
 
 SLOT_S: Final = 15  # Sentinels reset or restart one at a time, each in its own time slot
 
@@ -72,7 +79,7 @@ class SentinelPod(Supervisor):
             time.monotonic() - self.started_s,
         )
         if found is None:
-            raise NotYet("this volume is empty, and another Sentinel may know the primary")
+            raise NotReadyToStart("this volume is empty, and another Sentinel may know the primary")
         return found
 
     def view(self) -> SentinelView | None:

@@ -48,7 +48,7 @@ class ServerPod(Supervisor):
         return [("maxmemory", self.pod.maxmemory_bytes)]
 
     def directives(self) -> list[Directive]:
-        """The directives for this topology. Raises NotYet."""
+        """The directives for this topology. Raises NotReadyToStart."""
         return []
 
     def prepare(self) -> list[str]:

@@ -32,7 +32,7 @@ NEGOTIATE_EVERY_S: Final = 15.0  # while the pod is not ready; it connects to ev
 LINGER_S: Final = 3.0  # pods that are deleted together get their signals within this time
 
 
-class NotYet(Exception):
+class NotReadyToStart(Exception):
     """The pod must not start its child now; the text says why."""
 
 
@@ -76,7 +76,7 @@ class Supervisor:
         self.child: subprocess.Popen[bytes]
 
     def prepare(self) -> list[str]:
-        """Write the configuration, and return the arguments of `gossamer`. Raises NotYet."""
+        """Write the configuration, and return the arguments of `gossamer`. Raises NotReadyToStart."""
         raise NotImplementedError
 
     def check(self) -> str:
@@ -140,10 +140,10 @@ class Supervisor:
             try:
                 self.check_address()
                 if problem := self.credentials.negotiate(self.peers()):
-                    raise NotYet(problem)
+                    raise NotReadyToStart(problem)
                 self.spawn()
                 return True
-            except NotYet as reason:
+            except NotReadyToStart as reason:
                 self.status.unready = str(reason)
                 log_reason(f"waiting: {reason}")
             if self.stop.wait(TICK_S):
@@ -167,11 +167,12 @@ class Supervisor:
         return [address for address in everybody if address.host != self.pod.name]
 
     def check_address(self) -> None:
-        """Raise NotYet while DNS has this address cached for a deleted peer: others would mistake this pod for it."""
+        """Raise NotReadyToStart while DNS has this address cached for a deleted peer: others would mistake this pod
+        for it."""
         siblings = [peer for peer in self.peers() if peer.port == self.local.port]
         for peer, found in zip(siblings, in_parallel(lambda a: addresses_of(a.host), siblings), strict=True):
             if self.pod.ip in found:
-                raise NotYet(f"DNS still gives this pod's address for {peer.host}")
+                raise NotReadyToStart(f"DNS still gives this pod's address for {peer.host}")
 
     def follow_files(self) -> None:
         """Apply changes of the Secrets and of the users. If they are not usable, the child keeps what it has."""

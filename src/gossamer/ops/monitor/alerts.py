@@ -42,7 +42,7 @@ class Alert:
 
 
 @dataclass
-class Cut:
+class Disconnection:
     """When, and at which offset, a replica lost its link to the primary."""
 
     since: float
@@ -56,7 +56,7 @@ class AlertEvaluator:
         self.roles: dict[str, str] = {}
         self.primaries: dict[tuple[str, int], str] = {}  # shard -> its last primary that answered
         self.lags: dict[str, list[float]] = {}
-        self.cuts: dict[str, Cut] = {}
+        self.cuts: dict[str, Disconnection] = {}
         self.events: list[Alert] = []  # events, which are shown for a while after they happened
         self.since: dict[tuple[str, str], float] = {}
         self.offsets: dict[str, float] = {}
@@ -198,7 +198,7 @@ class AlertEvaluator:
             return []
         if node.address not in self.cuts:
             if node.address in self.offsets:
-                self.cuts[node.address] = Cut(sample.at, self.offsets[node.address])
+                self.cuts[node.address] = Disconnection(sample.at, self.offsets[node.address])
             return []
         if primary is None:
             return []

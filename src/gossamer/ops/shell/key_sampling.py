@@ -34,7 +34,7 @@ PrintLine = Callable[[str], None]
 
 
 @dataclass
-class Sums:
+class TypeTotals:
     """The totals of one type."""
 
     count: int = 0
@@ -95,7 +95,7 @@ def biggest_keys(
     """Print each key that is the biggest of its type so far, and totals at the end."""
     print_line(INTRODUCTION.format(what="biggest"))
     whole = max(1, connection.call_integer("DBSIZE"))
-    seen = {kind: Sums() for kind in ALWAYS_LISTED}
+    seen = {kind: TypeTotals() for kind in ALWAYS_LISTED}
     sampled = key_bytes = 0
     for keys in scan(connection, pattern, 0, interval_s, PAUSE_EVERY):
         part = 100 * sampled / whole
@@ -105,7 +105,7 @@ def biggest_keys(
                 raise Refused(connection.address, size)
             if kind == "none" or isinstance(size, ErrorReply):
                 continue  # the key is gone, or has another type now
-            sums = seen.setdefault(kind, Sums())
+            sums = seen.setdefault(kind, TypeTotals())
             amount = size if isinstance(size, int) else 0
             sampled += 1
             key_bytes += len(key)
@@ -125,7 +125,7 @@ def unit_of(kind: str, samples: int) -> str:
 
 
 def report_sums(
-    print_line: PrintLine, seen: dict[str, Sums], sampled: int, key_bytes: int, samples: int
+    print_line: PrintLine, seen: dict[str, TypeTotals], sampled: int, key_bytes: int, samples: int
 ) -> None:
     print_line(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
     print_line(f"Total key length in bytes is {key_bytes} (avg len {key_bytes / max(1, sampled):.2f})\n")

@@ -6,7 +6,7 @@ from typing import Final
 from gossamer.base.errors import CommandError
 from gossamer.modules.search.aggregate.expressions import LENGTH_LIMIT, Expression
 from gossamer.modules.search.aggregate.reducers import parse_reducer
-from gossamer.modules.search.aggregate.steps import Arrange, Evaluate, Group, Load, Step
+from gossamer.modules.search.aggregate.steps import Evaluate, Group, Load, SortAndLimit, Step
 from gossamer.modules.search.arguments import Arguments, bad_argument
 from gossamer.modules.search.query import QueryOptions
 
@@ -28,7 +28,7 @@ class Plan:
         self.args = args = Arguments(argv, 3)
         self.below = below
         self.steps: list[Step] = []
-        self.arrange: Arrange | None = None
+        self.arrange: SortAndLimit | None = None
         self.grouped = False
         self.adds_scores = False
         self.page_rows = 0  # 0: no cursor
@@ -54,7 +54,7 @@ class Plan:
             keeps_rows = isinstance(before, Load) or (
                 isinstance(before, Evaluate) and before.name is not None
             )
-            if keeps_rows and isinstance(step, Arrange) and not step.keys:
+            if keeps_rows and isinstance(step, SortAndLimit) and not step.keys:
                 steps[at - 1 : at + 1] = step, before
 
     def parse_step(self) -> bool:
@@ -96,9 +96,9 @@ class Plan:
             return args.accept(b"WITHCOUNT") or args.accept(b"WITHOUTCOUNT")  # the count is always exact
         return True
 
-    def arrangement(self) -> Arrange:
+    def arrangement(self) -> SortAndLimit:
         if self.arrange is None:
-            self.arrange = Arrange()
+            self.arrange = SortAndLimit()
             self.steps.append(self.arrange)
         return self.arrange
 

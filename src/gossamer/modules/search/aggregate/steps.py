@@ -47,7 +47,7 @@ class Evaluate:
 
 
 @dataclass
-class Arrange:
+class SortAndLimit:
     """SORTBY and LIMIT. Between two GROUPBY steps they are one step, at the place of the first."""
 
     keys: list[tuple[bytes, bool]] = field(default_factory=list)  # property, descending
@@ -125,4 +125,4 @@ def _reduced(table: Table, reducer: Reducer, groups: list[list[int]]) -> list[Va
     return [reducer.run(*([column[row] for row in rows] for column in columns)) for rows in groups]
 
 
-Step = Load | Evaluate | Arrange | Group
+Step = Load | Evaluate | SortAndLimit | Group

@@ -7,7 +7,7 @@ from typing import Final
 
 import numpy as np
 
-from gossamer.modules.search.vectors.options import Effort
+from gossamer.modules.search.vectors.options import SearchWidth
 from gossamer.modules.search.vectors.space import Array, Space
 from gossamer.modules.search.vectors.table import SET_BYTES, SET_ITEM_BYTES, Hits, Table, ranked
 
@@ -15,7 +15,7 @@ COPIES_IN_GRAPH: Final = 8  # the most copies of one vector that go into the gra
 RECENT_VECTORS: Final = 4096  # copies are counted among this many recent vectors
 
 
-class Copies(Table):
+class SharedVectors(Table):
     """A table of shared vectors. The owner of a row is not a document, but the number of a group of documents."""
 
     def __init__(self, space: Space) -> None:
@@ -87,7 +87,7 @@ class Copies(Table):
             docs, distances = docs[wanted], distances[wanted]
         return ranked(docs, distances, True, k)
 
-    def nearest(self, query: Array, k: int, candidates: Array | None, effort: Effort) -> Hits:
+    def nearest(self, query: Array, k: int, candidates: Array | None, effort: SearchWidth) -> Hits:
         count = k if candidates is None else self.live
         while True:
             hits = self.expanded(super().nearest(query, count, None, effort), k, candidates)
@@ -95,5 +95,5 @@ class Copies(Table):
                 return hits
             count *= 4  # the groups share documents
 
-    def within(self, query: Array, radius: float, effort: Effort) -> Hits:
+    def within(self, query: Array, radius: float, effort: SearchWidth) -> Hits:
         return self.expanded(super().within(query, radius, effort), None, None)

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from gossamer.modules.search.vectors.options import Effort, VectorOptions
+from gossamer.modules.search.vectors.options import SearchWidth, VectorOptions
 from gossamer.modules.search.vectors.space import Array, Space
 from gossamer.modules.search.vectors.table import Hits, Table, ranked
 
@@ -147,7 +147,7 @@ class Graph(Table):
             return rows, self.measure(self.space.distances, rows, query)
         return rows, scores if self.space.euclidean else 1 - scores
 
-    def nearest(self, query: Array, k: int, candidates: Array | None, effort: Effort) -> Hits:
+    def nearest(self, query: Array, k: int, candidates: Array | None, effort: SearchWidth) -> Hits:
         selected = None if candidates is None else self.select(candidates)
         eligible = self.live if selected is None else len(selected)
         if not eligible:
@@ -171,7 +171,7 @@ class Graph(Table):
         mask[rows] = True
         return mask
 
-    def within(self, query: Array, radius: float, effort: Effort) -> Hits:
+    def within(self, query: Array, radius: float, effort: SearchWidth) -> Hits:
         width = max(RANGE_WIDTH, effort.width)
         while width * ROWS_PER_WIDTH < self.live and (found := self.walk(query, width)):
             rows, distances = found

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from gossamer.base.errors import CommandError
-from gossamer.modules.search.vectors.copies import Copies
-from gossamer.modules.search.vectors.options import Effort, VectorOptions
+from gossamer.modules.search.vectors.copies import SharedVectors
+from gossamer.modules.search.vectors.options import SearchWidth, VectorOptions
 from gossamer.modules.search.vectors.space import Array, Space
 from gossamer.modules.search.vectors.table import Hits, Table, ranked
 
@@ -32,12 +32,12 @@ class VectorIndex:
         self.space = Space(options)
         self.flat = Table(self.space)
         self.oversized = Table(self.space)
-        self.copies = Copies(self.space)
+        self.copies = SharedVectors(self.space)
         self.graph: Graph | None = None
         self.retired: Graph | None = None
         self.builds_graph = options.algorithm == b"HNSW"
-        self.effort = Effort(options, {}, False, False)  # cached from the last KNN query
-        self.effort_of: tuple[dict[bytes, bytes], bool] = {}, False
+        self.search_width = SearchWidth(options, {}, False, False)  # cached from the last KNN query
+        self.search_width_of: tuple[dict[bytes, bytes], bool] = {}, False
 
     def tables(self) -> list[Table]:
         """The tables that hold vectors."""
@@ -137,20 +137,24 @@ class VectorIndex:
     def knn(self, blob: bytes, k: int, candidates: Any, attributes: dict[bytes, bytes]) -> Hits:
         """The k nearest documents among `candidates`, a buffer of int64 (None: all)."""
         filtered = candidates is not None
-        if (attributes, filtered) != self.effort_of:
-            self.effort = Effort(self.options, attributes, False, filtered)
-            self.effort_of = dict(attributes), filtered
+        if (attributes, filtered) != self.search_width_of:
+            self.search_width = SearchWidth(self.options, attributes, False, filtered)
+            self.search_width_of = dict(attributes), filtered
         graph = self.graph
         if graph and k and not filtered and self.options.element == b"FLOAT32" and self.tables() == [graph]:
-            if len(blob) == self.blob_bytes and (hits := graph.nearest_to_blob(blob, k, self.effort.width)):
+            if len(blob) == self.blob_bytes and (
+                hits := graph.nearest_to_blob(blob, k, self.search_width.width)
+            ):
                 return hits
         docs = np.frombuffer(candidates, np.int64) if filtered else None
         with np.errstate(all="ignore"):
             query = self.query_vector(blob)
-            return _merged([table.nearest(query, k, docs, self.effort) for table in self.tables() if k], k)
+            return _merged(
+                [table.nearest(query, k, docs, self.search_width) for table in self.tables() if k], k
+            )
 
     def within(self, blob: bytes, radius: float, attributes: dict[bytes, bytes]) -> Hits:
-        effort = Effort(self.options, attributes, True, False)
+        effort = SearchWidth(self.options, attributes, True, False)
         with np.errstate(all="ignore"):
             query = self.query_vector(blob)
             return _merged([table.within(query, radius, effort) for table in self.tables()], None)

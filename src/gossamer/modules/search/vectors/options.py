@@ -47,7 +47,7 @@ def positive_number(word: bytes) -> float | None:
     return number if 0 < number < math.inf else None
 
 
-class Effort:
+class SearchWidth:
     """How thoroughly one query searches a graph: the field's settings, overridden by the query's attributes."""
 
     def __init__(

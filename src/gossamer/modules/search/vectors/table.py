@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 import numpy as np
 
-from gossamer.modules.search.vectors.options import Effort
+from gossamer.modules.search.vectors.options import SearchWidth
 from gossamer.modules.search.vectors.space import Array, Space
 
 Hits: TypeAlias = tuple[list[int], list[float]]  # documents and their distances, nearest first
@@ -166,7 +166,7 @@ class Table:
             return self.owners.take(rows), self.measure(self.space.distances, rows, query)
         return self.owners.take(rows), estimates.take(chosen)
 
-    def nearest(self, query: Array, k: int, candidates: Array | None, effort: Effort) -> Hits:
+    def nearest(self, query: Array, k: int, candidates: Array | None, effort: SearchWidth) -> Hits:
         return self.scan(query, k, self.select(candidates))
 
     def scan(self, query: Array, k: int, rows: Array) -> Hits:
@@ -189,7 +189,7 @@ class Table:
                 )
         return ranked(*self.refine(rows, estimates, np.arange(len(rows)), query), repeats, k)
 
-    def within(self, query: Array, radius: float, effort: Effort) -> Hits:
+    def within(self, query: Array, radius: float, effort: SearchWidth) -> Hits:
         rows = self.select(None)
         estimates = self.estimate(rows, query)
         docs, distances = self.refine(rows, estimates, np.flatnonzero(estimates <= radius), query)
