@@ -120,17 +120,21 @@ def test_an_open_slot_continues_with_the_successor_of_either_side(simulator: Sim
 
 
 def test_the_slots_of_a_primary_that_steps_down_are_served_without_a_gap(simulator: Simulator) -> None:
-    primary, successor, looker = simulator.processes[0], simulator.processes[3], simulator.processes[1]
+    primary, successor, completion_connection = (
+        simulator.processes[0],
+        simulator.processes[3],
+        simulator.processes[1],
+    )
     replica = Message(PING, primary.state.myself.node_id)
     replica.primary = successor.state.myself.node_id
     replica.slots = primary.state.myself.slots
     replica.current_epoch = replica.config_epoch = 50
-    link = seen(primary, looker).inbound
+    link = seen(primary, completion_connection).inbound
     assert link is not None
-    looker.machine.on_message(link, replica, simulator.now)
-    looker.machine.settle(simulator.now)
-    assert looker.state.is_ok
-    assert looker.state.owners[5] is seen(successor, looker)
+    completion_connection.machine.on_message(link, replica, simulator.now)
+    completion_connection.machine.settle(simulator.now)
+    assert completion_connection.state.is_ok
+    assert completion_connection.state.owners[5] is seen(successor, completion_connection)
 
 
 def test_dead_nodes_do_not_delay_connecting_to_the_others(simulator: Simulator) -> None:

@@ -65,7 +65,7 @@ def test_a_real_sentinel_is_admitted_among_fake_ones() -> None:
     absent_strangers(bench, met)
     bench.pass_ms(1500)
     assert len(bench.primary.sentinels) == MAX_SENTINELS
-    assert met.link.is_proven and known_in_file(bench) == 1
+    assert met.link.has_ever_answered and known_in_file(bench) == 1
 
 
 def test_epochs_and_configurations_of_unknown_sentinels_write_the_file_once_a_second() -> None:

@@ -39,7 +39,7 @@ class InputFile:
     def size_bytes(self) -> i64:
         raise NotImplementedError
 
-    def is_there(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether the whole file already exists, so that its size is known rather than just declared."""
         return True
 

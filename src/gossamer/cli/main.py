@@ -51,7 +51,7 @@ def main(argv: list[str] | None = None) -> int:
 def dispatch(argv: list[str] | None) -> int:
     """Run the subcommand that the command line names."""
     if argv is None and os.path.basename(sys.argv[0]) != "gossamer":
-        status = play_role(sys.argv[0], sys.argv[1:])
+        status = run_as_link(sys.argv[0], sys.argv[1:])
         if status is not None:
             return status
     words = sys.argv[1:] if argv is None else argv
@@ -76,7 +76,7 @@ def dispatch(argv: list[str] | None) -> int:
     return subcommand(words[1:])
 
 
-def play_role(program: str, words: list[str]) -> int | None:
+def run_as_link(program: str, words: list[str]) -> int | None:
     """Started as `redis-server` or similar: do what that program does. None for any other name."""
     from gossamer.cli.roles import role_of, version_line
 

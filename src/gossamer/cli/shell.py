@@ -300,7 +300,7 @@ def mode_of(given: Words) -> Mode:
     """The function behind a mode."""
     if given.mode == "--pipe":
         return pipe
-    return sample_keys if given.mode in ("--bigkeys", "--memkeys", "--hotkeys") else look
+    return sample_keys if given.mode in ("--bigkeys", "--memkeys", "--hotkeys") else run_inspection_mode
 
 
 def pipe(connection: Connection, given: Words, options: ShellOptions) -> int:
@@ -326,7 +326,7 @@ def sample_keys(connection: Connection, given: Words, options: ShellOptions) -> 
     return 0
 
 
-def look(connection: Connection, given: Words, options: ShellOptions) -> int:
+def run_inspection_mode(connection: Connection, given: Words, options: ShellOptions) -> int:
     from gossamer.ops.shell import modes as shell_modes
 
     if given.mode == "--scan":

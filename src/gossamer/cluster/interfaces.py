@@ -178,7 +178,7 @@ class ClusterBackend:
         """Other nodes serve these slots now: notify the clients blocked on their keys or subscribed to them."""
         raise NotImplementedError
 
-    def leaves(self, slot: i64) -> None:
+    def on_slot_migrating(self, slot: i64) -> None:
         """The slot has started migrating, so client-side caches of its keys may become stale."""
 
     def state_changed(self, is_ok: bool) -> None:

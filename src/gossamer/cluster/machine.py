@@ -107,7 +107,7 @@ class Cluster:
         if myself.is_replica():
             election.advance(core)
         if myself.is_replica() and self.ticks % TICKS_A_SECOND == 0:  # not if it has just won
-            replica_migration.look(core)
+            replica_migration.migrate_if_needed(core)
         if not self.state.is_ok or self.state.settings.former_voters is not None:
             core.state_check_due = True
         self.settle(now_ms)

@@ -19,7 +19,7 @@ from gossamer.cluster.wire import MIGRATE_TO
 ORPHAN_MS: Final = 5000
 
 
-def look(core: Core) -> None:
+def migrate_if_needed(core: Core) -> None:
     """Move this replica to an orphaned primary if needed; called once a second."""
     if core.group.exists() or core.group.lacks_log():
         return  # its shard needs it for a majority

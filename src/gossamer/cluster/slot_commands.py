@@ -284,7 +284,7 @@ def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
         state.migrating.pop(slot, None)
     elif action == b"migrating":
         state.migrating[slot] = target
-        core.backend.leaves(slot)
+        core.backend.on_slot_migrating(slot)
     elif action == b"importing":
         state.importing[slot] = target
         core.left_slots.discard(slot)

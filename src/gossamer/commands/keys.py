@@ -247,7 +247,7 @@ def swapdb(session: Session, argv: list[bytes]) -> None:
         session.listener.on_swapping(first, second)
         session.keyspace.swap(first, second)
         session.listener.on_swapped(first, second)
-    session.changed_aside()
+    session.count_unwatched_changes()
     session.reply.ok()
 
 
@@ -266,7 +266,7 @@ def check_flush_options(argv: list[bytes]) -> None:
 
 def empty_database(session: Session, database: Database) -> None:
     session.listener.on_emptying(database.index)
-    session.changed_aside(database.size())
+    session.count_unwatched_changes(database.size())
     database.clear()
 
 

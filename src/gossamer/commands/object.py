@@ -35,7 +35,7 @@ _HELP: Final = (
 )
 
 
-def is_there(session: Session, key: bytes) -> bool:
+def exists_or_reply_null(session: Session, key: bytes) -> bool:
     """Whether the key exists; counts as a read. Where it does not, the reply is null."""
     state = session.state
     if session.db.exists(key):
@@ -48,13 +48,13 @@ def is_there(session: Session, key: bytes) -> bool:
 
 def encoding(session: Session, argv: list[bytes]) -> None:
     """OBJECT ENCODING key"""
-    if is_there(session, argv[2]):
+    if exists_or_reply_null(session, argv[2]):
         session.reply.bulk_or_null(session.db.encoding(argv[2]))
 
 
 def freq(session: Session, argv: list[bytes]) -> None:
     """OBJECT FREQ key"""
-    if not is_there(session, argv[2]):
+    if not exists_or_reply_null(session, argv[2]):
         return
     state = session.state
     if state.access_mode == ACCESS_LRU:
@@ -65,7 +65,7 @@ def freq(session: Session, argv: list[bytes]) -> None:
 
 def idletime(session: Session, argv: list[bytes]) -> None:
     """OBJECT IDLETIME key"""
-    if not is_there(session, argv[2]):
+    if not exists_or_reply_null(session, argv[2]):
         return
     state = session.state
     if state.access_mode != ACCESS_LRU:
@@ -75,7 +75,7 @@ def idletime(session: Session, argv: list[bytes]) -> None:
 
 def refcount(session: Session, argv: list[bytes]) -> None:
     """OBJECT REFCOUNT key: emulates Redis's shared integers below 10000."""
-    if is_there(session, argv[2]):
+    if exists_or_reply_null(session, argv[2]):
         session.reply.integer(references(session, argv[2]))
 
 

@@ -66,7 +66,7 @@ class Session:
         if state.notify_mask & event_class:
             state.listener.on_event(event_class, event, key, db.index)
 
-    def changed_aside(self, changes: i64 = 1) -> None:
+    def count_unwatched_changes(self, changes: i64 = 1) -> None:
         """Count changes that break no WATCH and wake no client: to consumer groups, functions, whole databases."""
         self.state.dirty += changes
 

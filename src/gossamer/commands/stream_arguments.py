@@ -115,14 +115,14 @@ def no_group(key: bytes, group_name: bytes) -> CommandError:
 def create_consumer(session: Session, key: bytes, group: ConsumerGroup, name: bytes) -> Consumer:
     """Add a new consumer to the group, and send the event for it."""
     consumer = group.add_consumer(name, session.state.now_ms, NEVER_MS)
-    session.changed_aside()
+    session.count_unwatched_changes()
     session.notify(NOTIFY_STREAM, b"xgroup-createconsumer", key)
     return consumer
 
 
 def record_change(session: Session, key: bytes, stream: Stream, changes: i64) -> None:
     """Record a change of consumer groups alone. As in Redis, it breaks no WATCH and wakes no client."""
-    session.changed_aside(changes)
+    session.count_unwatched_changes(changes)
     session.db.store(key, stream)
 
 

@@ -134,7 +134,7 @@ def xgroup_create(session: Session, argv: list[bytes]) -> None:
     if creates:
         session.changed(key, NOTIFY_STREAM, b"xgroup-create")
     else:
-        session.changed_aside()
+        session.count_unwatched_changes()
         session.notify(NOTIFY_STREAM, b"xgroup-create", key)
     session.reply.ok()
 

@@ -61,7 +61,7 @@ class QuicklistNode:
         self.raw: bool = raw
 
 
-def most_open(length: i64, size: i64) -> i64:
+def max_unpacked(length: i64, size: i64) -> i64:
     """How many elements may be open (unpacked) at an end of a list of that length and size.
 
     Short elements are objects of CPython's allocator, which cannot be defragmented, so a short list gets few.

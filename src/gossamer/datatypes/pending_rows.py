@@ -50,16 +50,16 @@ class PendingRows:
         self.width: i64 = width
         self.tally: Tally = tally
         self.chunks: list[bytes] = []
-        self.lasts: list[bytes] = []
+        self.last_ids: list[bytes] = []
         self.count: i64 = 0
 
     def chunk_of(self, stream_id: bytes) -> i64:
         """The first chunk whose last id is not below stream_id."""
-        high: i64 = len(self.lasts)
+        high: i64 = len(self.last_ids)
         low: i64 = 0
         middle: i64 = 0  # most consumers work on the oldest entries
         while low < high:
-            if compare_spans(self.lasts[middle], 0, stream_id, 0, ID_BYTES) < 0:
+            if compare_spans(self.last_ids[middle], 0, stream_id, 0, ID_BYTES) < 0:
                 low = middle + 1
             else:
                 high = middle
@@ -94,7 +94,7 @@ class PendingRows:
     def put(self, row: bytes) -> bool:
         """Add a row, or replace the one of the same id; True if it was added."""
         n: i64 = len(self.chunks)
-        if n == 0 or compare_spans(self.lasts[n - 1], 0, row, 0, ID_BYTES) < 0:
+        if n == 0 or compare_spans(self.last_ids[n - 1], 0, row, 0, ID_BYTES) < 0:
             self.append(row, row[:ID_BYTES])
             return True
         i = self.chunk_of(row)
@@ -111,7 +111,7 @@ class PendingRows:
         half: i64 = (ROWS_PER_CHUNK // 2) * self.width
         self.chunks[i] = chunk[half:]
         self.chunks.insert(i, chunk[:half])
-        self.lasts.insert(i, chunk[half - self.width : half - self.width + ID_BYTES])
+        self.last_ids.insert(i, chunk[half - self.width : half - self.width + ID_BYTES])
         self.tally.bytes += CHUNK_OVERHEAD_BYTES
         return True
 
@@ -124,10 +124,10 @@ class PendingRows:
             chunk = self.chunks[last]
             if len(chunk) < ROWS_PER_CHUNK * self.width:
                 self.chunks[last] = chunk + row
-                self.lasts[last] = stream_id
+                self.last_ids[last] = stream_id
                 return
         self.chunks.append(row)
-        self.lasts.append(stream_id)
+        self.last_ids.append(stream_id)
         self.tally.bytes += CHUNK_OVERHEAD_BYTES
 
     def remove(self, stream_id: bytes) -> bool:
@@ -149,12 +149,12 @@ class PendingRows:
         size: i64 = len(chunk)
         if size == width:
             self.chunks.pop(int(i))
-            self.lasts.pop(int(i))
+            self.last_ids.pop(int(i))
             self.tally.bytes -= CHUNK_OVERHEAD_BYTES
             return chunk
         self.chunks[i] = spliced(chunk, at, at + width, b"", 0, 0)
         if at + width == size:
-            self.lasts[i] = chunk[at - width : at - width + ID_BYTES]
+            self.last_ids[i] = chunk[at - width : at - width + ID_BYTES]
         return chunk[at : at + width]
 
     def first_id(self) -> bytes:
@@ -162,7 +162,7 @@ class PendingRows:
         return self.chunks[0][:ID_BYTES]
 
     def last_id(self) -> bytes:
-        return self.lasts[len(self.lasts) - 1]
+        return self.last_ids[len(self.last_ids) - 1]
 
     def rows_from(self, stream_id: bytes, limit: i64) -> list[bytes]:
         """Up to `limit` rows whose ids are not below stream_id."""
@@ -198,7 +198,7 @@ class PendingRows:
         """Independent rows with the same content, which count in another tally."""
         twin = PendingRows(self.width, tally)
         twin.chunks = self.chunks[:]
-        twin.lasts = self.lasts[:]
+        twin.last_ids = self.last_ids[:]
         twin.count = self.count
         tally.bytes += self.bytes_held()
         return twin
@@ -215,7 +215,7 @@ class PendingRows:
         while start < end:
             stop: i64 = min(start + ROWS_PER_CHUNK * width, end)
             self.chunks.append(cut(data, start, stop))
-            self.lasts.append(cut(data, stop - width, stop - width + ID_BYTES))
+            self.last_ids.append(cut(data, stop - width, stop - width + ID_BYTES))
             start = stop
         self.tally.bytes += self.bytes_held()
 
@@ -223,7 +223,7 @@ class PendingRows:
         """Remove all rows."""
         self.tally.bytes -= self.bytes_held()
         self.chunks = []
-        self.lasts = []
+        self.last_ids = []
         self.count = 0
 
     def bytes_held(self) -> i64:

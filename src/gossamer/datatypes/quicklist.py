@@ -10,7 +10,7 @@ DUMP and encodings agree); knows nothing of keys and clients.
 A node is a sealed listpack, or one element that is too large to share a node, held as it is ("raw"). The few
 elements at either end are "open": held unpacked in a Python list, so that pushing and popping cost no copy;
 they belong to the first and to the last node, whose `count` and `size` include them. When an end has
-most_open() elements, the inner half is sealed into its node in one go; when it is empty, half as many are
+max_unpacked() elements, the inner half is sealed into its node in one go; when it is empty, half as many are
 taken out of its node.
 
 Invariants: no node is empty, except for a moment inside a method; `length` is the sum of the nodes' counts;
@@ -38,7 +38,7 @@ from gossamer.datatypes.list_nodes import (
     copies,
     limit_bytes,
     limit_count,
-    most_open,
+    max_unpacked,
     packed_node,
     raw_node,
 )
@@ -57,9 +57,9 @@ class Quicklist:
     def __init__(self, limits: Limits) -> None:
         self.limits: Limits = limits
         # As in Redis a list keeps the node limits of its creation.
-        most_bytes: i64 = limit_bytes(limits)
-        self.most_bytes: i64 = most_bytes if most_bytes >= 0 else SAFETY_LIMIT_BYTES
-        self.most_count: i64 = limit_count(limits)
+        max_bytes: i64 = limit_bytes(limits)
+        self.max_bytes: i64 = max_bytes if max_bytes >= 0 else SAFETY_LIMIT_BYTES
+        self.max_count: i64 = limit_count(limits)
         self.nodes: list[QuicklistNode] = []
         self.first: i64 = 0
         self.front: list[bytes] = []
@@ -84,9 +84,9 @@ class Quicklist:
 
     def allows(self, node: QuicklistNode, size: i64) -> bool:
         """Whether one more element of that size may go into the node."""
-        if node.raw or node.size + size + ENTRY_OVERHEAD_BYTES > self.most_bytes:
+        if node.raw or node.size + size + ENTRY_OVERHEAD_BYTES > self.max_bytes:
             return False
-        return self.most_count < 0 or node.count < self.most_count
+        return self.max_count < 0 or node.count < self.max_count
 
     def stands_alone(self, size: i64) -> bool:
         """Whether DEBUG QUICKLIST-PACKED-THRESHOLD always gives an element of that size its own node."""
@@ -97,7 +97,7 @@ class Quicklist:
         """Whether an element of that size gets a plain node between others."""
         if self.limits.list_packed_threshold_bytes != 0:
             return self.stands_alone(size)
-        return self.limits.compat.plain_list_nodes and size > self.most_bytes
+        return self.limits.compat.plain_list_nodes and size > self.max_bytes
 
     def add_first_node(self, node: QuicklistNode) -> None:
         if self.first == 0:
@@ -189,7 +189,7 @@ class Quicklist:
         node = QuicklistNode(b"", 0, 0, False)  # the one that `out` is collected for
         for element in elements:
             size: i64 = len(element)
-            alone: bool = self.stands_alone(size) or size > self.most_bytes
+            alone: bool = self.stands_alone(size) or size > self.max_bytes
             if node.count > 0 and (alone or not self.allows(node, size)):
                 self.add_last_node(packed_node(listpack.finish(out, node.count)))
                 node.count = 0
@@ -213,7 +213,7 @@ class Quicklist:
         alone: bool = ruled and self.stands_alone(size)
         if alone or self.node_count() == 0 or (ruled and not self.allows(self.nodes[self.first], size)):
             self.seal_front(0)
-            if alone or (ruled and size > self.most_bytes):
+            if alone or (ruled and size > self.max_bytes):
                 self.add_first_node(raw_node(element))
                 return
             self.add_first_node(packed_node(listpack.EMPTY))
@@ -224,7 +224,7 @@ class Quicklist:
         self.nodes_bytes += entry
         self.length += 1
         self.front.append(element)
-        open_max: i64 = most_open(self.length, self.nodes_bytes)
+        open_max: i64 = max_unpacked(self.length, self.nodes_bytes)
         if len(self.front) >= open_max:
             self.seal_front(open_max // 4)
 
@@ -238,7 +238,7 @@ class Quicklist:
             or (ruled and not self.allows(self.nodes[len(self.nodes) - 1], size))
         ):
             self.seal_back(0)
-            if alone or (ruled and size > self.most_bytes):
+            if alone or (ruled and size > self.max_bytes):
                 self.add_last_node(raw_node(element))
                 return
             self.add_last_node(packed_node(listpack.EMPTY))
@@ -249,7 +249,7 @@ class Quicklist:
         self.nodes_bytes += entry
         self.length += 1
         self.back.append(element)
-        open_max: i64 = most_open(self.length, self.nodes_bytes)
+        open_max: i64 = max_unpacked(self.length, self.nodes_bytes)
         if len(self.back) >= open_max:
             self.seal_back(open_max // 4)
 
@@ -302,7 +302,7 @@ class Quicklist:
         taken: list[bytes] = []
         pos: i64 = listpack.HEADER_BYTES
         n: i64 = 0
-        most: i64 = most_open(self.length, self.nodes_bytes) // 2
+        most: i64 = max_unpacked(self.length, self.nodes_bytes) // 2
         while n < most and pos < end:
             taken.append(listpack.element_at(lp, pos))
             pos += listpack.entry_bytes(lp, pos)
@@ -324,7 +324,7 @@ class Quicklist:
         taken: list[bytes] = []
         pos: i64 = len(lp) - 1
         n: i64 = 0
-        most: i64 = most_open(self.length, self.nodes_bytes) // 2
+        most: i64 = max_unpacked(self.length, self.nodes_bytes) // 2
         while n < most and pos > listpack.HEADER_BYTES:
             pos = listpack.previous_position(lp, pos)
             taken.append(listpack.element_at(lp, pos))
@@ -510,7 +510,7 @@ class Quicklist:
             self.insert_into(neighbour, 0 if after else self.nodes[neighbour].count, element)
         else:
             fresh = raw_node(element)
-            if size <= self.most_bytes:
+            if size <= self.max_bytes:
                 fresh = packed_node(listpack.encode([element]))
             self.add_node(at + 1 if after else at, fresh)
 
@@ -548,7 +548,7 @@ class Quicklist:
         overhead: i64 = LISTPACK_OVERHEAD_BYTES if self.limits.compat.since_72 else ZIPLIST_OVERHEAD_BYTES
         size: i64 = node.size + other.size - overhead
         count: i64 = node.count + other.count
-        if node.raw or other.raw or size > self.most_bytes or 0 <= self.most_count < count:
+        if node.raw or other.raw or size > self.max_bytes or 0 <= self.max_count < count:
             return False
         lp = listpack.concatenate(node.data, other.data)
         self.drop_nodes(at + 1, at + 2)
@@ -560,7 +560,7 @@ class Quicklist:
         self.settle()
         at, offset = self.locate(index)
         node = self.nodes[at]
-        large: bool = ruled and (len(element) > self.most_bytes or self.stands_alone(len(element)))
+        large: bool = ruled and (len(element) > self.max_bytes or self.stands_alone(len(element)))
         splits: bool = self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
         if node.raw and large:
             self.nodes_bytes += len(element) - node.size

@@ -25,12 +25,12 @@ def radix_nodes(ids: list[bytes]) -> i64:
         shared: int = 0
         while previous[shared] == stream_id[shared]:
             shared += 1
-        total += close_partings(partings, shared)
+        total += pop_branch_points(partings, shared)
         previous = stream_id
-    return total + close_partings(partings, -1)
+    return total + pop_branch_points(partings, -1)
 
 
-def close_partings(partings: list[int], shared: int) -> i64:
+def pop_branch_points(partings: list[int], shared: int) -> i64:
     """Pop the branch points deeper than `shared`, the prefix length shared with the next id (-1: none follows); returns
     the number of nodes that this adds.
     """

@@ -158,7 +158,7 @@ class Stream(Value):
         lists.append(self.nodes)
         for group in self.groups.values():
             lists.append(group.pending.chunks)
-            lists.append(group.pending.lasts)
+            lists.append(group.pending.last_ids)
         self.nodes = []
         self.open_node = None
         self.groups = {}

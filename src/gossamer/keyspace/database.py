@@ -652,7 +652,7 @@ class Database:
     def keep_by_slot(self) -> None:
         """Switch to per-slot tables. The database must be empty."""
         self.by_slot = SlotTables()
-        self.table = self.by_slot.entered
+        self.table = self.by_slot.current_table
 
     def table_of(self, key: bytes) -> PackedTable:
         """The table that holds, or would hold, a key."""

@@ -38,38 +38,38 @@ class SlotTables:
         # Each group's shared table, or `nothing`. This short list stays in the CPU cache.
         self.shared: list[PackedTable] = [self.nothing] * GROUP_COUNT
         self.all: list[PackedTable] = []  # without duplicates
-        self.entered: PackedTable = self.nothing
+        self.current_table: PackedTable = self.nothing
         self.count: i64 = 0
         self.expires: i64 = 0
         self.bytes: i64 = 0
-        self.entered_count: i64 = 0
-        self.entered_expires: i64 = 0
-        self.entered_bytes: i64 = 0
+        self.current_count: i64 = 0
+        self.current_expires: i64 = 0
+        self.current_bytes: i64 = 0
         self.next_table: i64 = 0  # index in `all` where the expire sweep resumes
         self.record_sums()
 
     def enter(self, table: PackedTable) -> PackedTable:
         """Make `table` the current table, the only one that may change."""
-        left = self.entered
+        left = self.current_table
         if left is not table:
             self.add_changes()
-            self.entered = table
+            self.current_table = table
             self.record_sums()
         return table
 
     def record_sums(self) -> None:
         """Remember the current table's counters, so that add_changes() can compute the difference."""
-        table = self.entered
-        self.entered_count = table.count
-        self.entered_expires = table.expires_count
-        self.entered_bytes = table.bytes_used
+        table = self.current_table
+        self.current_count = table.count
+        self.current_expires = table.expires_count
+        self.current_bytes = table.bytes_used
 
     def add_changes(self) -> None:
         """Add the current table's changes to the totals."""
-        table = self.entered
-        self.count += table.count - self.entered_count
-        self.expires += table.expires_count - self.entered_expires
-        self.bytes += table.bytes_used - self.entered_bytes
+        table = self.current_table
+        self.count += table.count - self.current_count
+        self.expires += table.expires_count - self.current_expires
+        self.bytes += table.bytes_used - self.current_bytes
         self.record_sums()
 
     def table_of(self, slot: i64) -> PackedTable:

@@ -124,7 +124,7 @@ class SnapshotLoading:
         self.file: InputFile = file
         self.total_bytes: i64 = file.size_bytes()
         self.target: KeyspaceTarget = KeyspaceTarget(keyspace, keeps_old)
-        sure_bytes: i64 = self.total_bytes if file.is_there() else i64(-1)
+        sure_bytes: i64 = self.total_bytes if file.is_complete() else i64(-1)
         self.target.most_keys = sure_bytes // KEY_MIN_BYTES
         now_ms = int(keyspace.state.now_ms) if drop_expired else -1
         limits = keyspace.state.limits

@@ -71,7 +71,7 @@ def newest_version(limits: Limits) -> int:
     return 0xFFFF if limits.rdb_version_check else VERSION_LAST_READ
 
 
-def is_sound(payload: bytes, max_version: int = VERSION_LAST_READ, checks_sum: bool = True) -> bool:
+def is_valid(payload: bytes, max_version: int = VERSION_LAST_READ, checks_sum: bool = True) -> bool:
     """Whether footer, version and checksum of a payload are right."""
     size: i64 = len(payload)
     if size < PAYLOAD_FOOTER_BYTES:
@@ -88,17 +88,17 @@ def is_sound(payload: bytes, max_version: int = VERSION_LAST_READ, checks_sum: b
 
 
 def is_accepted(payload: bytes, limits: Limits, is_replayed: bool) -> bool:
-    """is_sound() by a server's settings. A checksum of zero means that the writer computed none."""
+    """is_valid() by a server's settings. A checksum of zero means that the writer computed none."""
     footer_at: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
     if footer_at < 0 or (limits.compat.refuses_rdb_version_zero and load(payload, footer_at, 2) == 0):
         return False
     takes_zero = limits.compat.restore_zero_checksum or is_replayed
     unchecked = limits.skip_checksum_validation != 0 or (takes_zero and payload.endswith(_NO_CHECKSUM))
-    return is_sound(payload, newest_version(limits), not unchecked)
+    return is_valid(payload, newest_version(limits), not unchecked)
 
 
 def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
-    """The value of a payload for which `is_sound` holds; CorruptError if it is damaged anyway."""
+    """The value of a payload for which `is_valid` holds; CorruptError if it is damaged anyway."""
     size: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
     source = Input(payload[:size], None, -1, deep)
     decoder = Decoder(limits, i64(read_i16_le(payload, size)) >= VERSION_VALKEY)

@@ -129,7 +129,7 @@ class Summary(KeyStatsVisitor):
         self.total: Tally = Tally()
         self.unseen_bytes: i64 = 0
         self.forms: list[Tally] = [Tally() for _ in range(len(KINDS) * len(ENCODINGS))]
-        self.lives: list[Tally] = [Tally() for _ in range(TTL_GROUPS)]
+        self.ttl_groups: list[Tally] = [Tally() for _ in range(TTL_GROUPS)]
         self.sizes: list[Tally] = [Tally() for _ in range(SIZES)]
         self.databases: dict[int, Tally] = {}
         self.database: Tally = Tally()
@@ -147,7 +147,7 @@ class Summary(KeyStatsVisitor):
         self.total.add(stats, is_expiring)
         self.unseen_bytes += stats.unseen_bytes
         self.forms[stats.kind * len(ENCODINGS) + stats.encoding].add(stats, is_expiring)
-        self.lives[self._ttl_group(expire_at_ms)].add(stats, is_expiring)
+        self.ttl_groups[self._ttl_group(expire_at_ms)].add(stats, is_expiring)
         power: i64 = 0
         size = memory
         while size > 1 and power < SIZES - 1:
@@ -251,7 +251,7 @@ class Summary(KeyStatsVisitor):
             "total": self.total.row(),
             "unseen": int(self.unseen_bytes),
             "forms": forms,
-            "lives": [tally.row() for tally in self.lives],
+            "lives": [tally.row() for tally in self.ttl_groups],
             "sizes": [tally.row() for tally in self.sizes],
             "databases": {index: tally.row() for index, tally in self.databases.items()},
             "prefixes": {prefix: tally.row() for prefix, tally in self.prefixes.items()},

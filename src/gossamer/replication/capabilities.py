@@ -116,7 +116,7 @@ class ProbeAttempt:
         self.engine: Engine = engine
         self.replica: Replica = replica
         self.probe: Probe = probe
-        self.then: Callable[[Replica], None] = then
+        self.on_done: Callable[[Replica], None] = then
         self.close: Callable[[], None] | None = None
         self.steps: i64 = 0
         self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
@@ -150,7 +150,7 @@ class ProbeAttempt:
             close()
         if not self.replica.client.closed:
             self.conclude()
-            self.then(self.replica)
+            self.on_done(self.replica)
         return -1
 
     def conclude(self) -> None:

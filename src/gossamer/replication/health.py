@@ -30,11 +30,11 @@ class ReplicaHealth:
         self.pause_us: i64 = 0
         self.retry_at_us: i64 = 0
 
-    def is_unfit(self) -> bool:
+    def is_unpromotable(self) -> bool:
         return self.divergence != "" or self.sync_error != ""
 
     def recover(self) -> None:
-        if self.is_unfit():
+        if self.is_unpromotable():
             self.divergence = ""
             self.sync_error = ""
             self.save()
@@ -64,7 +64,7 @@ class ReplicaHealth:
         except OSError as error:
             text = f"cannot read {self.file_name()}: {error}"
         self.divergence, _, self.sync_error = text.partition("\n")
-        if not self.is_unfit():
+        if not self.is_unpromotable():
             self.divergence = "recorded before the restart"
         self.engine.backends.log.warning(
             f"This data set lacks writes of its primary: {self.divergence or self.sync_error}"
@@ -75,7 +75,7 @@ class ReplicaHealth:
         if disk is None:
             return
         try:
-            if self.is_unfit():
+            if self.is_unpromotable():
                 file = disk.create(self.file_name())
                 try:
                     file.write(_info_text(self.divergence) + b"\n" + _info_text(self.sync_error))
@@ -106,7 +106,7 @@ class ReplicaHealth:
             info_fields[b"replica_diverged_reason"] = _info_text(self.divergence)
         if self.sync_error:
             info_fields[b"master_sync_last_error"] = _info_text(self.sync_error)
-        if self.is_unfit():
+        if self.is_unpromotable():
             info_fields[b"slave_priority"] = 0  # no Sentinel promotes such a replica
 
 

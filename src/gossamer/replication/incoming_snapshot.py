@@ -85,7 +85,7 @@ class ArrivingFile(InputFile):
     def size_bytes(self) -> i64:
         return self.size
 
-    def is_there(self) -> bool:
+    def is_complete(self) -> bool:
         return False
 
     def read(self, size: int) -> bytes:

@@ -57,7 +57,7 @@ class KeyCountRequest(OutgoingHandler):
     def __init__(self, engine: Engine, replica: Replica, then: Callable[[Replica], None]) -> None:
         self.engine: Engine = engine
         self.replica: Replica = replica
-        self.then: Callable[[Replica], None] = then
+        self.on_done: Callable[[Replica], None] = then
         self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
         self.send: Callable[[bytes], None] | None = None
         self.close: Callable[[], None] | None = None
@@ -128,5 +128,5 @@ class KeyCountRequest(OutgoingHandler):
         self.close = None
         self.replica.is_being_probed = False
         if not self.replica.client.closed:
-            self.then(self.replica)
+            self.on_done(self.replica)
         return -1

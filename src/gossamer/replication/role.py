@@ -73,7 +73,7 @@ class Role(RoleBackend):
 
     def start_writing(self) -> None:
         link = self.link
-        if link.health.is_unfit():
+        if link.health.is_unpromotable():
             link.log.warning("Promoting a replica that lacks writes of its former primary")
         continues_history: bool = link.knows_history
         link.clear_primary()
@@ -130,7 +130,7 @@ class Role(RoleBackend):
             raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a master.")
         if replication_id.lower() != self.replicas.stream.replication_id:
             raise CommandError(b"ERR PSYNC FAILOVER replid must match my replid.")
-        if self.link.health.is_unfit():
+        if self.link.health.is_unpromotable():
             raise CommandError(b"ERR PSYNC FAILOVER refused: this replica has diverged from its primary.")
         self.promote()
         self.link.log.notice("Failover request received: this server is the primary now")

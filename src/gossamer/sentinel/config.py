@@ -193,7 +193,7 @@ class Reader:
             self.read_setting(name, words[0])
         elif shape[1] == 1:
             add_primary(
-                self.state, self.backend, words[0], words[1], loose_integer(words[2]), loose_integer(words[3]),
+                self.state, self.backend, words[0], words[1], leading_integer(words[2]), leading_integer(words[3]),
                 self.now_ms,
             )  # fmt: skip
         else:
@@ -210,7 +210,7 @@ class Reader:
         if name == b"announce-ip":
             state.announce_ip = word
         elif name == b"announce-port":
-            state.announce_port = loose_integer(word)
+            state.announce_port = leading_integer(word)
         elif name == b"deny-scripts-reconfig":
             state.deny_scripts_reconfig = yes_or_no(word, "deny-scripts-reconfig options")
         elif name == b"resolve-hostnames":
@@ -222,7 +222,7 @@ class Reader:
         elif name == b"sentinel-pass":
             state.sentinel_password = word
         elif name == b"current-epoch":
-            state.current_epoch = max(state.current_epoch, loose_integer(word))
+            state.current_epoch = max(state.current_epoch, leading_integer(word))
         elif len(word) != IDENTITY_DIGITS:
             raise ConfigError("Malformed Sentinel id in myid option.")
         else:
@@ -237,7 +237,7 @@ class Reader:
         elif name == b"failover-timeout":
             primary.failover_timeout_ms = positive(word)
         elif name == b"parallel-syncs":
-            primary.parallel_syncs = loose_integer(word)
+            primary.parallel_syncs = leading_integer(word)
         elif name == b"notification-script":
             primary.notification_script = self.script(word, "Notification")
         elif name == b"client-reconfig-script":
@@ -247,14 +247,14 @@ class Reader:
         elif name == b"auth-user":
             primary.auth_user = word
         elif name == b"config-epoch":
-            primary.config_epoch = loose_integer(word)
+            primary.config_epoch = leading_integer(word)
             # The current epoch is never below a config epoch, whatever the current-epoch line holds.
             self.state.current_epoch = max(self.state.current_epoch, primary.config_epoch)
         elif name == b"leader-epoch":
-            primary.leader_epoch = loose_integer(word)
+            primary.leader_epoch = leading_integer(word)
             self.state.current_epoch = max(self.state.current_epoch, primary.leader_epoch)
         else:
-            period_ms = loose_integer(word)
+            period_ms = leading_integer(word)
             if period_ms < 0:
                 raise ConfigError("negative time parameter.")
             primary.primary_reboot_down_after_ms = period_ms
@@ -267,7 +267,7 @@ class Reader:
                 raise ConfigError("Same command renamed multiple times with rename-command.")
             primary.renamed_commands[old] = words[2]
             return
-        port = loose_integer(words[2])
+        port = leading_integer(words[2])
         try:
             if name == b"known-replica":
                 add_replica(self.state, self.backend, primary, words[1], port, self.now_ms)
@@ -275,7 +275,7 @@ class Reader:
                 sentinel = add_sentinel(
                     self.state, self.backend, primary, words[1], port, words[3], self.now_ms
                 )
-                sentinel.link.is_proven = True
+                sentinel.link.has_ever_answered = True
         except InstanceError as refusal:
             if refusal.reason not in (DUPLICATE_REPLICA, DUPLICATE_SENTINEL):
                 raise
@@ -287,7 +287,7 @@ class Reader:
 
 
 def positive(word: bytes) -> int:
-    value = loose_integer(word)
+    value = leading_integer(word)
     if value <= 0:
         raise ConfigError(BAD_TIME)
     return value
@@ -300,7 +300,7 @@ def yes_or_no(word: bytes, what: str) -> bool:
     return lower == b"yes"
 
 
-def loose_integer(word: bytes) -> int:
+def leading_integer(word: bytes) -> int:
     """The integer prefix of a word, or 0 if there is none, as redis-sentinel parses its file."""
     sign = word[:1] if word[:1] in (b"-", b"+") else b""
     digits = word[len(sign) :]
@@ -362,7 +362,7 @@ def add_primary_rows(page: Rows, state: SentinelState, primary: Instance) -> Non
             known = primary.address  # the old primary will be a replica of the new one
         page.put_of(primary, b"known-replica", state.announced(known), b"%d" % known.port)
     for sentinel in primary.sentinels.values():
-        if sentinel.run_id and sentinel.link.is_proven:
+        if sentinel.run_id and sentinel.link.has_ever_answered:
             host, port = state.announced(sentinel.address), b"%d" % sentinel.address.port
             page.put_of(primary, b"known-sentinel", host, port, sentinel.run_id)
     for old, new in primary.renamed_commands.items():

@@ -171,12 +171,12 @@ def meet(core: SentinelCore, primary: Instance, hello: Hello) -> Instance | None
     except InstanceError:
         return None
     if known is not None:
-        sentinel.link.is_proven |= known.link.is_proven
+        sentinel.link.has_ever_answered |= known.link.has_ever_answered
         move_everywhere(core, sentinel)
         core.has_unsaved_changes = True
     else:
         core.event(LOG_NOTICE, b"+sentinel", sentinel)
-        core.has_unsaved_changes |= sentinel.link.is_proven
+        core.has_unsaved_changes |= sentinel.link.has_ever_answered
     return sentinel
 
 
@@ -184,7 +184,7 @@ def make_room(core: SentinelCore, primary: Instance) -> bool:
     """Make room for one more Sentinel: if there are too many, forget one that has never answered."""
     if len(primary.sentinels) < MAX_SENTINELS:
         return True
-    unproven = [each for each in primary.sentinels.values() if not each.link.is_proven]
+    unproven = [each for each in primary.sentinels.values() if not each.link.has_ever_answered]
     if not unproven:
         return False
     forget_sentinel(core, primary, min(unproven, key=last_hello).run_id)
@@ -197,7 +197,7 @@ def last_hello(sentinel: Instance) -> int:
 
 def forget_unreachable(core: SentinelCore, primary: Instance, sentinel: Instance) -> None:
     """Forget a Sentinel that never answered and has stopped sending hellos: majorities must not count it."""
-    if not sentinel.link.is_proven and abs(core.now_ms - sentinel.last_hello_ms) > UNREACHABLE_MS:
+    if not sentinel.link.has_ever_answered and abs(core.now_ms - sentinel.last_hello_ms) > UNREACHABLE_MS:
         core.log(LOG_NOTICE, b"Forgetting a Sentinel that has never answered: " + core.describe(sentinel))
         forget_sentinel(core, primary, sentinel.run_id)
 

@@ -157,7 +157,8 @@ class InstanceLink:
     def __init__(self, now_ms: int) -> None:
         self.users: list[Instance] = []  # the instances that share it
         self.disconnected: bool = True
-        self.is_proven: bool = False  # the Sentinel at the other end has answered at least once, in any run
+        # the Sentinel at the other end has answered at least once, in any run
+        self.has_ever_answered: bool = False
         self.commands: Connection | None = None
         self.messages: Connection | None = None
         self.pending_commands: int = 0  # sent and not answered

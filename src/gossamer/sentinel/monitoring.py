@@ -74,8 +74,8 @@ def on_ping_reply(core: SentinelCore, instance: Instance, reply: Reply) -> None:
     if text == b"PONG" or text.startswith((b"LOADING", b"MASTERDOWN")):
         link.last_available_ms = core.now_ms
         link.oldest_ping_ms = 0
-        if instance.flags & SENTINEL and not link.is_proven:
-            link.is_proven = True
+        if instance.flags & SENTINEL and not link.has_ever_answered:
+            link.has_ever_answered = True
             core.has_unsaved_changes = True
         if text == b"PONG":
             instance.flags &= ~PRIMARY_REBOOT

@@ -219,15 +219,15 @@ class Server(Startable):
 
         The port stays. Files in `dir` are never deleted, so such a server loads its data again.
         """
-        self.start_anew(self.options)
+        self.start_fresh(self.options)
 
     def become(self, **options: Any) -> None:
         """Like reset(), with other options and the same port. Without options, the original ones apply again."""
         wanted = Options(**options) if options else self.own_options
         self.check(wanted)
-        self.start_anew(wanted)
+        self.start_fresh(wanted)
 
-    def start_anew(self, options: Options) -> None:
+    def start_fresh(self, options: Options) -> None:
         runtime, instance, idle = self.runtime, self.instance, []
         runtime.stop_thread()
         with runtime.lock:
@@ -483,7 +483,7 @@ class Node(Server):
                 self.instance.end()
             self.forget()
 
-    def start_anew(self, options: Options) -> None:
+    def start_fresh(self, options: Options) -> None:
         self.stop()
         self.options = options
         self.start()

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from gossamer.cli.main import play_role
+from gossamer.cli.main import run_as_link
 from support.data_path import data, do, fails, succeeds
 from support.quorum import AOF, QUORUM, Servers, await_group, restart
 from support.servers import ServerProcess, wait_until
@@ -71,7 +71,9 @@ def test_the_identity_also_ends_under_the_name_redis_check_aof(member, monkeypat
     content = (member / INCR).read_bytes()
     (member / INCR).write_bytes(content.replace(b"$11\r\nvalue-right", b"?11\r\nvalue-right"))
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
-    assert play_role("redis-check-aof", ["--fix", str(member / "appendonlydir/appendonly.aof.manifest")]) == 0
+    assert (
+        run_as_link("redis-check-aof", ["--fix", str(member / "appendonlydir/appendonly.aof.manifest")]) == 0
+    )
     assert not (member / STATE).exists() and keys_in(member) == [b"first"]
 
 

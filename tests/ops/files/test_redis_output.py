@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from gossamer.cli.main import play_role
+from gossamer.cli.main import run_as_link
 from support.servers import packaged_program
 from support.wire import encode
 
@@ -55,7 +55,9 @@ def test_check_aof_agrees_with_the_original(case, tmp_path, capsys, monkeypatch)
         return done.returncode, done.stdout
 
     monkeypatch.setattr("builtins.input", lambda question: answer)
-    assert outcome(lambda: (play_role("valkey-check-aof", words), capsys.readouterr().out)) == outcome(theirs)
+    assert outcome(lambda: (run_as_link("valkey-check-aof", words), capsys.readouterr().out)) == outcome(
+        theirs
+    )
 
 
 @pytest.mark.parametrize(
@@ -64,6 +66,6 @@ def test_check_aof_agrees_with_the_original(case, tmp_path, capsys, monkeypatch)
 def test_check_rdb_prints_the_verdict_that_scripts_look_for(tmp_path, capsys, end, status, verdict):
     content = b"REDIS0009\xfe\x00\x00\x01a\x01b\x00\x01c\x03def\xff" + bytes(8)
     (tmp_path / "dump.rdb").write_bytes(content[:end])
-    assert play_role("redis-check-rdb", [str(tmp_path / "dump.rdb")]) == status
+    assert run_as_link("redis-check-rdb", [str(tmp_path / "dump.rdb")]) == status
     output = capsys.readouterr().out
     assert verdict in output and f"[info] {2 - status} keys read" in output

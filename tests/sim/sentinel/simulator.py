@@ -189,7 +189,7 @@ class SentinelNode(Node):
                         known = add_sentinel(
                             state, backend, primary, other.ip, SENTINEL_PORT, other.id, simulator.now
                         )
-                        known.link.is_proven = True
+                        known.link.has_ever_answered = True
         return state
 
     def save_state(self) -> None:

@@ -210,7 +210,7 @@ class EngineSettings:
 
     def apply_name(self) -> None:
         limits = self.engine.limits
-        limits.compat = limits.compat.posing(self.config.settings.extended_redis_compatibility)
+        limits.compat = limits.compat.identifying_as(self.config.settings.extended_redis_compatibility)
 
     def apply_acl(self) -> None:
         acl = self.engine.acl

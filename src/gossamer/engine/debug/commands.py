@@ -38,7 +38,7 @@ def debug(client: Caller, argv: list[bytes]) -> None:
     if (
         known is None
         or not known.fewest <= len(argv) <= known.most
-        or (len(argv) > known.most_elsewhere and not client.limits.compat.has(known.extended))
+        or (len(argv) > known.max_if_not_extended and not client.limits.compat.has(known.extended))
     ):
         raise unknown(argv)
     known.function(client, argv)
@@ -227,7 +227,7 @@ def debug_populate(client: Caller, argv: list[bytes]) -> None:
         if size > 0:
             value = value[:size].ljust(size, b"\0")
         client.db.set_string(key, value, KEEP_EXPIRE, False)
-        client.changed_aside()
+        client.count_unwatched_changes()
         client.listener.on_modified(key, client.db.index)
     client.reply.ok()
 
@@ -420,13 +420,14 @@ class Subcommand:
         function: "object",
         fewest: int,
         most: int,
-        most_elsewhere: int = 1 << 20,
+        max_if_not_extended: int = 1 << 20,
         extended: str = "valkey",
     ) -> None:
         self.handler = function
         self.fewest = fewest
         self.most = most
-        self.most_elsewhere = most_elsewhere  # maximum for releases where compat.has(extended) is false
+        # maximum for releases where compat.has(extended) is false
+        self.max_if_not_extended = max_if_not_extended
         self.extended = extended
 
     def function(self, client: Caller, argv: list[bytes]) -> None:

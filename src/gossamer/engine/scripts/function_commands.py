@@ -47,13 +47,13 @@ def function_load(client: Caller, argv: list[bytes]) -> None:
         if option.lower() != b"replace":
             raise CommandError(b"ERR Unknown option given: " + option.partition(b"\0")[0])
     name = client.engine.functions.load(argv[-1], len(argv) > 3)
-    client.changed_aside()
+    client.count_unwatched_changes()
     client.reply.bulk(name)
 
 
 def function_delete(client: Caller, argv: list[bytes]) -> None:
     client.engine.functions.remove(argv[2])
-    client.changed_aside()
+    client.count_unwatched_changes()
     client.reply.ok()
 
 
@@ -63,7 +63,7 @@ def function_flush(client: Caller, argv: list[bytes]) -> None:
     if len(argv) == 3 and argv[2].lower() not in (b"sync", b"async"):
         raise CommandError(b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     client.engine.functions.clear()
-    client.changed_aside()
+    client.count_unwatched_changes()
     client.reply.ok()
 
 
@@ -81,7 +81,7 @@ def function_restore(client: Caller, argv: list[bytes]) -> None:
             b"ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         )
     client.engine.functions.restore(argv[2], policy)
-    client.changed_aside()
+    client.count_unwatched_changes()
     client.reply.ok()
 
 

@@ -12,7 +12,7 @@ from gossamer.modules.api import has_foreign_replica, lookup, save
 from gossamer.modules.json.declarations import JSON
 from gossamer.modules.json.library import first_value
 from gossamer.modules.json.nodes import Node, divided, kind_of, size_of, text_of
-from gossamer.modules.json.parsing import MAX_DEPTH, canonical, survey
+from gossamer.modules.json.parsing import MAX_DEPTH, canonical, scan_for_rewrites
 from gossamer.modules.json.paths import Path, Term, compile_path
 from gossamer.modules.json.selection import Match, Selection
 
@@ -141,7 +141,7 @@ class Edit:
         for text in texts:
             size += len(text)
             if depth + (len(text) >> 1) > MAX_DEPTH:
-                survey(text, depth)
+                scan_for_rewrites(text, depth)
         if self.limited:
             check_size(size_of(self.selection.root.node) + size * len(self.targets))
 

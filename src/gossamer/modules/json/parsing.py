@@ -35,7 +35,7 @@ def canonical(text: bytes, depth: i64 = 0) -> bytes:
     """The canonical form of a value that will lie inside `depth` containers. Raises CommandError."""
     if parse_int64(text)[0]:
         return text
-    need = survey(text, depth)
+    need = scan_for_rewrites(text, depth)
     if find_byte(text, BACKSLASH) >= 0 and (text.find(b"\\u") >= 0 or text.find(b"\\/") >= 0):
         need |= _REWRITE
     result = minify(text) if need == _MINIFY else rewrite(text, need == _ROUND_INTEGERS)
@@ -43,7 +43,7 @@ def canonical(text: bytes, depth: i64 = 0) -> bytes:
     return memoryview(result).tobytes() if len(result) > 64 else result
 
 
-def survey(text: bytes, depth: i64) -> i64:
+def scan_for_rewrites(text: bytes, depth: i64) -> i64:
     """Scan possibly invalid text for the processing that makes it canonical: _MINIFY, _REWRITE or _ROUND_INTEGERS.
 
     Raises CommandError if it is nested too deeply.
@@ -64,7 +64,7 @@ def survey(text: bytes, depth: i64) -> i64:
             at = end
             continue
         if 48 <= code <= 57:
-            at, number_need = _survey_number(text, at)
+            at, number_need = _scan_number(text, at)
             need |= number_need
             continue
         at += 1
@@ -109,7 +109,7 @@ def _push(names: bytearray, top: i64, mark: i64) -> i64:
     return _MINIFY
 
 
-def _survey_number(text: bytes, start: i64) -> tuple[i64, i64]:
+def _scan_number(text: bytes, start: i64) -> tuple[i64, i64]:
     """The end of the number whose first digit is at `start`, and the processing that it needs."""
     size: i64 = len(text)
     point: i64 = -1

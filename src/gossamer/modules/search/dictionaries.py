@@ -85,7 +85,7 @@ def dictadd(session: Session, argv: list[bytes]) -> None:
     if added:
         state.size += _size(added) + (0 if name in state.by_name else len(name))
         state.by_name.setdefault(name, set()).update(added)
-        session.changed_aside()
+        session.count_unwatched_changes()
     session.reply.integer(len(added))
 
 
@@ -98,7 +98,7 @@ def dictdel(session: Session, argv: list[bytes]) -> None:
         state.size -= _size(removed) + (0 if words else len(name))
         if not words:
             del state.by_name[name]
-        session.changed_aside()
+        session.count_unwatched_changes()
     session.reply.integer(len(removed))
 
 

@@ -142,7 +142,7 @@ class Index:
             for value in prepared[field.number].values:
                 positions += len(value) // 2 + 1 + VALUE_GAP
         self.work += 2 * positions
-        if positions > MAX_POSITION or positions * (3 + self.schema.most_groups) > MAX_OCCURRENCES:
+        if positions > MAX_POSITION or positions * (3 + self.schema.max_groups_per_word) > MAX_OCCURRENCES:
             raise CommandError(b"Document has too much text")
         if self.documents.count > ID_MASK and key not in self.documents.ids:
             raise CommandError(b"Index has too many documents")

@@ -26,7 +26,7 @@ def _is_lenient(argv: list[bytes]) -> bool:
 
 
 def _done(session: Session, effect: list[bytes]) -> None:
-    session.changed_aside()
+    session.count_unwatched_changes()
     session.propagate(effect)
     session.reply.ok()
 

@@ -87,7 +87,7 @@ class Schema:
         self.synonyms: dict[bytes, list[bytes]] = {}  # word -> its groups
         self.groups_of: dict[bytes, list[bytes]] = {}  # each spelling of a word -> its groups
         self.members: dict[bytes, list[bytes]] = {}  # group -> the spellings of its words
-        self.most_groups: i64 = 0  # the largest number of groups that one word is in
+        self.max_groups_per_word: i64 = 0  # the largest number of groups that one word is in
         self.aliases: list[bytes] = []
 
     def check_fields(self, fields: list[Field]) -> None:
@@ -130,7 +130,7 @@ class Schema:
             if group not in groups:
                 groups.append(group)
                 self.members.setdefault(group, []).append(term)
-                self.most_groups = max(self.most_groups, i64(len(groups)))
+                self.max_groups_per_word = max(self.max_groups_per_word, i64(len(groups)))
 
     def covers(self, key: bytes) -> bool:
         return any(key.startswith(prefix) for prefix in self.prefixes)

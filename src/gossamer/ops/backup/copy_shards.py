@@ -239,7 +239,7 @@ class SourceShards:
         goals: dict[ShardCopy, tuple[Shard, int]] = {}
         offsets, moved_s = [-1], time.monotonic()
         while True:
-            goals = {copy: goals.get(copy, goal) for copy, goal in self.survey().items()}
+            goals = {copy: goals.get(copy, goal) for copy, goal in self.start_shard_threads().items()}
             survey_s = time.monotonic() + SURVEY_S
             while time.monotonic() < survey_s:
                 if all(copy.done_offset >= offset for copy, (_, offset) in goals.items()):
@@ -264,7 +264,7 @@ class SourceShards:
         elif left_bytes >= SHOWN_BACKLOG_BYTES:
             progress.begin(CATCHING_UP, left_bytes)
 
-    def survey(self) -> dict[ShardCopy, tuple[Shard, int]]:
+    def start_shard_threads(self) -> dict[ShardCopy, tuple[Shard, int]]:
         """Give every shard a thread. Returns each thread with its shard and the offset of its primary."""
         while True:
             failed = [copy for copy in self.shards if copy.problem is not None]

@@ -220,10 +220,10 @@ class Agent:
                 if name.startswith(f"{NAME}:") and name != mine:
                     others.add(name)
         if others and min(others) < mine:
-            self.let_others()
+            self.release_lock()
         return not others
 
-    def let_others(self) -> None:
+    def release_lock(self) -> None:
         """Give up the right to make changes."""
         for member in self.state.members:
             with suppress(Unreachable, Refused):  # a lost connection has lost its name too
@@ -338,7 +338,7 @@ class Agent:
                     self.report(f">>> {type(step).__name__}: {step.why}")
                     self.act(step)
             finally:
-                self.let_others()
+                self.release_lock()
         return False
 
 

@@ -62,7 +62,7 @@ class Difference:
         self.heap: list[tuple[int, int, Change]] = []
         self.changes = 0
 
-    def see(self, side: int, key: bytes, record: Record) -> None:
+    def add_key(self, side: int, key: bytes, record: Record) -> None:
         prefix = prefix_of(key, self.classes)
         while len(self.prefixes) >= PREFIXES_MAX and prefix and prefix not in self.prefixes:
             prefix = prefix_above(prefix, self.classes)
@@ -99,9 +99,9 @@ def changes_between(old: KeyParts, new: KeyParts, difference: Difference) -> Ite
     for part in range(old.parts):
         before = dict(old.read(part))
         for (_, key), record in before.items():
-            difference.see(0, key, record)
+            difference.add_key(0, key, record)
         for name, record in new.read(part):
-            difference.see(1, name[1], record)
+            difference.add_key(1, name[1], record)
             was = before.pop(name, None)
             what = "added" if was is None else change_of(was, record)
             if what:

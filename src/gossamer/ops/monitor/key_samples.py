@@ -112,14 +112,14 @@ class KeySampler:
                 walk = self.walks[what, address] = Walk(address, measure)
             try:
                 with self.monitor.request_lock:
-                    self.look(what, walk, node, budget)
+                    self.continue_scan(what, walk, node, budget)
             except (Unreachable, Refused) as error:
                 self.findings.note = printable(str(error))
                 leave(walk)
         slots = [row for found in self.slots.values() for row in found]
         self.publish(sorted(slots, key=lambda row: -row.number)[:SLOTS_SHOWN])
 
-    def look(self, what: str, walk: Walk, node: NodeSample, budget: int) -> None:
+    def continue_scan(self, what: str, walk: Walk, node: NodeSample, budget: int) -> None:
         """Continue a scan for about `budget` keys."""
         place = self.address_of(walk.address)
         own = self.monitor.links[place].own

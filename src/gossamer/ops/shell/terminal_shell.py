@@ -34,7 +34,7 @@ class TerminalShell(Shell):
 
     def __init__(self, options: ShellOptions) -> None:
         super().__init__(options, True)
-        self.looker: Connection | None = None  # a separate connection for completion
+        self.completion_connection: Connection | None = None  # a separate connection for completion
 
     def write(self, data: bytes) -> None:
         lines = os.get_terminal_size(sys.stdout.fileno()).lines or SCREEN_LINES
@@ -70,7 +70,7 @@ class TerminalShell(Shell):
         if text:
             self.write("".join(f"  {printable(line)}\n" for line in text.split("\n")).encode())
 
-    def look(self, begin: bytes, key: bytes) -> list[bytes]:
+    def find_completions(self, begin: bytes, key: bytes) -> list[bytes]:
         """Find keys, or fields of the hash `key`, by prefix. Uses a separate connection with a short timeout."""
         pattern = (
             b"".join(b"\\" + bytes([c]) if c in b"*?[]\\^" else bytes([c]) for c in begin.strip(b"\"'"))
@@ -80,19 +80,19 @@ class TerminalShell(Shell):
         found: list[bytes] = []
         cursor = b"0"
         try:
-            if self.looker is None or self.looker.address != self.address:
-                self.looker = Connection(self.address, self.access, LOOK_TIMEOUT_S)
+            if self.completion_connection is None or self.completion_connection.address != self.address:
+                self.completion_connection = Connection(self.address, self.access, LOOK_TIMEOUT_S)
             if self.database:
-                self.looker.call("SELECT", self.database)
+                self.completion_connection.call("SELECT", self.database)
             for _ in range(SCAN_ROUNDS):
-                cursor, names = self.looker.scan(
+                cursor, names = self.completion_connection.scan(
                     cursor, "MATCH", pattern, "COUNT", SCAN_COUNT, command=command
                 )
                 found += names[:: 2 if key else 1]
                 if cursor == b"0" or len(found) >= FOUND_MAX:
                     break
         except (Unreachable, Refused):
-            self.looker = None
+            self.completion_connection = None
         return sorted(found)[:FOUND_MAX]
 
     def help_line(self, text: str) -> str:
@@ -106,7 +106,7 @@ class TerminalShell(Shell):
         summary = command_help.records()[name].get("summary", "")
         return f"{name.upper()} {command_help.next_arguments(name, words[count:])}  \u2014  {summary}"
 
-    def is_sure(self, line: str, ask: Callable[[str], str]) -> bool:
+    def is_confirmed(self, line: str, ask: Callable[[str], str]) -> bool:
         """Whether the line may run. Asks first if it destroys data or blocks the server."""
         from gossamer.ops.shell.command_help import typed_words
 
@@ -158,7 +158,7 @@ def run_terminal(options: ShellOptions) -> int:
         except ImportError:
             pass
         else:
-            editor = Editor(shell.look, shell.help_line)
+            editor = Editor(shell.find_completions, shell.help_line)
             shell.write(b"\r" if os.environ.get("TERM") == "dumb" else b"\r\x1b[K")
             return read_lines(shell, editor.read_line, editor.read_answer)
     print_error("\nCompletion and help need prompt_toolkit: pip install 'WHEEL_OR_CLONE[ops]'")
@@ -181,7 +181,7 @@ def read_lines(
             line = read_line(shell.prompt())
             with terminal_flags(on=termios.ISIG):
                 try:
-                    if shell.is_sure(line, answer) and not shell.run_line(os.fsencode(line)):
+                    if shell.is_confirmed(line, answer) and not shell.run_line(os.fsencode(line)):
                         return 0
                 except KeyboardInterrupt:
                     shell.close()  # a reply may still arrive on the old connection

@@ -120,7 +120,7 @@ class SystemClusterBackend(ClusterBackend):
         return self.node.engine.backends.replication.offset()
 
     def has_diverged(self) -> bool:
-        return self.node.replication.health.is_unfit()
+        return self.node.replication.health.is_unpromotable()
 
     def data_age_ms(self) -> i64:
         return self.node.replication.silence_ms()
@@ -191,7 +191,7 @@ class SystemClusterBackend(ClusterBackend):
     def handovers_changed(self) -> None:
         self.node.router.slot_jobs.on_handovers_changed()
 
-    def leaves(self, slot: i64) -> None:
+    def on_slot_migrating(self, slot: i64) -> None:
         self.node.engine.tracking.invalidate_slots([int(slot)])
 
     def state_changed(self, is_ok: bool) -> None:

@@ -27,7 +27,7 @@ FULL_MOVED_SHARE: Final = 20  # a full server moves 1/20 of its data per pass; t
 FULL_ATTEMPTS: Final = 4  # passes without gain before a full server stops: concurrent writes can hide a gain
 
 
-def is_worthwhile(gain: i64, used: i64) -> bool:
+def is_pass_useful(gain: i64, used: i64) -> bool:
     return gain > WORTHWHILE_BYTES + used // 32
 
 
@@ -91,7 +91,7 @@ class Allocator:
         used: i64 = self.memory.used_bytes()
         if used > self.highest_bytes:
             self.highest_bytes = used
-        if now_ms * 1000 >= self.next_us and is_worthwhile(self.highest_bytes - used, used):
+        if now_ms * 1000 >= self.next_us and is_pass_useful(self.highest_bytes - used, used):
             self.return_pages()
 
     def after_evictions(self) -> None:
@@ -123,18 +123,18 @@ class Allocator:
         used: i64 = self.memory.used_bytes()
         excess = self.excess()
         if state.defrag_share > 0:
-            if is_full and is_worthwhile(excess - self.trimmed_excess, used):
+            if is_full and is_pass_useful(excess - self.trimmed_excess, used):
                 self.return_pages()
             self.defragment(now_us, is_full)
             return
         self.least_excess = min(self.least_excess, excess)
         if used < self.pass_used * 3 // 4:  # the last pass's result is obsolete
             self.pass_used = self.next_attempt_us = 0
-        if is_worthwhile(excess - self.least_excess, used) and (is_full or now_us >= self.next_attempt_us):
+        if is_pass_useful(excess - self.least_excess, used) and (is_full or now_us >= self.next_attempt_us):
             self.return_pages()
             self.slice_ended_us = engine.clock.now_us()
             self.next_attempt_us = max(self.next_us, self.slice_ended_us + 1_000_000)
-            if is_worthwhile(2 * (self.trimmed_excess - self.least_excess), used):
+            if is_pass_useful(2 * (self.trimmed_excess - self.least_excess), used):
                 span: i64 = self.memory.peak_bytes + excess
                 self.defragmenter.start(span, used // FULL_MOVED_SHARE if is_full else span)
                 self.pass_excess = self.trimmed_excess
@@ -165,7 +165,7 @@ class Allocator:
         accepted."""
         self.next_attempt_us = self.slice_ended_us
         used: i64 = self.memory.used_bytes()
-        if is_worthwhile(4 * max(self.pass_excess - self.trimmed_excess, self.pass_used - used), used):
+        if is_pass_useful(4 * max(self.pass_excess - self.trimmed_excess, self.pass_used - used), used):
             self.poor_passes = 0
             return
         self.poor_passes += 1

@@ -120,7 +120,7 @@ class ProcessServer(Server):
         self.kill()
         self.launch()
 
-    def start_anew(self, options: Options) -> None:
+    def start_fresh(self, options: Options) -> None:
         self.stop()
         self.options = options
         self.wanted_port = options.port or self.wanted_port

@@ -33,7 +33,7 @@ class Plan:
         self.adds_scores = False
         self.page_rows = 0  # 0: no cursor
         self.idle_ms = options.settings[b"CURSOR_MAX_IDLE"]
-        self.most_rows = options.settings[b"MAXAGGREGATERESULTS"]
+        self.max_rows = options.settings[b"MAXAGGREGATERESULTS"]
         while args.more():
             if not self.parse_step() and not self.parse_option() and not options.parse(args):
                 raise CommandError(
@@ -73,8 +73,8 @@ class Plan:
         elif args.accept(b"LIMIT"):
             arrange = self.arrangement()
             arrange.offset, arrange.limit = args.integer(b"LIMIT"), args.integer(b"LIMIT")
-            if 0 <= self.most_rows < arrange.limit:
-                raise CommandError(b"LIMIT exceeds maximum of %d" % self.most_rows)
+            if 0 <= self.max_rows < arrange.limit:
+                raise CommandError(b"LIMIT exceeds maximum of %d" % self.max_rows)
         else:
             return False
         return True
