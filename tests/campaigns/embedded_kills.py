@@ -67,7 +67,7 @@ class Campaign:
 
     def latest_server(self):
         """The process id of the last server that our writers have started, from the log in our directory."""
-        log = Path(EmbeddedDirectory(str(self.data)).place("server.log"))
+        log = Path(EmbeddedDirectory(str(self.data)).path_of("server.log"))
         with suppress(FileNotFoundError):  # it is being rotated
             for line in reversed(log.read_text().splitlines()):
                 if "just started" in line:

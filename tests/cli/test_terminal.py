@@ -35,7 +35,7 @@ def shell():
 
 
 def completed(shell, line):
-    found = CommandCompleter(shell.look).get_completions(
+    found = CommandCompleter(shell.find_completions).get_completions(
         Document(line), CompleteEvent(completion_requested=True)
     )
     return [completion.text for completion in found]
@@ -65,11 +65,11 @@ def test_destructive_commands_ask_for_confirmation(shell):
         questions.append(question)
         return "no"
 
-    assert not shell.is_sure("flushall", no)
-    assert not shell.is_sure("  FlushDB async", no)
-    assert shell.is_sure("flushall", lambda _: "yes")
+    assert not shell.is_confirmed("flushall", no)
+    assert not shell.is_confirmed("  FlushDB async", no)
+    assert shell.is_confirmed("flushall", lambda _: "yes")
     assert len(questions) == 2
-    assert shell.is_sure("keys *", no) and shell.is_sure("get flushall", no)
+    assert shell.is_confirmed("keys *", no) and shell.is_confirmed("get flushall", no)
     assert len(questions) == 2
 
 

@@ -66,10 +66,10 @@ return {
 def compare(monkeypatch):
     """Run a script with and without the C bridge, and return the common reply."""
     quick, portable = EngineClient(new_engine()), EngineClient(new_engine())
-    quick.engine.scripts.world()
+    quick.engine.scripts.sandbox()
     monkeypatch.setitem(sys.modules, f"{scripts.__name__}.lua_bridge", None)
     monkeypatch.delattr(scripts, "lua_bridge", raising=False)
-    assert portable.engine.scripts.world().bridge is None
+    assert portable.engine.scripts.sandbox().bridge is None
 
     def run(body, *arguments):
         replies = [each.answer("EVAL", PRELUDE + body, "0", *arguments) for each in (quick, portable)]

@@ -13,7 +13,7 @@ from gossamer.datatypes.value import Value
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.input import Input
 from gossamer.rdb.loader import Loader, LoadTarget
-from gossamer.rdb.payload import dump, is_sound, restore
+from gossamer.rdb.payload import dump, is_valid, restore
 from gossamer.rdb.reader import Reader
 from rdb.content import Collector, collect, read_data, write_all
 
@@ -55,7 +55,7 @@ def test_a_payload_restores_fields_and_expiry_times(version: int, size: int, eve
     value = expiring(size, every)
     payload = dump(value, version)
     assert payload[0] == (22 if version == 80 else 24)
-    assert is_sound(payload)
+    assert is_valid(payload)
     assert content(restore(payload, Limits())) == content(value)
 
 

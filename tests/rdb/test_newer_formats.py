@@ -12,7 +12,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.ops.backup.archive import Window
 from gossamer.ops.backup.create import store_snapshot
-from gossamer.ops.backup.listing import Listed
+from gossamer.ops.backup.listing import ListedBackup
 from gossamer.ops.backup.records import Manifest, ShardRecord, write_manifest
 from gossamer.ops.data.key_reader import entry_of_payload
 from gossamer.ops.stores.stores import open_location
@@ -234,7 +234,7 @@ def test_an_unknown_format_is_neither_damaged_nor_restorable(name, tmp_path):
         assert name in output and "damaged" not in output.lower()
     if name != "codec 2":  # replication does not compress without being asked
         window = Window(1767225600000, 1767225660000, [], [])
-        line = Listed(stored(tmp_path / "store", UNKNOWN[name]), window, []).line()
+        line = ListedBackup(stored(tmp_path / "store", UNKNOWN[name]), window, []).line()
         assert "format unknown" in line and "restorable" not in line and "DAMAGED" not in line
 
 

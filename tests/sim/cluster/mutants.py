@@ -446,7 +446,7 @@ MUTANTS: Final[dict[str, list[Patch]]] = {
     "counts every report twice": [(failure, "majority_suspects", counts_twice)],
     "believes strangers": [(Cluster, "on_heartbeat", trusts_unknown_nodes)],
     "believes PONGs from the future": [(gossip, "FUTURE_MS", lambda original: 1 << 50)],
-    "sends the last replica to another shard": [(replica_migration, "look", last_one_moves)],
+    "sends the last replica to another shard": [(replica_migration, "migrate_if_needed", last_one_moves)],
     "takes a slot without a new epoch": [(epochs, "bump", answers(False))],
     "goes on in a minority": [(failure, "update_state", serves_in_minority)],
     "lets the least complete replica go first": [(election, "replicas_before_me", any_replica)],

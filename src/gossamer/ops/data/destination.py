@@ -180,7 +180,7 @@ class Destination:
                 )
 
     def reconcile(self) -> None:
-        """Record in the ledger what the target holds and what it lacks. Raises DataError after evictions."""
+        """Record in the tally what the target holds and what it lacks. Raises DataError after evictions."""
         self.writer.flush()
         self.router.refresh()
         after = InfoSnapshot(self.router)
