@@ -73,8 +73,8 @@ HOT_MODULES: Final = (
 )
 
 # Modules of those packages that stay interpreted: they run at start-up, for an administrator, or for
-# interpreted callers only. A module that is the first to import many compiled ones does not belong here: an
-# interpreted import of each costs a dlopen().
+# interpreted callers only. Do not list a module that is the first to import many compiled modules: from
+# interpreted code, each of those imports costs a dlopen().
 COLD_MODULES: Final = (
     "gossamer.base.intrinsics",  # compiled callers use intrinsics.h
     "gossamer.base.simd",  # compiled callers use simd.h

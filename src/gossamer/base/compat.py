@@ -232,7 +232,7 @@ class Compat:
         return text.replace(b"Redis", b"Valkey") if self.reports_valkey else text
 
     def redis_version(self) -> bytes:
-        """The Redis version that it reports."""
+        """The `redis_version` that this release reports."""
         return b"7.2.4" if self.is_valkey else self.version
 
 

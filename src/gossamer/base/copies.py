@@ -1,4 +1,4 @@
-"""The rule by which one copy of a data set may replace, delete or be chosen over another.
+"""Decides whether one copy of a data set may replace another, be preferred to it, or justify deleting it.
 
 Owns: the decision, based on replication history and key counts; the server and all tools use it. Must not know
 clocks, roles or file names. Being "newest" or "primary" does not make a copy better.
@@ -47,7 +47,7 @@ class Copy:
         self.began_empty: bool = False  # it has no history but its own and `ancestors`
 
     def at(self, keys: i64, replication_id: str, offset: i64) -> Copy:
-        """A copy with the same past, at another position."""
+        """A Copy with the same earlier history, but this key count, replication ID and offset."""
         other = Copy(keys, replication_id, offset, self.previous_id, self.previous_offset)
         other.ancestors = self.ancestors.copy()
         other.restarts = self.restarts.copy()
@@ -98,8 +98,9 @@ def has_collapsed(keys_before: i64, keys_after: i64) -> bool:
 def objection(candidate: Copy, existing: Copy) -> str:
     """Why `candidate` must not replace `existing` without an operator's consent; empty if it may.
 
-    A continuation of the history may have any content, because its deletions came from commands. A failover may
-    drop the last writes, but a restart may not. A detected conflict is permanent. Otherwise the content decides.
+    A candidate that continues the history is always accepted, because its deletions came from commands. Losing the
+    last writes is accepted after a failover, but not after a restart. A recorded conflict (`rivals`) never expires.
+    Otherwise the candidate is refused only if it has fewer than half as many keys.
     """
     how = relation(candidate, existing)
     if how == CONTINUES:

@@ -101,7 +101,7 @@ def _nearest_quotient(digits: i64, places: i64) -> float:
     # The spacing of doubles changes near a power of two.
     if shift < 0 or fraction < 4 or fraction > FRACTION_MASK - 4:
         return NOT_PLAIN
-    remainder = wrapped((digits << shift) - (fraction | HIDDEN_BIT) * divisor)  # small, unlike its terms
+    remainder = wrapped((digits << shift) - (fraction | HIDDEN_BIT) * divisor)  # only the terms overflow
     while 2 * remainder > divisor:
         remainder -= divisor
         bits += 1
@@ -121,9 +121,9 @@ def eight_digits(value: i64) -> i64:
     """
     high: i64 = value // 10000
     word: i64 = high | (value - high * 10000) << 32
-    high = (word * 10486) >> 20 & 0x0000007F0000007F  # each half by 100
+    high = (word * 10486) >> 20 & 0x0000007F0000007F  # divide each half by 100
     word = high | (word - high * 100) << 16
-    high = (word * 103) >> 10 & 0x000F000F000F000F  # each quarter by 10
+    high = (word * 103) >> 10 & 0x000F000F000F000F  # divide each quarter by 10
     return high | (word - high * 10) << 8
 
 
@@ -136,7 +136,7 @@ def digit_count(value: i64) -> i64:
 
 
 def write_padded(out: BytesWriter, value: i64, width: i64) -> None:
-    """Append a number from 0 to below 10**width in `width` digits, which is at least one."""
+    """Append a number, zero-padded to `width` digits. Requires width >= 1 and 0 <= value < 10**width."""
     if width > 8:
         upper: i64 = value // 100000000
         write_padded(out, upper, width - 8)

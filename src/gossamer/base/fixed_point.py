@@ -13,8 +13,8 @@ from gossamer.base.decimals import decimal_text, scan_decimal, ten_to
 from gossamer.base.intrinsics import truncated
 
 _PLACES: Final = 17
-_FIVES: Final = 762939453125  # 5**17, which has 40 bits: times 20 bits it fits a word
-_ONE: Final = 100000000000000000  # in units of the last place
+_FIVES: Final = 762939453125  # 5**17, which has 40 bits, so its product with 20 bits fits an i64
+_ONE: Final = 100000000000000000  # 1.0 in units of the 17th decimal place
 _STEP_MASK: Final = (1 << 20) - 1
 _LOW_MASK: Final = (1 << 60) - 1
 _POINT: Final = 22  # fractional bits of `high`

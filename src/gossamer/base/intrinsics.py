@@ -26,8 +26,10 @@ def is_interpreted() -> bool:
 
 
 def lent(data: bytes) -> bytes:
-    """Borrow a list item or attribute without a new reference. Use only as a direct argument of a call that does
-    not replace it."""
+    """Borrow a list item or attribute without a new reference.
+
+    Use this only as a direct argument of a call that does not replace that item or attribute.
+    """
     return data
 
 

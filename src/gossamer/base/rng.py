@@ -11,7 +11,7 @@ from mypy_extensions import i64
 __all__: Final = ["Random64"]
 
 _MASK32: Final = 0xFFFFFFFF
-_FEW_DRAWS: Final = 16  # so many are compared with each other faster than a set is made
+_FEW_DRAWS: Final = 16  # up to this many, a linear search for duplicates is faster than a set
 _HEX: Final = b"0123456789abcdef"
 
 

@@ -74,7 +74,7 @@ def _multiply(left: i64, right: i64) -> i64:
 
 
 def few_places(value: float) -> tuple[i64, i64]:
-    """shortest_digits() of a number such as 19.99, as digits and places; no places if the number is not of that kind.
+    """Fast path of shortest_digits() for numbers such as 19.99: (digits, decimal places); 0 places if it fails.
 
     At most one decimal of 15 digits rounds to a double, and Grisu2 finds it unless it is within a few thousandths of
     the rounding interval's end. So a guess is right if its exact distance from `value` is under 0.49 of the spacing.
@@ -89,7 +89,7 @@ def few_places(value: float) -> tuple[i64, i64]:
     shift: i64 = 1075 - (bits >> 52) - places
     distance = wrapped(
         (bits & FRACTION_MASK | HIDDEN_BIT) * fives - (digits << shift)
-    )  # small, unlike its terms
+    )  # the terms may overflow, but their difference is small
     reach: i64 = fives * 49 // 100
     if distance > reach or distance < -reach:
         return 0, 0
@@ -158,7 +158,7 @@ def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64,
             digits //= 10
             scale *= 10
             place += 1
-        if scale > slack:  # no room for a step back
+        if scale > slack:  # the last digit cannot be lowered
             return digits, place
         return _step_back(digits, delta, (dropped << point) + rest, scale << point, distance), place
     while True:

@@ -1,4 +1,4 @@
-/* The compiled forms of the functions in simd.py, which defines what they do. It follows intrinsics.h in a unit.
+/* The compiled forms of the functions in simd.py, which defines what they do. Include it after intrinsics.h.
  *
  * Each kernel has a portable body, in plain loops and in the 16-byte vectors that GCC and Clang map to SSE2 or NEON.
  * On x86-64 a wider body is chosen at run time. No kernel needs aligned data or reads outside its range.

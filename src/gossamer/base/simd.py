@@ -48,7 +48,7 @@ def skip_bytes(data: bytes | bytearray, start: i64, end: i64, byte: i64) -> i64:
 
 
 def combine_bits(operation: i64, sources: list[bytes | bytearray]) -> bytes:
-    """A bitwise operation, as long as its longest source; the others are padded with zeros."""
+    """The result of a bitwise operation. Shorter sources are padded with zeros to the length of the longest."""
     size = max(map(len, sources))
     first = int.from_bytes(sources[0], "little")
     others = (int.from_bytes(source, "little") for source in sources[1:])
@@ -73,7 +73,7 @@ def combine_bits(operation: i64, sources: list[bytes | bytearray]) -> bytes:
 
 
 def raise_registers(registers: bytearray, data: bytes | bytearray, at: i64) -> None:
-    """Raise each register to the packed one from an offset on, if that is higher. They are a multiple of four."""
+    """Merge the packed registers at data[at:] into `registers` by maximum. Their number is a multiple of four."""
     groups = len(registers) // 4
     spread = bytearray(4 * groups)
     for byte in range(3):

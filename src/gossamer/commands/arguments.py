@@ -39,7 +39,7 @@ def int32_argument(argument: bytes) -> i64:
 
 
 def negatable_argument(argument: bytes) -> i64:
-    """A 64-bit integer whose negative fits into 64 bits, too; raises CommandError."""
+    """A 64-bit integer that can be negated without overflow; raises CommandError."""
     value = integer_argument(argument)
     if value < -I64_MAX:
         raise CommandError(BELOW_NEGATABLE)
@@ -47,7 +47,7 @@ def negatable_argument(argument: bytes) -> i64:
 
 
 def refuses_notation(session: Session, text: bytes) -> bool:
-    """Whether a double is hexadecimal or begins with whitespace, and the release reads only plain decimals."""
+    """Whether the emulated release rejects this double because it is hexadecimal or begins with whitespace."""
     if not session.limits.compat.decimal_doubles_only or session.state.is_replaying():
         return False
     size: i64 = len(text)

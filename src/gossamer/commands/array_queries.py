@@ -1,4 +1,4 @@
-"""ARSCAN, ARGREP and AROP: queries over the elements in a range of an array. Gaps cost nothing."""
+"""ARSCAN, ARGREP and AROP: queries over the elements in a range of an array. Unset indexes are skipped at no cost."""
 
 from collections.abc import Callable
 from typing import Final, final
@@ -27,7 +27,7 @@ from gossamer.resp.errors import SYNTAX, wrong_arity
 
 _PREDICATES_MAX: Final = 250
 _SEARCHED_BY_LOOP_BYTES: Final = 128
-_SMALL_INTEGER: Final = i64(1 << 61)  # two of them add up without overflow
+_SMALL_INTEGER: Final = i64(1 << 61)  # the sum of two smaller integers cannot overflow
 _LAST: Final = -1  # what `+` stands for
 _TWO_TO_63: Final = 1 << 63
 
@@ -91,6 +91,8 @@ class Found:
 
 @final
 class Query:
+    """The filter and the reply options of ARSCAN or ARGREP."""
+
     def __init__(self) -> None:
         self.predicates: list[Predicate] = []
         self.needs_all: bool = False
@@ -262,7 +264,7 @@ def integer_part(text: bytes) -> tuple[bool, i64]:
 def aggregate_integers(walk: ArrayWalk, operation: bytes) -> tuple[bool, i64, bool]:
     """Aggregate the leading elements while they and the result are small integers, for which i64 is exact.
 
-    Returns whether there were any, their result, and whether the walk stands on an element that is left.
+    Returns (whether any were aggregated, their result, whether the walk stopped at an element that was not).
     """
     is_sum, is_min = operation == b"sum", operation == b"min"
     found = False

@@ -16,7 +16,7 @@ from gossamer.resp.errors import NO_SUCH_KEY, SYNTAX, WRONGTYPE, wrong_arity
 from gossamer.resp.writer import ReplyWriter
 
 _INVALID_INDEX: Final = b"ERR invalid array index"
-_NEAR_LIMIT: Final = 1 << 61  # a smaller index needs no comparison with the limits, which are objects
+_NEAR_LIMIT: Final = 1 << 61  # a smaller index skips the slow comparison with limits that are big integers
 _RANGE_MAX: Final = 1_000_000
 _LARGEST_INTEGER_REPLY: Final = (1 << 63) - 1
 _SLICES_PER_DIRECTORY: Final = 2048
@@ -134,7 +134,7 @@ def argetrange(session: Session, argv: list[bytes]) -> None:
 
 
 def reply_range(reply: ReplyWriter, array: Array, first: int, last: int) -> None:
-    """The element at each index from `first` to `last`, with null for gaps."""
+    """Reply with the element at each index from `first` to `last`, with null for gaps."""
     walk = ArrayWalk(array, first, last)
     written: i64 = 0
     while walk.advance():
@@ -239,7 +239,7 @@ def arlastitems(session: Session, argv: list[bytes]) -> None:
         raise CommandError(SYNTAX)
     array = lookup_array(session, argv[1], False)
     wanted = int(min(count, array.count))
-    if 0 < wanted <= array.cursor:  # it does not wrap around
+    if 0 < wanted <= array.cursor:  # the range does not wrap around
         oldest, newest = array.cursor - wanted, array.cursor - 1
         session.reply.array(wanted)
         is_reversed = len(argv) == 4
@@ -258,7 +258,7 @@ def arlastitems(session: Session, argv: list[bytes]) -> None:
 
 
 def arinfo(session: Session, argv: list[bytes]) -> None:
-    """ARINFO key [FULL]. Redis's slice directory does not exist here: its figures are computed."""
+    """ARINFO key [FULL]. Gossamer has no slice directory; it computes the figures that Redis would report."""
     is_full: bool = len(argv) == 3 and argv[2].lower() == b"full"
     if len(argv) > 2 and not is_full:
         raise CommandError(SYNTAX)

@@ -1,7 +1,7 @@
 """Commands on strings as bits: SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP, and BITFIELD with BITFIELD_RO.
 
-BITFIELD lengthens a string by zero bytes even where its OVERFLOW FAIL refuses the write. Here that is
-propagated like any other change. The real servers do not propagate it, and their replicas differ afterwards.
+BITFIELD pads a string with zero bytes even when OVERFLOW FAIL refuses the write. Gossamer propagates that padding
+like any other change. Redis and Valkey do not, so their replicas diverge.
 
 BITOP's DIFF, DIFF1, ANDOR and ONE came with Redis 8.2. They exist under every `compat`. AOF and replicas get
 their result as SET, which every version understands.
@@ -230,12 +230,12 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
 
 
 def byte_found(db: Database, key: bytes, at: i64) -> i64:
-    """One byte of the string found last."""
+    """One byte of the string that the last db.find*() call found."""
     return db.found_string_number(key, at, 1)
 
 
 def find_found(db: Database, key: bytes, start: i64, stop: i64, bit: i64) -> i64:
-    """The position of the first bit equal to `bit` in a part of the string found last."""
+    """The position of the first bit equal to `bit` in bytes start:stop of the string that was just looked up."""
     data, offset = db.found_string_view(key)
     at: i64 = find_bit(data, offset + start, offset + stop, bit)
     return at if at == NOT_FOUND else at - 8 * offset
@@ -486,9 +486,9 @@ def run_field_operations(session: Session, key: bytes, operations: list[FieldOpe
 
 
 def beyond_distance(value: int, bits: i64) -> int:
-    """2^64 for a value whose distance to the top of its field does not fit an i64, else 0.
+    """The offset that emulates an overflow in Redis: 2^64 if the field's maximum minus `value` exceeds an i64, else 0.
 
-    The real servers overflow on that distance, so they treat the value as too large, and SAT gives the maximum.
+    That subtraction overflows in Redis and Valkey, so they treat the value as too large, and SAT gives the maximum.
     """
     top = (1 << int(bits - 1)) - 1
     return 1 << 64 if value < top - INT64_MAX else 0

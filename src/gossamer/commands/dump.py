@@ -53,7 +53,7 @@ def own_payload(session: Session, value: bytes | Value) -> bytes:
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:
     """Propagate RESTORE with an absolute TTL (`absolute_ms`, unless 0) and a payload that replicas can read.
 
-    An ambiguous stream (rdb/ambiguous.py) has no payload that every release reads, so an empty stream is restored and
+    If releases would read a stream's payload differently (rdb/ambiguous.py), an empty stream is restored instead and
     then filled by commands.
     """
     is_too_new = argv[3][0] > TYPE_ARRAY or not includes(session.limits.compat.dump_version, argv[3][-10])
@@ -141,7 +141,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
     except CorruptError:
         raise CommandError(BAD_FORMAT) from None
     if needs_newer_rdb(value):
-        if session.listener.wants_effects():  # otherwise it is like loading a file
+        if session.listener.wants_effects():  # with no AOF or replica, accept whatever an RDB file may hold
             session.check_newer_data(b"this value")
         session.state.may_need_newer_rdb = True
     old_type = db.found_type_name(key) if options.replace and db.locate(key) else b""

@@ -107,7 +107,7 @@ def pexpireat(session: Session, argv: list[bytes]) -> None:
 
 
 def reply_time(session: Session, key: bytes, base_ms: i64, in_seconds: bool) -> None:
-    """Reply when a key expires, relative to base_ms; -1: never, -2: no such key."""
+    """Reply with a key's expire time, relative to base_ms; -1: never, -2: no such key."""
     if not session.db.find_read_untouched(key):
         session.reply.integer(-2)
         return

@@ -40,7 +40,7 @@ class FieldRequest:
         self.is_expire: bool = len(self.unit) > 0
         self.is_set: bool = name == b"hsetex"
         self.has_options: bool = self.is_set or name == b"hgetex"
-        self.items: list[bytes] = _NO_ITEMS  # fields; of HSETEX fields and values
+        self.items: list[bytes] = _NO_ITEMS  # the fields; for HSETEX, fields and values alternate
         self.conditions: i64 = 0  # NX, XX, GT and LT of HEXPIRE
         self.field_condition: bytes = b""  # FNX or FXX
         self.key_condition: bytes = b""  # NX or XX of HSETEX

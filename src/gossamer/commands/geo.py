@@ -63,7 +63,7 @@ def parse_coordinates(session: Session, longitude: bytes, latitude: bytes) -> tu
 
 
 def parse_vertices(session: Session, arguments: list[bytes]) -> list[tuple[float, float]]:
-    """A count and that many positions; raises CommandError."""
+    """Parse a vertex count followed by that many longitude, latitude pairs; raises CommandError."""
     is_integer, count = parse_int64(arguments[0])
     if not is_integer or not -0x80000000 <= count <= 0x7FFFFFFF:
         raise CommandError(b"ERR invalid number of vertices")
@@ -329,7 +329,7 @@ class Search:
         self.shape.is_box = True
 
     def parse(self, argv: list[bytes], first: i64) -> None:
-        """The options from argv[first] on; raises CommandError."""
+        """Parse the options from argv[first] on; raises CommandError."""
         size: i64 = len(argv)
         i: i64 = first
         while i < size:
@@ -366,7 +366,7 @@ class Search:
             i += 1
 
     def parse_search_option(self, argv: list[bytes], at: i64, word: bytes, following: i64) -> i64:
-        """An option that only GEOSEARCH and GEOSEARCHSTORE have; returns how many arguments it takes."""
+        """Parse an option specific to GEOSEARCH and GEOSEARCHSTORE; returns the arguments consumed (0: invalid)."""
         shape_at_hand: bool = self.has_shape
         if word == b"STOREDIST" and self.store_key is not None:
             self.stores_distance = True
@@ -519,7 +519,7 @@ def reply_found(session: Session, search: Search, found: Found, order: vec[i64])
 def store_found(
     session: Session, search: Search, found: Found, order: vec[i64], key: bytes, event: bytes
 ) -> None:
-    """Replace `key` by the results, or delete it where there are none; reply their number."""
+    """Store the results at `key`, or delete it if there are none; reply with their count."""
     members: list[bytes] = []
     scores: list[float] = []
     for at in order:

@@ -89,7 +89,7 @@ def hpexpireat(session: Session, argv: list[bytes]) -> None:
 
 
 def reply_times(session: Session, argv: list[bytes], base_ms: i64, in_seconds: bool) -> None:
-    """Reply when fields expire, relative to base_ms; -1: never, -2: no such field."""
+    """Reply with the fields' expire times, relative to base_ms; -1: never, -2: no such field."""
     fields = parse_request(session, argv, b"httl").items
     value = session.db.lookup_hash(argv[1], False)
     next_second_ms: i64 = 1 if session.limits.compat.field_ttl_rounds_up else 500
@@ -233,7 +233,7 @@ def set_pairs(session: Session, key: bytes, value: Hash, request: FieldRequest) 
 
 
 def set_expired(session: Session, key: bytes, value: Hash, fields: list[bytes], expire_ms: i64) -> None:
-    """HSETEX with a time in the past only deletes, but subscribers get the events for setting and for deleting."""
+    """Run HSETEX with a time in the past: delete the fields, but publish the events for both setting and deleting."""
     removed = [field for field in fields if value.remove(field)]
     session.notify(NOTIFY_HASH, b"hset", key)
     session.notify_fields(b"hset", key, fields)

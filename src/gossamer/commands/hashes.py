@@ -383,14 +383,14 @@ def hrandfield(session: Session, argv: list[bytes]) -> None:
 
 
 def start_pairs(session: Session, pairs: i64, with_values: bool) -> None:
-    """The header of HRANDFIELD's reply: RESP3 nests each pair."""
+    """Write the array header of HRANDFIELD's reply. A pair is one element in RESP3 and two in RESP2."""
     if with_values and session.reply.protocol == 2:
         pairs *= 2
     session.reply.array(pairs)
 
 
 def reply_pairs(session: Session, flat: list[bytes], with_values: bool) -> None:
-    """Reply the fields, or fields with values, of `flat`: field, value, field, value ..."""
+    """Write the fields in `flat`, optionally with their values. `flat` holds field, value, field, value ..."""
     reply = session.reply
     nested = with_values and reply.protocol != 2
     size: i64 = len(flat)

@@ -2,6 +2,8 @@
 
 PFCOUNT of one key caches the cardinality in the string. That is a change without a keyspace event. As in the real
 servers, AOF and replicas get the PFCOUNT itself.
+
+"Found last" refers to the key that the most recent db.find*() call found.
 """
 
 from typing import Final
@@ -87,7 +89,7 @@ def found_estimate(db: Database, key: bytes) -> i64:
 
 
 def unite_found(db: Database, key: bytes, union: bytearray) -> bool:
-    """Raise the registers of `union` to those of the HyperLogLog found last; returns whether that is dense."""
+    """Merge the HyperLogLog found last into the registers `union`; returns whether that HyperLogLog is dense."""
     if check_found(db, key):
         data, offset = db.found_string_view(key)
         raise_registers(union, data, offset + HEADER_BYTES)
@@ -158,9 +160,9 @@ def add_to_dense(data: BytesWriter, argv: list[bytes], first: i64) -> i64:
 
 
 def added_to_sparse(session: Session, data: bytes, argv: list[bytes]) -> tuple[bytes, i64]:
-    """A sparse string with the elements from argv[2] on, and how many of them raised a register.
+    """Add the elements from argv[2] on to a sparse string; returns the new string and how many raised a register.
 
-    The result may be dense. Raises CommandError; then nothing of the command is kept.
+    The result may be dense. A corrupt string raises CommandError, and no element is added.
     """
     limit: i64 = session.limits.hll_sparse_max_bytes
     raised: i64 = 0

@@ -223,7 +223,7 @@ def xreadgroup_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
 
 
 def set_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
-    """SET: it reads its key only with the options GET, IFEQ and IFNE."""
+    """SET: its key, which needs read access only with the options GET, IFEQ and IFNE."""
     for position in range(3, len(argv)):
         if argv[position].lower() in (b"get", b"ifeq", b"ifne"):
             return [(1, READ_AND_UPDATE)]
@@ -231,7 +231,7 @@ def set_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
 
 
 def bitfield_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
-    """BITFIELD: it only reads as long as all its operations are GET."""
+    """BITFIELD: its key, which is read-only if all operations are GET."""
     position = 2
     while position < len(argv):
         word = argv[position].lower()

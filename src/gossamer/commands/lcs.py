@@ -22,8 +22,8 @@ from gossamer.resp.writer import ReplyWriter
 _NOT_STRINGS: Final = b"ERR The specified keys must contain string values"
 _LENGTH_AND_INDEXES: Final = b"ERR If you want both the length and indexes, please just use IDX."
 _TOO_LARGE: Final = b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
-_CELL_BYTES: Final = 4  # in Redis's matrix, for which the limit is stated
-_WORD_BYTES: Final = 7  # so that a sum has room for its carry
+_CELL_BYTES: Final = 4  # per cell of Redis's matrix, on which the size limit is based
+_WORD_BYTES: Final = 7  # one byte less than an i64, so that a sum has room for its carry
 _WORD_MASK: Final = i64(0xFFFFFFFFFFFFFF)
 
 
@@ -43,8 +43,8 @@ def growth_rows(first: bytes, second: bytes) -> bytes:
     size: i64 = len(second)
     width: i64 = (size + 7) // 8
     words: i64 = (width + _WORD_BYTES - 1) // _WORD_BYTES
-    # `marks` has the bits of the positions in `second` of each byte of `first`, at the offset that `starts` gives.
-    # It begins with the current row, which has a zero bit where the length grows.
+    # For each byte value in `first`, `marks` holds a bit mask of its positions in `second`, at offset starts[value].
+    # The first `words` items of `marks` are the current row, which has a zero bit where the length grows.
     starts = vec[i64]([0] * 256)
     end: i64 = words
     for i in range(i64(len(first))):

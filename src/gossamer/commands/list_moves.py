@@ -1,6 +1,6 @@
 """Commands that move elements between lists, pop from the first list of several, or block.
 
-A blocking command is the plain command, but it blocks when there is nothing to pop. It is run again when one
+A blocking command acts like its non-blocking form, but waits if there is nothing to pop. It is run again when one
 of its keys has changed.
 """
 
@@ -87,7 +87,7 @@ def wait_to_move(session: Session, source_key: bytes, timeout_ms: i64) -> None:
 
 
 def move(session: Session, source_key: bytes, target_key: bytes, from_front: bool, to_front: bool) -> bool:
-    """Move one element and reply it; False where the source has none (nothing is replied then)."""
+    """Move one element and reply with it. If the source does not exist, return False and write no reply."""
     db = session.db
     source = db.lookup_list(source_key, True)
     if source is None:

@@ -206,7 +206,7 @@ def lpos(session: Session, argv: list[bytes]) -> None:
         if word == b"RANK":
             rank = parse_negatable(argv[i + 1], session.limits.compat.since_72)
             if rank == -I64_MAX and integer_argument(argv[i + 1]) != rank:
-                rank = -1  # Redis 7.0 negates the lowest integer, which stays negative: no match is skipped
+                rank = -1  # in Redis 7.0, negating INT64_MIN overflows, so no match is skipped
             if rank == 0:
                 raise CommandError(_RANK_IS_ZERO)
         elif word == b"COUNT":
@@ -251,7 +251,7 @@ def lset(session: Session, argv: list[bytes]) -> None:
     if index < 0:
         index += length
     if index < 0 or index >= length:
-        session.db.store(key, value)  # the list may have changed its form
+        session.db.store(key, value)  # the list may have changed its encoding
         raise CommandError(INDEX_OUT_OF_RANGE)
     value.set(index, element)
     session.db.store(key, value)

@@ -36,7 +36,7 @@ _HELP: Final = (
 
 
 def exists_or_reply_null(session: Session, key: bytes) -> bool:
-    """Whether the key exists; counts as a read. Where it does not, the reply is null."""
+    """Whether the key exists; counts a keyspace hit or miss, and replies null on a miss."""
     state = session.state
     if session.db.exists(key):
         state.hits += 1
@@ -80,7 +80,7 @@ def refcount(session: Session, argv: list[bytes]) -> None:
 
 
 def references(session: Session, key: bytes) -> i64:
-    """The refcount that a real server would report. It shares small integers, unless eviction tracks their use."""
+    """The refcount that Redis would report: it shares small integers, unless LRU or LFU eviction is active."""
     db = session.db
     shared: bool = False
     limits = session.limits

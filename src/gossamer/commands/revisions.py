@@ -37,4 +37,4 @@ def by_command() -> dict[bytes, list[tuple[str, str]]]:
     return found
 
 
-REVISIONS: Final = by_command()  # marks and one change, by the full name of a command
+REVISIONS: Final = by_command()  # full command name -> [(release selector, change)]

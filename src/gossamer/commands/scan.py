@@ -1,12 +1,12 @@
 """SCAN, and what it shares with HSCAN, SSCAN and ZSCAN: cursors, options, the shape of the reply.
 
 A cursor is a position in the hash space read with its bits reversed (see datatypes/packed_table.py), so the
-guarantee of SCAN holds whatever grows or shrinks between two calls. One call reads whole buckets until COUNT
-items were seen, or ten buckets for each item asked for.
+guarantee of SCAN holds whatever grows or shrinks between two calls. One call reads whole buckets until it has
+seen COUNT items or 10 * COUNT buckets.
 
 HSCAN, SSCAN and ZSCAN take these steps, so that errors come in Redis's order: parse_scan_cursor, the key lookup
-(reply_empty_scan if it is missing), parse_scan_options, then scan_table for the large form. A small value is returned
-whole, with cursor 0.
+(reply_empty_scan if it is missing), parse_scan_options, then scan_table for a hash table. A listpack or intset is
+returned whole, with cursor 0.
 """
 
 from typing import Final, final
@@ -80,7 +80,7 @@ def parse_scan_cursor(argument: bytes, compat: Compat) -> i64:
 
 
 def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat) -> ScanOptions:
-    """The options from argv[start] on, of a scan of that SCAN_ kind; raises CommandError."""
+    """Parse the options from argv[start] on; `kind` is one of the SCAN_ constants. Raises CommandError."""
     options = ScanOptions()
     n: i64 = len(argv)
     i: i64 = start
@@ -150,13 +150,13 @@ def scan_table_items(table: PackedTable, cursor: i64, options: ScanOptions, flat
 
 
 def reply_scan(reply: ReplyWriter, cursor: i64, items: list[bytes]) -> None:
-    """The next cursor and the items."""
+    """Reply with the next cursor and the items."""
     reply_scan_head(reply, cursor, len(items))
     reply.bulks(items)
 
 
 def reply_scan_head(reply: ReplyWriter, cursor: i64, items: i64) -> None:
-    """The next cursor, and the header of the items that follow."""
+    """Write the next cursor and the array header for the items that follow."""
     reply.array(2)
     reply.bulk_integer(cursor)
     reply.array(items)

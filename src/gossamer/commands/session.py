@@ -40,7 +40,7 @@ class Session:
         self.propagated: list[list[bytes]] | None = None  # None: propagate the command unchanged
         self.block_keys: list[bytes] | None = None
         self.block_timeout_ms: i64 = 0  # 0: forever
-        self.block_polls: bool = False  # it may become servable by time alone, so the cron retries it
+        self.block_polls: bool = False  # the cron retries the command: elapsed time alone may unblock it
         self.block_argv: list[bytes] | None = None  # the request to run again; None: the original
         self.block_last_argv: list[bytes] | None = None  # run at the timeout, or when the key is deleted
         # Redis 7.0 only: while a blocked command is retried, the key that became ready. No other key may serve it.
@@ -67,7 +67,7 @@ class Session:
             state.listener.on_event(event_class, event, key, db.index)
 
     def count_unwatched_changes(self, changes: i64 = 1) -> None:
-        """Count changes that break no WATCH and wake no client: to consumer groups, functions, whole databases."""
+        """Count changes that break no WATCH and wake no client, such as those to consumer groups or functions."""
         self.state.dirty += changes
 
     def put(self, key: bytes, value: Value, event_class: i64, event: bytes, changes: i64 = 1) -> None:
@@ -106,7 +106,7 @@ class Session:
                 self.state.notify(NOTIFY_TYPE_CHANGED, b"type_changed", key, db.index)
 
     def is_past(self, expire_ms: i64) -> bool:
-        """Whether an expiry time deletes at once. A replica stores it and waits for its primary's DEL."""
+        """Whether setting this expiry time deletes the key at once. Never on a replica, which waits for a DEL."""
         return expire_ms <= self.state.now_ms and self.state.expires_now
 
     def expire_now(self, key: bytes) -> None:
@@ -162,8 +162,8 @@ class Session:
     def block(self, keys: list[bytes], timeout_ms: i64) -> None:
         """Wait until one of the keys changes, then run the command again; timeout_ms 0 waits for ever.
 
-        A command that can be served must not call this, and one that does must write no reply. The engine
-        writes the timeout's reply (`null_array` unless the command's blocked_reply says otherwise).
+        Call this only if the command cannot be served now, and write no reply. On timeout the engine replies with
+        a null array, or runs `block_last_argv` if that is set.
         """
         self.block_keys = keys
         self.block_timeout_ms = timeout_ms

@@ -44,7 +44,7 @@ from gossamer.resp.writer import ReplyWriter
 NUMKEYS_NOT_POSITIVE: Final = b"ERR numkeys should be greater than 0"
 TOO_MANY_KEYS: Final = b"ERR Number of keys can't be greater than number of args"
 LIMIT_NEGATIVE: Final = b"ERR LIMIT can't be negative"
-_CHUNK: Final = 1024  # random members drawn, or removed by one propagated SREM, at a time
+_CHUNK: Final = 1024  # members per batch of random draws, and per propagated SREM
 
 
 # -- members ----------------------------------------------------------------------------------------------
@@ -158,7 +158,7 @@ def write_integers(reply: ReplyWriter, integers: bytes) -> None:
 
 
 def reply_members(session: Session, value: Set | None) -> None:
-    """A whole set."""
+    """Reply with all members of a set."""
     reply = session.reply
     if value is None:
         reply.set(0)
@@ -418,7 +418,7 @@ def sdiffstore(session: Session, argv: list[bytes]) -> None:
     found = lookup_sets(session, argv, 2, len(argv))
     first = found[0]
     if first is not None and subtracts_whole_sets(found, first):
-        # The result keeps the form that the whole first set needs, however few members remain.
+        # The result keeps the encoding that the whole first set needs, however few members remain.
         result = set_of_members(session, first.members())
         for value in found[1:]:
             if value is not None:

@@ -3,7 +3,7 @@
 Rules that are easily missed:
 
 - A pattern without `*` after BY means no sorting at all. A list or sorted set then keeps its own order
-  (backwards with DESC). A set whose elements are stored is sorted nevertheless, so that replicas agree.
+  (backwards with DESC). With STORE, a set is sorted anyway, so that replicas agree.
 - Equal weights are ordered by the elements' bytes, except under ALPHA with BY.
 - A missing weight counts as 0; under ALPHA it counts as less than any string.
 """
@@ -38,7 +38,7 @@ _GET_DENIED: Final = b"ERR GET option of SORT denied due to insufficient ACL per
 _BLANKS: Final = b" \t\n\v\f\r"
 _ELEMENT: Final = b"#"
 _EXACT_DIGITS: Final = 15
-_FEW: Final = 1000  # elements that are fetched one by one from a list, or sorted by comparisons
+_FEW: Final = 1000  # up to about this many elements are fetched one by one and sorted by comparisons
 
 
 @final
@@ -234,7 +234,7 @@ def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list
 
 
 def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | None:
-    """The elements by their numbers; None unless each is the canonical text of an integer that a double holds."""
+    """Sort the elements numerically; None unless all are canonical integers that a double represents exactly."""
     size: i64 = len(elements)
     numbers = vec[i64]([0] * size)
     sign: i64 = -1 if descending else 1
@@ -252,7 +252,7 @@ def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | No
 
 
 def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, by: Pattern) -> list[bytes]:
-    """The elements by the strings that the pattern `by` names; equal ones keep their order."""
+    """Sort the elements by the strings that the pattern `by` looks up (ALPHA); ties keep their order."""
     places: dict[bytes, list[bytes]] = {}
     without: list[bytes] = []
     for element in elements:
@@ -305,7 +305,7 @@ def chosen_elements(session: Session, key: bytes, request: SortRequest) -> list[
     if not (isinstance(value, List) or isinstance(value, Set) or isinstance(value, ZSet)):
         raise CommandError(WRONGTYPE)
     if isinstance(value, ZSet) and value.encoding() == b"listpack":
-        value.become_large()  # Redis sorts it in its large form, which then stays
+        value.become_large()  # Redis converts it to a skiplist for sorting, and does not convert it back
         session.db.store(key, value)
     length: i64 = value.length()
     start: i64 = request.offset if request.offset > 0 else 0
@@ -351,7 +351,7 @@ def sort_key(session: Session, argv: list[bytes], may_store: bool) -> None:
 
 
 def store_result(session: Session, key: bytes, elements: list[bytes], request: SortRequest) -> None:
-    """Store the result as a list, with an empty string for each missing value, and reply its length."""
+    """Store the result as a list, with an empty string for each missing value, and reply with its length."""
     db = session.db
     if request.get:
         looked_up: list[bytes] = []

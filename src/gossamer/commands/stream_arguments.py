@@ -29,7 +29,7 @@ _INVALID_END: Final = b"ERR invalid end ID for the interval"
 
 
 def id_argument(argument: bytes) -> bytes:
-    """An id whose sequence is 0 where it is missing; raises CommandError."""
+    """Parse a stream id; a missing sequence number is 0. Raises CommandError."""
     try:
         return parse_id(argument, 0, True)
     except NotAnId:
@@ -37,7 +37,7 @@ def id_argument(argument: bytes) -> bytes:
 
 
 def interval_id(argument: bytes, missing_sequence: int) -> bytes:
-    """One end of an interval, without the parenthesis that excludes it."""
+    """Parse the id at one end of an interval, skipping the `(` that marks it as exclusive."""
     excluded: bool = len(argument) > 1 and argument[0] == 40
     try:
         return parse_id(argument[1:] if excluded else argument, missing_sequence, excluded)
@@ -66,7 +66,7 @@ def interval_end(argument: bytes) -> bytes:
 
 
 def lookup_entries(session: Session, key: bytes, for_write: bool) -> Stream | None:
-    """The stream at key, whose groups must be asked for with named_group(); raises WRONGTYPE."""
+    """The stream at key, without unpacking its groups (named_group() unpacks one); raises WRONGTYPE."""
     db = session.db
     if not (db.find_write(key) if for_write else db.find_read(key)):
         return None
@@ -92,7 +92,7 @@ def existing_stream(session: Session, key: bytes, for_write: bool = False) -> St
 
 
 def c_string(text: bytes) -> bytes:
-    """A name as error texts show it: up to a NUL."""
+    """The text up to its first NUL, as Redis's error messages show a name."""
     return text.partition(b"\x00")[0]
 
 

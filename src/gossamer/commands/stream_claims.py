@@ -1,4 +1,4 @@
-"""XCLAIM, XAUTOCLAIM and XNACK: pending entries go to another consumer, or to none.
+"""XCLAIM, XAUTOCLAIM and XNACK: transfer pending entries to another consumer, or release them.
 
 AOF and replicas get one XCLAIM for each claimed entry, with its delivery time and count. For a pending entry
 that was deleted from the stream they get an XCLAIM by its old consumer, which removes the pending entry
@@ -111,7 +111,7 @@ class Claim:
     def claim_entry(
         self, cursor: NodeCursor, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry
     ) -> None:
-        """Give an entry to the claiming consumer, and reply it."""
+        """Give an entry to the claiming consumer, and add it to the reply."""
         consumer = self.find_consumer(group)
         entry.delivery_time_ms = self.deliver_time_ms
         if self.deliver_count >= 0:

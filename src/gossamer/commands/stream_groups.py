@@ -67,7 +67,7 @@ class GroupOptions:
 
 
 def parse_group_options(argv: list[bytes], creates: bool) -> GroupOptions:
-    """MKSTREAM (of CREATE alone) and ENTRIESREAD from argv[5] on."""
+    """Parse MKSTREAM (CREATE only) and ENTRIESREAD from argv[5] on."""
     options = GroupOptions()
     size: i64 = len(argv)
     i: i64 = 5
@@ -87,7 +87,10 @@ def parse_group_options(argv: list[bytes], creates: bool) -> GroupOptions:
 
 
 def entries_read_of(session: Session, stream: Stream, options: GroupOptions, argv: list[bytes]) -> i64:
-    """The ENTRIESREAD to store. Redis 8.8 caps it but propagates it uncapped, so a replica uses its primary's rule."""
+    """The ENTRIESREAD value to store.
+
+    Redis 8.8 caps it at entries-added but propagates the uncapped value, so a replica caps it if its primary does.
+    """
     compat = session.state.primary_compat or session.limits.compat
     if not (compat.caps_entries_read and 0 <= stream.entries_added < options.entries_read):
         return options.entries_read
@@ -302,7 +305,7 @@ def rows_between(
     count: i64,
     min_idle_ms: i64,
 ) -> list[bytes]:
-    """Up to `count` rows of the group whose ids are in `pending` (the rows of the group or of a consumer)."""
+    """Up to `count` rows of the group's pending entries list, restricted to the ids in `pending`."""
     result: list[bytes] = []
     while count > 0:
         step: i64 = min(count, _STEP)

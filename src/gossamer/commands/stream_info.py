@@ -38,7 +38,7 @@ _HELP: Final = (
 
 
 def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
-    """The fields with which both forms of XINFO STREAM begin."""
+    """Write the fields with which both forms of XINFO STREAM begin."""
     reply = session.reply
     shows_producers: bool = session.limits.compat.stream_idempotence or stream.producers is not None
     reply.map(further_fields + (13 if shows_producers else 7))
@@ -73,7 +73,7 @@ def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
 
 
 def reply_edge(session: Session, stream: Stream, backward: bool) -> None:
-    """The first or the last entry, or null."""
+    """Reply with the first or the last entry, or null if the stream is empty."""
     out = BytesWriter()
     if stream.write_range(out, ID_MIN, ID_MAX, 1, backward, None) == 0:
         session.reply.null()
@@ -101,7 +101,7 @@ def xinfo_stream(session: Session, argv: list[bytes]) -> None:
 
 
 def parse_full(argv: list[bytes]) -> i64:
-    """FULL [COUNT count]: how many of each to show at most, 0 for all."""
+    """Parse FULL [COUNT count]; returns the limit for each list of entries in the reply (0: no limit)."""
     size: i64 = len(argv)
     if (size != 4 and size != 6) or argv[3].upper() != b"FULL":
         raise CommandError(wrong_shape(argv[1], b"XINFO"))
@@ -175,7 +175,7 @@ def reply_full_consumer(session: Session, group: ConsumerGroup, consumer: Consum
 
 
 def reply_progress(session: Session, stream: Stream, group: ConsumerGroup) -> None:
-    """A group's entries-read and lag; null where they cannot be known."""
+    """Write a group's last-delivered-id, entries-read and lag; an unknown value is null."""
     reply = session.reply
     reply.bulk(b"last-delivered-id")
     reply.bulk(format_id(group.last_id))

@@ -59,8 +59,8 @@ class AddOptions:
         self.strategy: i64 = TRIM_NOT
         self.approximate: bool = False
         self.threshold_at: i64 = 0
-        self.most: i64 = 0
-        self.least_id: bytes = ID_MIN
+        self.most: i64 = 0  # the MAXLEN threshold
+        self.least_id: bytes = ID_MIN  # the MINID threshold
         self.limit: i64 = 0
         self.limit_given: bool = False
         self.must_exist: bool = False
@@ -76,7 +76,7 @@ class AddOptions:
 
 
 def parse_add_id(options: AddOptions, argument: bytes) -> None:
-    """The id of a new entry, whose sequence may be `*`."""
+    """Parse the id of a new entry, whose sequence may be `*`."""
     if len(argument) > LONGEST_TEXT_BYTES:
         raise CommandError(INVALID_ID)
     text, dash, rest = split_id(argument)
@@ -135,7 +135,7 @@ def parse_add_options(session: Session, argv: list[bytes], adds: bool) -> AddOpt
 
 
 def parse_producer(session: Session, options: AddOptions, argv: list[bytes], i: i64) -> i64:
-    """IDMP or IDMPAUTO at argv[i]; returns the position of its last argument."""
+    """Parse IDMP or IDMPAUTO at argv[i]; returns the position of its last argument."""
     word = upper(argv[i])
     if not session.limits.compat.stream_idempotence and not session.state.is_replaying():
         raise CommandError(_NO_IDEMPOTENCE)
@@ -154,7 +154,7 @@ def parse_producer(session: Session, options: AddOptions, argv: list[bytes], i: 
 
 
 def parse_threshold(options: AddOptions, argv: list[bytes], i: i64, by_length: bool) -> i64:
-    """MAXLEN or MINID at argv[i]; returns the position of its last argument."""
+    """Parse MAXLEN or MINID at argv[i]; returns the position of its last argument."""
     if options.strategy != TRIM_NOT:
         raise CommandError(_TWO_STRATEGIES)
     options.strategy = TRIM_MAXLEN if by_length else TRIM_MINID
@@ -198,7 +198,7 @@ def trim_stream(stream: Stream, options: AddOptions) -> i64:
 
 
 def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
-    """Trim with DELREF or ACKED, for which `~` only allows a LIMIT.
+    """Trim entry by entry, for DELREF or ACKED. The only effect of `~` here is that LIMIT applies.
 
     As in Redis, trimming stops after the first node that the threshold does not cover completely.
     """
@@ -272,8 +272,9 @@ def propagate_trimming(session: Session, argv: list[bytes], options: AddOptions,
 
 
 def propagate_by_effect(session: Session, argv: list[bytes], options: AddOptions, deletion: Deletion) -> None:
-    """Propagate an XADD or XTRIM as separate commands with the same effect. Older releases get XTRIM for the oldest
-    entries and XDEL for the others.
+    """Propagate an XADD or XTRIM as separate commands with the same effect.
+
+    Older releases get XTRIM for the oldest entries and XDEL for the others.
     """
     key = argv[1]
     stream = deletion.stream

@@ -51,9 +51,10 @@ def content_id(flat: list[bytes]) -> bytes:
 
 
 def answer_duplicate(session: Session, stream: Stream, producer: bytes, message: bytes) -> bool:
-    """For an XADD whose id is `*`: if the message is known, reply with its entry's id and return True.
+    """If an XADD with the id `*` repeats a known idempotency id, reply with the original entry's id and return True.
 
-    Redis propagates `*` only for a duplicate, so a replay adds nothing even if the message has expired.
+    In an AOF or a replication stream, such an XADD always counts as a duplicate, even if its idempotency id has
+    expired here: had the command added an entry, Redis would have replaced `*` with that entry's id.
     """
     producers = current_producers(session, stream)
     known = producers.find(producer, message)
@@ -82,7 +83,7 @@ def limit_argument(name: bytes, argument: bytes, earlier: i64, most: i64, unit: 
 
 
 def xcfgset(session: Session, argv: list[bytes]) -> None:
-    """XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]; a change forgets all messages."""
+    """XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]; a change clears the recorded idempotency ids."""
     session.check_newer_data(b"XCFGSET")
     stream = existing_stream(session, argv[1], True)
     duration_s: i64 = 0  # 0: not given

@@ -1,4 +1,4 @@
-"""XREAD and XREADGROUP: entries of several streams beyond an id, waiting for them if asked to.
+"""XREAD and XREADGROUP: read the entries after a given id from several streams, optionally blocking.
 
 A blocked command is run again when one of its keys has changed. Redis 7.0 then looks at that key alone, and
 gives at most 1000 entries; later versions simply run the command again.
@@ -258,7 +258,7 @@ def read_streams(session: Session, argv: list[bytes], grouped: bool) -> None:
     found_bytes: i64 = 0
     for each in wanted:
         if session.ready_key is None:
-            session.db.find_read(each.key)  # Redis looks twice, so it counts and reports a miss twice
+            session.db.find_read(each.key)  # Redis looks the key up twice, so a miss is reported twice
         if each.stream is not None:
             entries = serve(session, each, each.stream, options)
             if entries is not None:
@@ -291,7 +291,7 @@ def read_streams(session: Session, argv: list[bytes], grouped: bool) -> None:
 def has_new_entries(session: Session, stream: Stream, stream_id: bytes) -> bool:
     """Whether there are entries beyond the id."""
     if session.ready_key is not None:
-        return stream.last_id > stream_id  # Redis 7.0: even if these entries are deleted again
+        return stream.last_id > stream_id  # Redis 7.0: true even if those entries have been deleted
     return stream.entry_count > 0 and stream.last_entry_id() > stream_id
 
 
@@ -340,7 +340,7 @@ def serve(session: Session, each: RequestedStream, stream: Stream, options: Read
 
 
 def propagate_idle_consumer(session: Session, key: bytes, options: ReadOptions) -> None:
-    """Propagate a new consumer that got no entry, and so no XCLAIM. With NOACK, find_consumer() has done it."""
+    """Propagate the creation of a consumer that no XCLAIM will create. For NOACK, find_consumer() does this."""
     group_name = options.group_name
     if session.limits.compat.propagates_idle_consumer and options.acknowledges and group_name is not None:
         session.propagate([b"XGROUP", b"CREATECONSUMER", key, group_name, options.consumer_name])
@@ -369,7 +369,7 @@ def find_claimable(
 def write_with_delivery(
     session: Session, entries: BytesWriter, walk: StreamWalk, idle_ms: i64, deliveries: i64
 ) -> None:
-    """An entry as CLAIM replies it: its array has two more elements."""
+    """Write an entry in the reply format of CLAIM, which adds the idle time and the delivery count."""
     mark: i64 = len(entries)
     if not session.reply.accepts(mark):
         return
@@ -411,7 +411,7 @@ def claim_entry(
 
 
 def counted(count: i64, entries: BytesWriter) -> bytes:
-    """An array of `count` entries."""
+    """The serialized entries, prefixed with the RESP array header for `count` elements."""
     head = spliced(b"*\r\n", 1, 1, format_int(count), 0, 0)
     return spliced(head, len(head), len(head), entries, 0, 0)
 

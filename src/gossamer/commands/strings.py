@@ -408,7 +408,7 @@ def setrange(session: Session, argv: list[bytes]) -> None:
 
 
 def increment(session: Session, key: bytes, by: i64) -> None:
-    """Add to the integer at key, and reply it."""
+    """Add to the integer at key, and reply with the result."""
     db = session.db
     exists = db.find_write(key)
     value: i64 = 0

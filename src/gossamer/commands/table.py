@@ -107,9 +107,9 @@ class Command:
     """One command or subcommand. `arity` counts the name (and the container's); negative means at least.
 
     `flags` and `categories` are blank-separated names; categories that follow from flags (@write, @read,
-    @fast, @slow, @admin, @dangerous, @pubsub, @blocking) are added by implicit_categories(). `only` names the
-    versions that have the command in this form, by a mark from base/compat.py ("" is all). A `newer` command
-    exists under every `compat`, also under releases that predate it.
+    @fast, @slow, @admin, @dangerous, @pubsub, @blocking) are added by implicit_categories(). `only` is a
+    release selector (base/compat.py) for the releases that have the command in this form; "" means all. A `newer`
+    command exists under every `compat`, even for releases that predate it.
     """
 
     def __init__(
@@ -145,7 +145,7 @@ class Command:
         self.newer = newer
         self.module: bytes = b"" if declared is None else declared.module  # the built-in module it belongs to
         self.needs_replica_support: bool = False  # set once a replica that may lack it has connected
-        self.declared_subcommands = subcommands  # of every compat; `subcommands` holds those in use
+        self.declared_subcommands = subcommands  # for all releases; `subcommands` holds those in use
         self.subcommands: dict[bytes, Command] = {}
         for sub in subcommands:
             sub.full_name = name + b"|" + sub.name
@@ -155,7 +155,7 @@ class Command:
         # Statistics of the running server (INFO commandstats, latencystats).
         self.was_requested: bool = False
         self.calls: i64 = 0
-        self.reruns: i64 = 0  # after blocking: counted in `histogram`, but not in `calls`
+        self.reruns: i64 = 0  # runs after being unblocked; counted in `histogram`, but not in `calls`
         self.rejected_calls: i64 = 0
         self.failed_calls: i64 = 0
         self.total_us: i64 = 0

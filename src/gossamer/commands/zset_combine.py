@@ -1,4 +1,4 @@
-"""Unions, intersections and differences of sorted sets and of sets, whose members count as having score 1."""
+"""Unions, intersections and differences of sorted sets. A plain set may be an input; its members have score 1."""
 
 from typing import Final, final
 
@@ -18,7 +18,7 @@ from gossamer.resp.errors import NOT_INTEGER, SYNTAX, WRONGTYPE
 
 _NO_WEIGHT: Final = b"ERR weight value is not a float"
 _NO_LIMIT: Final = b"ERR LIMIT can't be negative"
-_PART_MEMBERS: Final = 16  # read at a time where a limit may end the work
+_PART_MEMBERS: Final = 16  # members read per batch when LIMIT may end the intersection early
 _FEW_SEARCHES: Final = 16
 
 UNION: Final = 0
@@ -39,10 +39,10 @@ class Source:
     def __init__(self, zset: ZSet | None, plain: Set | None) -> None:
         self.zset: ZSet | None = zset
         self.plain: Set | None = plain
-        self.hashed: dict[bytes, float] | None = None  # a copy, for many searches
+        self.hashed: dict[bytes, float] | None = None  # a copy of a listpack input, for faster lookups
         self.weight: float = 1.0
         self.length: i64 = 0
-        self.table: PackedTable | None = None  # of a large one
+        self.table: PackedTable | None = None  # None for a listpack or intset
         if zset is not None:
             self.table = zset.table
             self.length = zset.length()
@@ -66,7 +66,7 @@ class Source:
             members.extend(self.plain.members())
 
     def collect_part(self, done: i64, members: list[bytes], scores: list[float]) -> i64:
-        """Append a few members and their scores. `done` is 0 at first, then the last result; that is 0 at the end."""
+        """Append a batch of members and scores from the cursor `done` (first 0); returns the next cursor (0: end)."""
         if self.zset is not None:
             self.zset.collect(done, _PART_MEMBERS, members, scores)
             return done + _PART_MEMBERS if done + _PART_MEMBERS < self.length else i64(0)
@@ -80,7 +80,7 @@ class Source:
         return done + 1 if done + 1 < table.bucket_count() else i64(0)
 
     def is_slow_to_search(self, searches: i64) -> bool:
-        """Whether it is a listpack that is better hashed for so many searches."""
+        """Whether this input is a listpack that is worth copying to a dict for this number of lookups."""
         if self.zset is not None:
             return searches > _FEW_SEARCHES and self.zset.table is None
         return (
@@ -129,7 +129,7 @@ class Combination:
     def __init__(
         self, session: Session, argv: list[bytes], numkeys_at: i64, operation: i64, stores: bool, counts: bool
     ) -> None:
-        """`stores`: the result goes to a key; `counts`: only its size is asked for. Raises CommandError."""
+        """Parse the arguments; raises CommandError. `stores` is set for the STORE forms, `counts` for ZINTERCARD."""
         self.operation: i64 = operation
         self.aggregate: i64 = SUM
         self.with_scores: bool = False
@@ -271,7 +271,7 @@ class Combination:
             i += 1
 
     def subtract(self) -> None:
-        """A source that is much smaller than the first is read once, not searched for each member."""
+        """Compute the difference. An input much smaller than the first is read once, not searched for each member."""
         first = self.sources[0]
         removed: list[bytes] = []
         searched: list[Source] = []

@@ -155,7 +155,7 @@ def bzmpop(session: Session, argv: list[bytes]) -> None:
 
 
 def pop_first_of(session: Session, argv: list[bytes], numkeys_at: i64, timeout_at: i64) -> bool:
-    """Pop from the first key that has members and reply; False where none has (nothing is replied then).
+    """Pop from the first key that has members and reply. If none has, return False and write no reply.
 
     The timeout is checked after the other arguments, and before any key is looked up.
     """

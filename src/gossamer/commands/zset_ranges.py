@@ -282,7 +282,7 @@ class RangeRequest:
             return
         offset: i64 = self.offset
         if offset < 0 and compat.zrange_offset_from_end and zset.encoding() == b"skiplist":
-            offset += size  # Valkey counts a negative offset from the range's end, in the large form only
+            offset += size  # Valkey counts a negative offset from the range's end, for skiplists only
         if offset < 0 or offset >= size:
             self.count = 0
             return
@@ -308,7 +308,7 @@ def reply_range(session: Session, argv: list[bytes], kind: i64, direction: i64) 
 
 
 def reply_scored(reply: ReplyWriter, members: list[bytes], scores: list[float]) -> None:
-    """Members with their scores: pairs in RESP3, one flat array in RESP2."""
+    """Reply with members and their scores: pairs in RESP3, one flat array in RESP2."""
     size: i64 = len(members)
     reply.array(size if reply.protocol == 3 else 2 * size)
     nested = reply.protocol == 3
@@ -339,7 +339,7 @@ def zrangestore(session: Session, argv: list[bytes]) -> None:
 def store_result(
     session: Session, key: bytes, members: list[bytes], scores: list[float], event: bytes
 ) -> None:
-    """Replace `key` by these members, or delete it where there are none; reply their number."""
+    """Store these members at `key`, or delete it if there are none; reply with their count."""
     if members:
         session.put(key, ZSet.from_entries(members, scores, session.limits), NOTIFY_ZSET, event)
     elif session.db.delete_any(key):

@@ -123,13 +123,13 @@ def add_members(session: Session, argv: list[bytes], options: i64, event: bytes)
             return
         zset = ZSet(session.limits)
     longest: i64 = 0
-    if options & ADD_IF_PRESENT:  # only with XX may a member be too long for a listpack and not be added
+    if options & ADD_IF_PRESENT:  # with XX, a member too long for a listpack may never be added
         i = first + 1
         while i < size:
             longest = max(longest, i64(len(argv[i])))
             i += 2
     if zset.expect(len(scores), longest) and zset.length() > 0:
-        session.db.store(key, zset)  # the form may change although no member does
+        session.db.store(key, zset)  # the encoding may change even if no member does
     added: i64 = 0
     updated: i64 = 0
     outcome: i64 = DID_NOTHING
@@ -315,7 +315,7 @@ def zrandmember(session: Session, argv: list[bytes]) -> None:
         reply.array(0)
         return
     length: i64 = zset.length()
-    if count >= length:  # all members come from the highest down, as in Redis
+    if count >= length:  # reply with all members in descending order, as Redis does
         write_ranks(reply, zset, 0, length, True, begin_array(reply, length, with_scores))
         return
     total: i64 = count if count > 0 else -count
@@ -334,7 +334,7 @@ def zrandmember(session: Session, argv: list[bytes]) -> None:
 @final
 @mypyc_attr(acyclic=True)
 class Sample:
-    """Writes members by rank. For many of them, reading the whole sorted set is faster than seeking each."""
+    """Writes members by rank. For many draws from a listpack, it decodes all members once instead of seeking."""
 
     def __init__(self, zset: ZSet, count: i64, form: i64) -> None:
         self.zset: ZSet = zset

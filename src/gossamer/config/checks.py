@@ -6,7 +6,7 @@ from gossamer.config.kinds import Check
 
 
 def check_file_name(name: str, needed_in: str = "") -> Check:
-    """Require a plain file name in `dir`, not a path. It may be empty except in the releases `needed_in`."""
+    """Require a plain file name in `dir`, not a path. The releases that `needed_in` selects reject an empty name."""
 
     def check(word: bytes, compat: Compat) -> None:
         if not word and compat.has(needed_in):
@@ -28,7 +28,7 @@ def check_cluster_file(word: bytes, compat: Compat) -> None:
 
 
 def check_host_name(word: bytes, compat: Compat) -> None:
-    """cluster-announce-hostname: fits the bus packet and the CLUSTER NODES line."""
+    """cluster-announce-hostname: must fit the bus packet and the CLUSTER NODES line."""
     if len(word) >= 256:
         raise ConfigError("Hostnames must be less than 256 characters")
     for code in word:
@@ -46,7 +46,7 @@ def check_node_name(word: bytes, compat: Compat) -> None:
 
 
 def check_voters(word: bytes, compat: Compat) -> None:
-    """cluster-voters: node ids. With only one or two, no failure could be tolerated."""
+    """cluster-voters: empty, or at least three node ids, because fewer could not tolerate a failure."""
     names = word.split(b",") if word else []
     for name in names:
         if len(name) != 40 or name.strip(b"0123456789abcdefghijklmnopqrstuvwxyz"):

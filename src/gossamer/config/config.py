@@ -48,8 +48,7 @@ MOST: Final = 1 << 62  # effectively unlimited, yet safe to add to within 64 bit
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ConfigBackend:
-    """The configuration's interface to the file system. This default has no files; the server provides one that
-    does."""
+    """The configuration's interface to the file system. This default has no files; the server overrides it."""
 
     def current_directory(self) -> bytes:
         return b"/"
@@ -89,7 +88,7 @@ class SentinelLines:
         raise NotImplementedError
 
     def key(self, words: list[bytes]) -> bytes:
-        """The key that identifies a line in the old file. Rows with the same key replace the line."""
+        """The key of a line in the old file. A rewrite replaces the line with an item of rows() that has this key."""
         raise NotImplementedError
 
     def rows(self) -> list[tuple[bytes, bytes]]:
@@ -116,7 +115,7 @@ class Config:
         self.compat: Compat = compat
         self.backend: ConfigBackend = backend if backend is not None else ConfigBackend()
         self.config_file: bytes = b""
-        self.saved_durability: bytes = b""  # the value at the start, or at the last CONFIG REWRITE
+        self.saved_durability: bytes = b""  # `durability` at startup or at the last CONFIG REWRITE
         self.directives: list[Directive] = directives_of(compat)
         self.names: dict[str, Directive] = {}
         self.values: dict[str, object] = {}
@@ -216,7 +215,7 @@ class Config:
         return found
 
     def listed(self, shown: ShownValue) -> bytes:
-        """The text of a directive's value, which the current listing now includes."""
+        """Mark a directive as included in the current get() call, and return the text of its value."""
         shown.listing = self.listings
         value = self.values[shown.directive.name]
         if value is not shown.value:
@@ -239,8 +238,7 @@ class Config:
             self.on_change(name, partial(check_sparse_bounds, limits, f"{name} must be {rule}"))
 
     def on_change(self, name: str, listener: Listener) -> None:
-        """Call `listener` after CONFIG SET changed the directive; it may raise ConfigError to refuse the
-        change.
+        """Call `listener` after CONFIG SET changed the directive; it may raise ConfigError to refuse the change.
 
         A listener for several directives is called once if they change together.
         """
@@ -279,7 +277,7 @@ class Config:
         self.call_listeners(changed, before)
 
     def check_set(self, pairs: list[tuple[bytes, bytes]], protected: bool, loading: bool) -> list[Directive]:
-        """The directives of the pairs, if all of them may be set."""
+        """The directive that each pair names; raises SetError if any of them may not be set."""
         directives: list[Directive] = []
         seen: set[str] = set()
         for name, _ in pairs:
@@ -400,7 +398,7 @@ def set_error(name: str, reason: str) -> SetError:
 
 
 def pairs_of(argv: list[bytes]) -> list[tuple[bytes, bytes]]:
-    """The pairs of a CONFIG SET."""
+    """The (name, value) pairs of a CONFIG SET."""
     if len(argv) % 2:
         raise SetError(SYNTAX)
     return [(argv[index], argv[index + 1]) for index in range(2, len(argv), 2)]
@@ -412,7 +410,7 @@ def split_words(word: bytes) -> list[bytes]:
 
 
 class ShownValue:
-    """One name of a directive, with the text of the value that CONFIG GET last showed. Values are immutable."""
+    """CONFIG GET's cache for one name of a directive: its last value, which is immutable, and that value's text."""
 
     def __init__(self, name: bytes, directive: Directive) -> None:
         self.name: bytes = name

@@ -1,7 +1,7 @@
 """Configuration files and command lines: read as redis-server reads them, rewritten as CONFIG REWRITE does.
 
 Owns: the file syntax (lines, quotes, includes), turning the command line into lines, the format of the fatal error,
-and what a rewrite keeps, changes and adds. Must not know files (they come through the ConfigBackend), what
+and what a rewrite keeps, changes and adds. Must not know files (they come through the ConfigBackend) or what
 directives mean.
 
     gossamer serve [file.conf] [-] [--directive value ...] [-]
@@ -119,7 +119,7 @@ def start(
     compat: Compat = REDIS_72,
     sentinel_lines: SentinelLines | None = None,
 ) -> Config:
-    """Build the configuration for a command line, which may override `compat`; with `sentinel_lines`, a Sentinel's.
+    """Build the configuration from a command line, which may override `compat`. A Sentinel passes `sentinel_lines`.
 
     Raises FileError or UnreadableFile.
     """
@@ -320,8 +320,7 @@ class Loader:
 
 
 def rewrite(config: Config, everything: bool = False) -> None:
-    """CONFIG REWRITE: write the current values to the configuration file (`everything`: defaults too). Raises
-    OSError."""
+    """CONFIG REWRITE: write the current values to the file (`everything`: defaults too). Raises OSError."""
     try:
         old = config.backend.read_file(config.config_file)
     except FileNotFoundError:

@@ -26,7 +26,7 @@ def ignored_directives(config: Config) -> list[Directive]:
 
 
 def warn_of_ignored(config: Config, log: EventLog) -> None:
-    """Log each such directive that differs from its default, now and after CONFIG SET."""
+    """Log each ignored directive that differs from its default, now and after CONFIG SET."""
 
     def warn(directive: Directive) -> None:
         if config.value(directive.name) != directive.default_for(config.compat):

@@ -1,7 +1,7 @@
 """The kinds of configuration directives: how each parses its arguments and formats its value.
 
 Owns: parsing, ranges, error messages (Redis's), and formatting for CONFIG GET and CONFIG REWRITE. Must not know
-individual directives, how their values are used, files.
+individual directives, how their values are used, or files.
 
 A value is an int (numbers, sizes in bytes, bit masks, the number of a choice), a bool, bytes or a tuple.
 Parsing never changes anything: a directive holds no value, the Config does.

@@ -12,7 +12,7 @@ from typing import final
 
 @final
 class Settings:
-    """One attribute for each directive that code reads. The values here are replaced as soon as there is a Config."""
+    """One attribute for each directive that code reads. The values here are placeholders that Config overwrites."""
 
     def __init__(self) -> None:
         self.acl_pubsub_default: bytes = b""

@@ -7,7 +7,7 @@ values are removed.
 
     cell     handle u32 | value | padding (under 8 bytes, or 1/64 of the cell)
     places   8 bytes for each handle: page << 32 | offset of the value << 15 | length
-             of a free handle: the next free handle + 1
+             for a free handle: the next free handle + 1
 
 A "place" is such an 8-byte entry: the current address and length of a value. Invariants: apart from one hole, which is
 kept for the next value, the free cells of a class are at the end of its last page; no caller keeps a place across a
@@ -73,7 +73,7 @@ class SizeClass:
         self.last: i64 = 0  # the number of the last page
         self.filled: i64 = 0  # bytes in use of the last page
         self.capacity: i64 = 0  # size of the last page
-        # The page emptied last: a class that hovers at the end of a page does not allocate each time.
+        # The page emptied last, kept so that repeatedly crossing a page boundary does not allocate each time.
         self.spare: bytearray | None = None
 
 
@@ -87,7 +87,7 @@ class Arena:
         self.classes: list[SizeClass | None] = []  # by the size of a cell / 8
         self.count: i64 = 0
         self.places: bytearray = bytearray()
-        self.handles: i64 = 0  # how many were ever given out
+        self.handles: i64 = 0  # number of handles ever allocated
         self.free_handle: i64 = -1
 
     def location_of(self, handle: i64) -> i64:

@@ -267,16 +267,16 @@ class ArrayWalk:
         self.next_slice: i64 = begin if first <= last else end - 1
         self.part: Slice = _NO_SLICE
         self.base: int = 0
-        self.position: i64 = 0  # of the current element in `part`
+        self.position: i64 = 0  # index of the current element in `part.values`
         self.places_left: i64 = 0
         self.elements: list[bytes] = cast(
             list[bytes], _NO_SLICE.values
-        )  # of `part`; only `place` is sure to be no gap
+        )  # `part.values`; any item but the one at `position` may be a gap (None)
         self.index: int = 0
         self.value: bytes = b""
 
     def advance(self) -> bool:
-        """Move to the next element, which is then elements[place]; False where there is none."""
+        """Move to the next element, which is then elements[position]; False where there is none."""
         while self.places_left > 0 or self._open_slice():
             self.position += self.step
             self.places_left -= 1
@@ -296,7 +296,7 @@ class ArrayWalk:
         return True
 
     def count(self) -> i64:
-        """The number of elements, in place of iterating over them."""
+        """Count the elements in the range. This consumes the walk."""
         count: i64 = 0
         while self._open_slice():
             part = self.part
@@ -312,7 +312,7 @@ class ArrayWalk:
         return count
 
     def _open_slice(self) -> bool:
-        """Move in front of the next slice that has places in the range; False where there is none."""
+        """Move to just before the next slice that overlaps the range; False where there is none."""
         while self.slices_left > 0:
             number = self.array.numbers[self.next_slice]
             self.next_slice += self.step

@@ -3,9 +3,10 @@
     a string of 16,378 bytes ends in    00 ff ff    LONG: most releases, and every listpack in memory
                                            7f ff    SHORT: Redis 8.8 and 8.10, Valkey since 9.1
 
-A real server loads the other form without an error, and crashes when a command reads it. Such an entry is
-called ambiguous here. The functions accept unchecked bytes: they stop at corrupt data, which `listpack.validate`
-reports.
+An entry of such a size is called ambiguous here. Redis and Valkey load one that is in the wrong form for their
+release without an error, and crash when a command reads it.
+
+The functions accept unchecked bytes: they stop at corrupt data, which `listpack.validate` reports.
 """
 
 from typing import Final
@@ -38,7 +39,7 @@ def form_of_release(is_valkey: bool, version: bytes) -> i64:
         return UNKNOWN
     if is_valkey:
         return SHORT if minor >= 1 else LONG
-    return SHORT if 7 <= minor <= 10 else LONG  # an odd number is a release candidate of the next
+    return SHORT if 7 <= minor <= 10 else LONG  # an odd minor version is a release candidate of the next
 
 
 def form_of_server(info: dict[bytes, bytes]) -> i64:

@@ -1,6 +1,6 @@
 """Hash field expiry: queries on the table that holds the fields.
 
-A hash with such fields has a table; a small one is stored as a single bucket between commands. Each expire
+A hash with expiring fields has a table; a small one is stored as a single bucket between commands. Each expire
 time is stored in its field's entry, where PackedTable has an optional slot for it, so a hash without expire
 times needs no memory for them. The functions take a PackedTable, not a Hash.
 
@@ -156,5 +156,5 @@ def from_one_bucket(bucket: bytes) -> PackedTable:
         if bucket[entry + 1] & META_EXPIRE:
             table.expires_count += 1
             earliest = min(earliest, read_i64_le(bucket, entry + ENTRY_HEAD_BYTES))
-    table.record_expire(0, earliest)  # even NEVER makes the table track times, so it is packed this way again
+    table.record_expire(0, earliest)  # also for NEVER: sets `tracks_expires`, which encode_packed() tests
     return table

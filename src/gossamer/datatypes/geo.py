@@ -30,7 +30,7 @@ EARTH_RADIUS_M: Final = 6372797.560856
 _DIAMETER_M: Final = 2.0 * EARTH_RADIUS_M
 _MERCATOR_MAX_M: Final = 20037726.37
 _DEGREE: Final = math.pi / 180.0
-_ODD_BITS: Final = 0x2AAAAAAAAAAAAAAA  # a mask of the even bits would need 63, and be boxed when compiled
+_ODD_BITS: Final = 0x2AAAAAAAAAAAAAAA  # the even-bit mask needs 63 bits, so mypyc would box it
 _FINEST: Final = (
     1.0 / 67108864.0
 )  # the width of the finest cells as a part of the whole; a power of two, so exact
@@ -48,7 +48,7 @@ _DEGREES_TOLERANCE: Final = 0.0000001
 
 
 def spread(index: i64) -> i64:
-    """The low 32 bits, each moved to twice its bit index."""
+    """Spread the low 32 bits for interleaving: bit i moves to bit 2 * i."""
     index = (index | (index << 16)) & 0x0000FFFF0000FFFF
     index = (index | (index << 8)) & 0x00FF00FF00FF00FF
     index = (index | (index << 4)) & 0x0F0F0F0F0F0F0F0F
@@ -58,7 +58,7 @@ def spread(index: i64) -> i64:
 
 
 def gathered(bits: i64) -> i64:
-    """The even bits, moved together."""
+    """The reverse of spread(): bit 2 * i moves to bit i."""
     odd: i64 = _ODD_BITS
     bits &= (odd << 1) | 1
     bits = (bits | (bits >> 1)) & 0x3333333333333333
@@ -119,7 +119,7 @@ def bits_of(score: float) -> i64:
 
 
 def odd_bits_of(score: float) -> i64:
-    """bits_of() for a score that GEOADD does not make: what the conversion of a double gives on x86-64."""
+    """bits_of() for an out-of-range score, which GEOADD never stores: emulates C's conversion on x86-64."""
     if score >= _TWO63:
         bits = int(score - _TWO63) if score < 2.0 * _TWO63 else 0
         bits ^= 1 << 63
@@ -207,7 +207,7 @@ class Shape:
         self.height: float = 0.0
         self.unit_m: float = 1.0
         self.distance_m: float = 0.0  # distance to the position that contains() checked last
-        self.latitude_cosine: float = 1.0  # of the centre
+        self.latitude_cosine: float = 1.0  # cosine of the centre's latitude
         # A bounding box, as indexes of the finest cells. A position outside it is outside the shape.
         self.west: i64 = 0
         self.east: i64 = _NO_CELL

@@ -2,16 +2,16 @@
 
 Owns the forms and the switches between them; knows no keys and no clients.
 
-    packed   one listpack: field, value, field, value ... in the order in which the fields came
-    compact  the same listpack, of a few fields of which some are long; it is reported as the large form
+    packed   one listpack: field, value, field, value ... in insertion order
+    compact  the same listpack for a few fields, some above the size limit; reported as `hashtable`
     large    a PackedTable from field to value, and to the expire time of a field that has one
 
 A hash leaves the packed form permanently with the first field or value above `hash-max-listpack-value` bytes,
 with more than `hash-max-listpack-entries` fields, or with the first field that expires.
 
 Invariants: exactly one form holds the fields; every field occurs once. A field that has expired still counts
-(`length`, `items` ...) until it is removed; a hidden field is absent for `get`, `contains`, `set`, `remove`,
-`expire_time`, `live_length` and `visible`.
+(`length`, `items` ...) until it is removed. If it cannot be removed yet, as on a replica, it is "hidden": absent
+for `get`, `contains`, `set`, `remove`, `expire_time`, `live_length` and `visible`.
 """
 
 from typing import Any, Final, final
@@ -221,7 +221,7 @@ class Hash(Value):
         return table.put(field, value)
 
     def needs_compact(self, field: bytes, value: bytes) -> bool:
-        """Whether a pair is too long for a listpack that is not compact yet."""
+        """Whether this pair exceeds `hash-max-listpack-value` and so forces a change to the compact form."""
         longest: i64 = self.limits.hash_max_listpack_value
         return not self.compact and (len(field) > longest or len(value) > longest)
 
@@ -236,10 +236,9 @@ class Hash(Value):
         return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
 
     def update_in_order(self, flat: list[bytes], index: i64) -> i64:
-        """set() the pairs from flat[index] on, with one copy, while their fields exist and are in that order.
+        """Update existing fields of a listpack from flat[index:] with one copy, as long as they come in stored order.
 
-        Returns the index of the first pair that is left. Only a hash that stays in its packed form is
-        changed.
+        Returns the index of the first pair not applied. It stops at a pair that would change the form of the hash.
         """
         pairs = self.pairs
         position = listpack.first(pairs)

@@ -54,7 +54,7 @@ EMPTY_DENSE: Final = b"HYLL" + bytes(DENSE_BYTES - 4)
 _RUN_FIELD_MASK: Final = (1 << RUN_FIELD_BITS) - 1
 _NO_REGISTERS: Final = bytearray(REGISTERS)  # never changed
 _NO_COUNTS: Final = bytes(8 * 64)
-_HIGHEST_RANK: Final = 51  # of a hash whose 50 remaining bits are all zero
+_HIGHEST_RANK: Final = 51  # the rank of a hash whose 50 remaining bits are all zero
 _SPARSE_HIGHEST: Final = 32
 _SHORT_RUN: Final = 64  # the most zeros that a run of one byte holds
 _VALUE_RUN: Final = 4
@@ -120,7 +120,7 @@ def no_registers() -> bytearray:
 
 
 def unite(registers: bytearray, data: bytes) -> None:
-    """Raise the registers to those of a string, where these are higher; raises CorruptedHyperLogLog."""
+    """Merge a HyperLogLog string into `registers`, keeping the maximum of each; raises CorruptedHyperLogLog."""
     if is_dense(data):
         raise_registers(registers, data, HEADER_BYTES)
     else:
@@ -240,7 +240,7 @@ def sparse_raise(data: bytes, register: i64, rank: i64, limit_bytes: i64) -> byt
 
 
 def locate(data: bytes, start: i64, start_register: i64, register: i64) -> tuple[i64, i64, i64]:
-    """From the run at `start` on: the run before a register's run, that run, and its first register."""
+    """Find a register's run from `start` on; returns (previous run's offset, its own offset, its first register)."""
     found = find_run(data, start, register - start_register)
     position: i64 = start + (found >> RUN_FIELD_BITS & _RUN_FIELD_MASK)
     return start + (found >> 2 * RUN_FIELD_BITS), position, start_register + (found & _RUN_FIELD_MASK)
@@ -278,7 +278,7 @@ def raised_in_run(
 
 
 def sparse_raised_to(data: bytes, union: bytearray, limit_bytes: i64) -> bytes:
-    """A valid sparse string with its registers raised, one after the other, to those of `union`, which includes it."""
+    """Raise each register of a valid sparse string to its value in `union`, which must already include the string."""
     start: i64 = (
         HEADER_BYTES  # each search resumes at the run before the last one found, which no merge moves
     )

@@ -14,7 +14,7 @@ OPEN_MIN: Final = 4
 OPEN_SHARE: Final = 16  # open (unpacked) elements take at most this fraction of a list
 SAFETY_LIMIT_BYTES: Final = 8192  # size limit of a node that is limited by count
 COUNT_LIMIT_MAX: Final = 32767
-ENTRY_OVERHEAD_BYTES: Final = 8  # what a new entry is expected to take beside its content
+ENTRY_OVERHEAD_BYTES: Final = 8  # estimated size of a new entry, excluding its content
 LISTPACK_OVERHEAD_BYTES: Final = 7
 ZIPLIST_OVERHEAD_BYTES: Final = 11
 

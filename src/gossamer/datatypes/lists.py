@@ -4,10 +4,10 @@ Owns the choice between the two forms, the encoding that is reported, and the op
 knows neither keys nor clients.
 
 There are two different thresholds. What a server *reports* (`listpack` or `quicklist`) follows its own rules,
-kept in `grown`: Redis 7.0 knows only quicklists; later ones convert a listpack that would exceed
+tracked in `grown`: Redis 7.0 knows only quicklists; later ones convert a listpack that would exceed
 `list-max-listpack-size`, and a quicklist back when one node is left that fills at most half of it. How a list
-is *held* is independent of that: above PACKED_MAX_BYTES, copying all for every push costs more than a
-quicklist.
+is *stored* is independent of that: above PACKED_MAX_BYTES it becomes a quicklist, because copying the whole listpack
+on every push would cost more.
 
 Invariants: a list in the packed form is not `grown`; since 7.2 a list that is not `grown` has at most one
 node, and the rules of a quicklist do not limit how full that node is.
@@ -96,7 +96,7 @@ class List(Value):
         return b"listpack"
 
     def free_effort(self) -> i64:
-        return 0  # its nodes are few unless they are large
+        return 0  # a list with many nodes is large enough to be freed lazily anyway
 
     def length(self) -> i64:
         quick = self.quick
@@ -295,11 +295,11 @@ class List(Value):
         return quick.nodes[quick.first :]
 
     def has_plain_nodes(self) -> bool:
-        """Whether an element with a node of its own is held there as it is, not in a listpack."""
+        """Whether RDB saves an oversized element as a PLAIN node, rather than in a listpack of its own."""
         return self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
 
     def node_containers(self) -> list[int]:
-        """Per node, PLAIN or PACKED: how RDB is to hold it."""
+        """The RDB container type of each node: PLAIN or PACKED."""
         plain_nodes = self.has_plain_nodes()
         return [PLAIN if node.raw and plain_nodes else PACKED for node in self.sealed_nodes()]
 

@@ -132,7 +132,7 @@ class ModuleValue(Value):
         return 0
 
 
-# The catalog lies above this layer, and tools that meet no module data never import it.
+# Imported lazily: the catalog is in a higher layer, and tools need it only if they encounter module data.
 _STORED_TYPES: Final = Lazy("catalog:STORED_TYPES")
 _INLINE_TYPES: Final = Lazy("catalog:INLINE_TYPES")
 

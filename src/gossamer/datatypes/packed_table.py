@@ -81,17 +81,17 @@ ARENA_COLLECTION_MAX_BYTES: Final[i64] = 1023 if compiled() else VALUE_MAX_BYTES
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
 EMPTY_BYTES: Final = 384  # size of a table without entries: the object, its list, one bucket
-_NO_OVERFLOW: Final = OverflowStore()  # of every table without overflow entries; never filled
+_NO_OVERFLOW: Final = OverflowStore()  # shared by all tables without overflow entries; never filled
 
 
 @final
 @mypyc_attr(acyclic=True)
 class PackedTable:
-    """bytes -> (kind, extra bytes, expire time in ms, payload)."""
+    """Maps a key to (kind, extra bytes, expire time in ms, payload). A database's extra bytes are the access field."""
 
     def __init__(self, extra_bytes: i64) -> None:
         self.extra: i64 = extra_bytes
-        self.new_extra: i64 = 0
+        self.new_extra: i64 = 0  # the extra bytes for the next entry that is inserted or replaced
         self.count: i64 = 0
         self.buckets: list[bytes] = [b""]
         self.mask: i64 = 0
@@ -101,7 +101,7 @@ class PackedTable:
         self.earliest: vec[i64] = vec[i64]()
         self.earliest_of_all: i64 = NEVER  # at most the smallest of earliest, unless a sweep is running
         self.sweep_at: i64 = 0  # the bucket at which a sweep resumes; 0: none is running
-        self.sweep_earliest: i64 = NEVER  # of the buckets that the sweep has passed
+        self.sweep_earliest: i64 = NEVER  # earliest expire time in the buckets already swept
         # For each GROUP_BUCKETS buckets, at most the smallest of `earliest`. Empty until count_due() needs it.
         self.earliest_of_groups: vec[i64] = vec[i64]()
         self.tracks_expires: bool = False
@@ -198,9 +198,7 @@ class PackedTable:
         return False
 
     def cursor_is_at_gap_for(self, key: bytes) -> bool:
-        """Whether the cursor is where a failed find() of `key` leaves it: after the directory of the key's
-        bucket.
-        """
+        """Whether the cursor is where a failed find() of `key` leaves it: after the directory of the key's bucket."""
         hashed: i64 = hash_of(key)
         if self.at_bucket != self.bucket_of(hashed) or self.at_tag != hashed >> TAG_SHIFT & 0xFF:
             return False
@@ -796,7 +794,7 @@ def by_bucket(table: PackedTable, with_payloads: bool) -> Iterator[list[bytes]]:
 # in one table leaves only a few candidate buckets in the other.
 
 SIZES_APART_MAX: Final = (
-    4  # beyond this, hashing a key is less work than reading all buckets that may have it
+    4  # above this ratio of table sizes, hashing a key is cheaper than reading all its candidate buckets
 )
 
 
@@ -806,7 +804,7 @@ def common_keys(small: PackedTable, large: PackedTable) -> list[bytes]:
 
 
 def keys_by_presence(small: PackedTable, large: PackedTable, present: bool) -> list[bytes]:
-    """common_keys() or, unless `present`, the other keys of `small`. The tables may have any sizes."""
+    """The keys of `small` that `large` has (`present`) or lacks. Despite the names, either table may be larger."""
     common: list[bytes] = []
     count: i64 = len(small.buckets)
     if len(large.buckets) > SIZES_APART_MAX * count:
@@ -875,7 +873,7 @@ def bucket_has(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) ->
 
 
 # ------------------------------------------------------------------------------------------------------------
-# Expire times across a whole packed table: the sweep for expired entries, the live keys, the mean.
+# Expire times across a whole packed table: sweeping for expired entries, and listing the live keys.
 #
 # A table records the earliest expire time of each bucket and (except during a sweep) of the whole table. So a sweep
 # reads only buckets with an expired entry, and a table without expired entries costs nothing.
@@ -946,7 +944,7 @@ def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes])
 
 
 def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
-    """Add distinct keys to an empty table; the payload of each is its eight bytes of `words`, or empty if that is.
+    """Add distinct keys to an empty table. `words` holds an eight-byte payload per key, or is empty for no payloads.
 
     Every bucket is written once.
     """
@@ -1027,8 +1025,7 @@ def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
 
 # ------------------------------------------------------------------------------------------------------------
 # Choosing a uniformly random entry of a packed table.
-#
-# Linear hashing leaves some buckets that cover twice the hash space.
+# With linear hashing, a bucket that is not split yet covers twice as much of the hash space as the others.
 
 
 def find_random(table: PackedTable, rng: Random64) -> None:

@@ -1,12 +1,12 @@
-"""Rows of equal width, ascending by the stream id with which each begins: the pending entries of a group.
+"""A consumer group's pending entries list: fixed-width rows, sorted by the stream id at the start of each.
 
 Owns how they are held: about 64 rows back to back in one immutable `bytes` per chunk, so that a row costs its
 width and next to nothing else. Knows no groups.
 
     chunk: row | row | ...      row: id, 16 bytes | whatever else the row has
 
-Invariants: no chunk is empty; `lasts[i]` is the id of the last row of `chunks[i]`; ids ascend without duplicates.
-`tally` grows and shrinks with the bytes that are held.
+Invariants: no chunk is empty; `last_ids[i]` is the id of the last row of `chunks[i]`; ids ascend strictly.
+`tally` tracks the memory used.
 """
 
 from typing import Final, final
@@ -195,7 +195,7 @@ class PendingRows:
         return result
 
     def copy(self, tally: Tally) -> "PendingRows":
-        """Independent rows with the same content, which count in another tally."""
+        """A copy whose memory is counted in `tally`."""
         twin = PendingRows(self.width, tally)
         twin.chunks = self.chunks[:]
         twin.last_ids = self.last_ids[:]

@@ -10,8 +10,8 @@ DUMP and encodings agree); knows nothing of keys and clients.
 A node is a sealed listpack, or one element that is too large to share a node, held as it is ("raw"). The few
 elements at either end are "open": held unpacked in a Python list, so that pushing and popping cost no copy;
 they belong to the first and to the last node, whose `count` and `size` include them. When an end has
-max_unpacked() elements, the inner half is sealed into its node in one go; when it is empty, half as many are
-taken out of its node.
+max_unpacked() elements, the inner three quarters are packed ("sealed") into its node at once; when it is empty,
+up to half of that maximum are unpacked from its node.
 
 Invariants: no node is empty, except for a moment inside a method; `length` is the sum of the nodes' counts;
 nothing is open at an end whose node is raw; `nodes[:first]` is room for new first nodes.
@@ -56,7 +56,7 @@ class Quicklist:
 
     def __init__(self, limits: Limits) -> None:
         self.limits: Limits = limits
-        # As in Redis a list keeps the node limits of its creation.
+        # As in Redis, a list keeps the node limits that were in effect when it was created.
         max_bytes: i64 = limit_bytes(limits)
         self.max_bytes: i64 = max_bytes if max_bytes >= 0 else SAFETY_LIMIT_BYTES
         self.max_count: i64 = limit_count(limits)

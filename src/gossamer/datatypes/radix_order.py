@@ -12,7 +12,7 @@ from librt.vecs import append, vec
 from mypy_extensions import i64
 
 _DIGITS: Final = 256
-_BELOW_SIGN: Final = 1 << 61  # two bits below the sign bit, which itself would be boxed when compiled
+_BELOW_SIGN: Final = 1 << 61  # shifted left by 2 to give the sign bit, a constant that mypyc would box
 
 
 def first_positions(size: i64) -> vec[i64]:

@@ -53,7 +53,7 @@ MAX_CHUNK_ENTRIES: Final = 32
 MAX_CHUNK_BYTES: Final = 1280
 SMALL_CHUNK_ENTRIES: Final = 8  # a chunk that falls below this is joined with a neighbour if possible
 MAX_PAGE_CHUNKS: Final = 512
-PREFETCHED_BYTES: Final = 512  # of the chunk that a search selects, which is then read sequentially
+PREFETCHED_BYTES: Final = 512  # prefetched from the chunk that a search selects, before it is scanned
 SMALL_PAGE_CHUNKS: Final = 64
 
 LONG_LENGTH: Final = 255  # the length byte that announces an i64 length
@@ -147,7 +147,7 @@ def seek_entry(chunk: bytes, score: float, member: bytes) -> i64:
 
 
 def find_for_move(chunk: bytes, old: float, score: float, member: bytes) -> tuple[i64, i64, bool]:
-    """The start and end of an entry that is in the chunk, and whether its place is sure to suit `score` too."""
+    """The start and end of an existing entry, and whether it is certain to keep its position with the new `score`."""
     position: i64 = 0
     previous: float = old
     while read_f64_le(chunk, position) != old or compare_member(chunk, position, member) != 0:
@@ -274,7 +274,7 @@ class Page:
         return low
 
     def entries_before(self, chunk: i64) -> i64:
-        """Counted from the nearer end."""
+        """The number of entries in the chunks before `chunk`, counted from the nearer end."""
         size: i64 = len(self.counts)
         return self.entries_in(0, chunk) if 2 * chunk < size else self.total - self.entries_in(chunk, size)
 

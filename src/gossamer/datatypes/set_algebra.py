@@ -18,7 +18,7 @@ _LOPSIDED: Final = 256  # searching an intset that is this many times longer is 
 
 
 def by_size(found: list[Set | None]) -> list[Set]:
-    """The sets from the smallest on; none if one of them is missing."""
+    """The sets in ascending order of size; an empty list if any is missing."""
     present: list[Set] = []
     for value in found:
         if value is None:
@@ -62,7 +62,7 @@ def intersect_integers(present: list[Set], limit: i64) -> bytes | None:
 
 
 def intersect(present: list[Set], limit: i64) -> list[bytes]:
-    """The members that all sets have, which by_size() has ordered; at most `limit` of them, unless that is 0."""
+    """Up to `limit` (0: all) members common to all sets. The sets must be ordered by by_size()."""
     common: list[bytes] = []
     sets: i64 = len(present)
     if sets == 0:

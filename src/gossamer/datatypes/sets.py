@@ -48,7 +48,7 @@ __all__: Final = ["Set"]
 # A packed set never passes this size, whatever the thresholds say (Redis: 1 GiB).
 MAX_LISTPACK_BYTES: Final = 1 << 30
 MAX_INTSET_ENTRIES: Final = 1 << 30
-# SPOP picks the members to keep, instead of those to remove, when they are fewer by this factor.
+# SPOP picks the members to keep, instead of those to remove, when those to keep are fewer by this factor.
 MOVE_FACTOR: Final = 5
 _FEW_SEEKS: Final = 16
 _INTEGER_BYTES: Final = 20  # the longest text of an integer
@@ -306,7 +306,7 @@ class Set(Value):
         return listpack.element_at(data, listpack.seek(data, index))
 
     def is_slow_to_seek(self, count: i64) -> bool:
-        """Whether it is a listpack that is better read whole than searched for so many members."""
+        """Whether the set is a listpack for which decoding all members is faster than `count` seeks."""
         return self.table is None and not self.is_intset and count > _FEW_SEEKS
 
     def pop(self, rng: Random64) -> bytes:
@@ -495,7 +495,7 @@ class Set(Value):
         return self.fill_large(self.members())
 
     def fill_large(self, members: list[bytes]) -> PackedTable:
-        """Become large with these distinct members in place of the present ones."""
+        """Switch to the large form, replacing the content with these distinct members."""
         table = PackedTable(0)
         if members:
             fill_empty(table, members, b"")

@@ -28,7 +28,7 @@ from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES
 
 ENTRIES_READ_UNKNOWN: Final = -1
 NEVER_MS: Final = -1
-NOBODY: Final = -1  # as the number of a consumer
+NOBODY: Final = -1  # the consumer number of a pending entry that has no owner
 RELEASED_BYTES: Final = BYTES_OVERHEAD + ID_BYTES + 56
 
 SIZE_BYTES: Final = 4
@@ -113,7 +113,7 @@ class ConsumerGroup:
         self.pending: PendingRows = PendingRows(GROUP_ROW_BYTES, tally)
         self.consumers: dict[bytes, Consumer] = {}
         self.numbered: dict[i64, Consumer] = {}
-        self.packed_consumers: bytes = b""  # unless empty, it replaces the two fields above
+        self.packed_consumers: bytes = b""  # if not empty, used instead of the two dicts above
         self.asked_for: list[Consumer] = []  # unpacked consumers, which supersede their packed form
         self.next_number: i64 = 0
         self.released: dict[bytes, None] = _NONE_RELEASED  # ids released by XNACK, oldest first
@@ -284,7 +284,7 @@ class ConsumerGroup:
         return True
 
     def copy(self, tally: Tally) -> "ConsumerGroup":
-        """An independent group with the same content, which counts in another tally."""
+        """A deep copy whose memory is counted in `tally`."""
         twin = ConsumerGroup(self.last_id, self.entries_read, tally)
         for name, consumer in self.consumers.items():
             twin.next_number = consumer.number

@@ -77,7 +77,7 @@ def format_id(stream_id: bytes) -> bytes:
 
 
 def next_id(stream_id: bytes) -> bytes:
-    """The least id above this one, which is not ID_MAX."""
+    """The smallest id above `stream_id`, which must not be ID_MAX."""
     milliseconds = id_milliseconds(stream_id)
     sequence = id_sequence(stream_id)
     if sequence <= _UNBOXED_MAX or sequence < NUMBER_MAX:
@@ -86,7 +86,7 @@ def next_id(stream_id: bytes) -> bytes:
 
 
 def previous_id(stream_id: bytes) -> bytes:
-    """The greatest id below this one, which is not ID_MIN."""
+    """The greatest id below `stream_id`, which must not be ID_MIN."""
     milliseconds = id_milliseconds(stream_id)
     sequence = id_sequence(stream_id)
     if sequence > 0:

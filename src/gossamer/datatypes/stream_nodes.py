@@ -193,12 +193,12 @@ def listpack_of(node: bytes) -> bytes:
 
 
 def begins_above(node: bytes, stream_id: bytes) -> bool:
-    """id_of(node) > stream_id, without an object."""
+    """Whether id_of(node) > stream_id, without allocating."""
     return compare_spans(node, len(node) - ID_BYTES, stream_id, 0, ID_BYTES) > 0
 
 
 def empty_listpack(argv: list[bytes], start: i64) -> bytes:
-    """The master entry alone, with the fields from argv[start] on, each before a value."""
+    """A listpack with only a master entry, whose fields come from the field, value pairs in argv[start:]."""
     count: i64 = (len(argv) - start) >> 1
     writer = BytesWriter()
     writer.write(b"\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01")
@@ -251,13 +251,13 @@ class OpenNode:
         self.milliseconds: int = unsigned64(read_i64_be(node, len(node) - ID_BYTES))
         self.sequence: int = unsigned64(read_i64_be(node, len(node) - 8))
         pos: i64 = listpack.HEADER_BYTES
-        self.live: i64 = listpack.integer_at(node, pos)  # with the added ones
+        self.live: i64 = listpack.integer_at(node, pos)  # live entries, including the added ones
         pos += listpack.entry_bytes(node, pos)
         self.deleted: i64 = listpack.integer_at(node, pos)
         pos += listpack.entry_bytes(node, pos)
         self.kept_bytes: i64 = len(node) - ID_BYTES - pos  # size of the listpack after its counts
         self.added: i64 = 0
-        self.elements: i64 = 0  # of `body`
+        self.elements: i64 = 0  # listpack elements in `body`
         self.body: BytesWriter = BytesWriter()
         fields: list[bytes] = []
         count: i64 = listpack.integer_at(node, pos)

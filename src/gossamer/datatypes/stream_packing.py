@@ -42,12 +42,12 @@ from gossamer.datatypes.stream_ids import ID_BYTES, ID_MIN
 from gossamer.datatypes.streams import COPIED_NODE_MAX_BYTES, NODE_OVERHEAD_BYTES, Stream
 from gossamer.datatypes.value import BYTES_OVERHEAD, LIST_HEAD_BYTES, OBJECT_BYTES, Value, heap_bytes
 
-# A write copies all of a joined stream. Above this size the objects of a packed one are under 5% of it.
+# A write copies all of a joined stream. Above this size, joining would save less than 5% of the memory.
 JOINED_MAX_BYTES: Final = 5120
 # From this size on, a joined stream is padded to a multiple of the step, so that most writes are in place.
 PADDED_FROM_BYTES: Final = 1024
 PADDING_STEP_BYTES: Final = 512
-# Above this size the objects of a stream with some dozens of consumers are under 5% of it.
+# Above this size, packing a stream with a few dozen consumers would save less than 5% of the memory.
 PACKED_MAX_BYTES: Final = 256 * 1024
 # A command searches the groups, and copies the one that it names.
 GROUPS_MAX: Final = 256

@@ -52,7 +52,7 @@ def pop_branch_points(partings: list[int], shared: int) -> i64:
 
 
 def radix_share(nodes: list[bytes], index: i64) -> i64:
-    """How many nodes of the tree are due to the id of nodes[index].
+    """How many tree nodes the id of nodes[index] adds to the radix tree.
 
     That depends only on the ids with which it shares its longest prefix, and on the two next to those.
     """

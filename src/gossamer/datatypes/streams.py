@@ -6,8 +6,8 @@ node, and stream_groups.py for groups. Knows no keys and no clients.
 
     the id of nodes[i] < every live entry of it after the first < the id of nodes[i + 1]
 
-The last node may be open (`open_node`): entries are added beside it without copying it. Code that reads
-`nodes` must call `settle()` first, which brings them up to date, or use `node()`.
+The last node may be open (`open_node`): new entries go to a buffer, so the node is not copied. Code that reads
+`nodes` must call `settle()` first, which flushes that buffer, or use `node()`.
 
 Invariants: nodes ascend by id; `entry_count` is the sum of the nodes' live counts; no live entry is above
 `last_id`; every byte of a group in `groups` is counted in `tally`.
@@ -88,14 +88,14 @@ class Stream(Value):
     def __init__(self, nodes: list[bytes] | None = None) -> None:
         super().__init__()
         self.nodes: list[bytes] = [] if nodes is None else nodes
-        self.copies_nodes: bool = True  # on reading, because a forked child may share their pages
+        self.copies_nodes: bool = True  # node() returns copies, as a forked child may share the pages
         self.open_node: OpenNode | None = None
         self.entry_count: i64 = 0
         self.last_id: bytes = ID_MIN
         self.top_id: bytes = ID_MIN  # ID of the last live entry; empty if unknown
         self.first_id: bytes = ID_MIN
         self.max_deleted_id: bytes = ID_MIN
-        self.entries_added: i64 = 0  # unsigned in Redis: the same bits
+        self.entries_added: i64 = 0  # the bits of Redis's unsigned counter
         self.groups: dict[bytes, ConsumerGroup] = {}
         self.nodes_bytes: i64 = 0
         self.tally: Tally = Tally()
@@ -348,7 +348,7 @@ class Stream(Value):
         if not walk.next():
             return False
         index: i64 = walk.index
-        self.settle_node(index)  # which may move the entry, by widening the node's count
+        self.settle_node(index)  # may move the entry, if the node's count needs more bytes
         if live_count(lent(self.nodes[index])) == 1:
             self.drop_nodes(index, index + 1)
         else:

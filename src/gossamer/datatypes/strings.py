@@ -1,4 +1,4 @@
-"""A long string that is changed in place: the form that APPEND and SETRANGE give a long string that grows.
+"""A mutable buffer for long strings that APPEND and SETRANGE change in place.
 
 Every other string is plain `bytes`. If a long one were copied whenever a few bytes are added, the time would
 grow with the square of its length. So from BUFFER_MIN_BYTES on such a string is held as a StringBuffer until

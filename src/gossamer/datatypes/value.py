@@ -77,7 +77,7 @@ def in_heap(data: bytes) -> bytes:
 
 @mypyc_attr(acyclic=True)
 class Value:
-    """A list, hash, set, sorted set or stream."""
+    """The base class of lists, hashes, sets, sorted sets, streams, arrays, module values and StringBuffer."""
 
     def __init__(self) -> None:
         self.ref: i64 = -1  # its number in the database's overflow store; -1 if it is not stored there

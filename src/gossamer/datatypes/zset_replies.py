@@ -98,7 +98,7 @@ def _write_part(reply: ReplyWriter, chunk: bytes, skipped: i64, count: i64, reve
 
 
 def _write_reversed(reply: ReplyWriter, chunk: bytes, position: i64, count: i64, form: i64) -> None:
-    """Entries can be read only forwards. A chunk has few, so the call stack holds their positions."""
+    """Write entries in reverse. They can be read only forwards, so this recurses; a chunk has few entries."""
     if count > 1:
         _write_reversed(reply, chunk, entry_end(chunk, position), count - 1, form)
     _write_member(reply, chunk, position, form)

@@ -4,7 +4,7 @@ Owns the forms and the switches between them; knows no keys and no clients.
 
     packed   one listpack: member, score, member, score ... in order; a score that is a whole number is stored
              there as an integer, any other as the text that the server of `limits.compat` prints
-    compact  the same listpack, of a few members of which some are long; it is reported as the large form
+    compact  the same listpack for a few members, some above the size limit; reported as `skiplist`
     large    a PackedTable (member -> score, f64 little-endian) and a ScoreIndex (the order)
 
 Every range is a range of ranks here (0 is the lowest): `cut` turns a score or a member into a rank.
@@ -123,7 +123,7 @@ def score_of_pair(pairs: bytes, position: i64) -> float:
 
 
 def cut_packed(pairs: bytes, score: float, takes_equal: bool) -> tuple[i64, i64]:
-    """How many pairs have a lower score, or with `takes_equal` no higher one; and the position after them.
+    """The number of pairs below `score` (`takes_equal`: or equal to it), and the position after them.
 
     Parsing a score costs more than skipping it, so few are parsed. The ends are checked first, because timestamps are
     usually added at the end and removed from the start.
@@ -490,7 +490,7 @@ class ZSet(Value):
         return True
 
     def become_large(self) -> PackedTable:
-        """Leave the packed form permanently, if that is not done yet; returns the dictionary."""
+        """Convert to the large form if necessary; returns its table."""
         if self.table is not None:
             return self.table
         members: list[bytes] = []
@@ -571,7 +571,7 @@ def merge_sort(
 
 
 def picked(items: list[Any], order: vec[i64]) -> list[Any]:
-    """Typed Any so that compiled code reuses float objects."""
+    """The items in the given order. They are typed Any so that compiled code reuses the float objects."""
     return [items[position] for position in order]
 
 

@@ -1,7 +1,7 @@
 """A database's mean expire time, for INFO keyspace.
 
 It is the mean of the first SAMPLED_BUCKETS buckets that have expiring keys. Finding those takes a pass over the table
-if few keys expire, so they are remembered and read again for as long as they are a fair sample.
+if few keys expire, so the same buckets are reused for as long as they remain a fair sample.
 """
 
 from typing import Final, final
@@ -23,8 +23,12 @@ class ExpireSample:
         self.indexes: list[int] = []
         self.mean_ms: i64 = 0
         self.keys: i64 = 0  # expiring keys in the sampled buckets
-        self.buckets: i64 = 0  # sampled buckets that have any
-        self.version: tuple[i64, i64, i64] = (-1, -1, -1)  # of the data set, when it was last measured
+        self.buckets: i64 = 0  # sampled buckets that have expiring keys
+        self.version: tuple[i64, i64, i64] = (
+            -1,
+            -1,
+            -1,
+        )  # identifies the data set's state when last measured
 
     def measure(self, table: PackedTable) -> None:
         if len(table.earliest) > SEARCHED_ALWAYS_BUCKETS:

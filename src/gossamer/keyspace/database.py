@@ -92,11 +92,11 @@ KEEP_EXPIRE: Final = -1
 BUCKET_SHARE_BYTES: Final = 6  # a key's share of its bucket's header and list slot
 ENCODING_PREFIX_BYTES: Final = 128  # every longer string has the encoding raw
 INTEGER_PREFIX_BYTES: Final = 21  # longer than any 64-bit integer
-FEW_STREAMS: Final = 512
+FEW_STREAMS: Final = 512  # up to this many stay objects instead of being packed; likewise the next two
 FEW_MODULE_VALUES: Final = 1024
 FEW_ARRAYS: Final = 512
 SHORT_ARRAY_ELEMENTS: Final = 4
-QUIET_MAX_ADDED: Final = 64  # stream entries
+QUIET_MAX_ADDED: Final = 64  # a stream without groups counts as busy once more entries than this were added
 
 
 @final
@@ -188,7 +188,7 @@ class Database:
         return False
 
     def find_write(self, key: bytes) -> bool:
-        """find() for a write: updates the access field, and removes a hidden expired key."""
+        """find() for a write: updates the access field, and removes an expired key that find() only hid."""
         if self.find(key):
             self.touch_found()
             return True
@@ -268,7 +268,7 @@ class Database:
         return self.table.found_payload()
 
     def get_prefix_write(self, key: bytes, length: i64) -> bytes | None:
-        """get_string_write() of at most `length` bytes, for a command that no longer string can satisfy."""
+        """Like get_string_write(), but copies only the first `length` bytes, for commands that need no more."""
         return self.found_string_cut(key, 0, length) if self.find_write(key) else None
 
     def found_buffer(self, key: bytes) -> StringBuffer:
@@ -354,7 +354,7 @@ class Database:
         return self.table.found_payload()
 
     def lookup_collection(self, key: bytes, for_write: bool) -> Value | None:
-        """The value at key, or None. A string raises WRONGTYPE or gives its StringBuffer, and is not copied."""
+        """The value at key, or None. A plain string raises WRONGTYPE; a StringBuffer is returned uncopied."""
         if not (self.find_write(key) if for_write else self.find_read(key)):
             return None
         if self.table.at_meta & META_KIND <= KIND_LAST_STRING:
@@ -833,7 +833,7 @@ class Database:
         else:
             self.table.replace_found(kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED and same_kind and isinstance(value, Hash):
-                # No look-up unless a field expires earlier than before.
+                # This touches the schedule only if a field now expires earlier than before.
                 self.timed_hashes.schedule(key, value)
             elif kind == KIND_HASH_TIMED:
                 self.reschedule_fields(key, value)
@@ -866,6 +866,7 @@ class Database:
         value.accounted = now_bytes
 
     def record_held(self, key: bytes, value: Value, slot: i64) -> None:
+        """Start accounting for a Value that was just put into `slot` of the overflow store."""
         value.ref = slot
         value.accounted = value.memory_bytes()
         self.values_bytes += value.accounted

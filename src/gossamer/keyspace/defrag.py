@@ -190,8 +190,10 @@ class Defragmenter:
         return False
 
     def accepts(self, address: i64, size: i64, copy: object, original: object) -> bool:
-        """Whether a copy at this address should replace its original. The unused one stays allocated until the pass
-        ends."""
+        """Whether a copy at this address should replace its original.
+
+        Whichever of the two is not used stays allocated until the pass ends.
+        """
         if self.is_in_source(address, size):
             self.kept.append(copy)
             return False

@@ -114,7 +114,7 @@ class KeyspaceListener:
         """Wake the clients blocked on a key, without affecting WATCH or client tracking."""
 
     def on_state_needed(self, state_class: Lazy) -> None:
-        """A value was stored whose module keeps state about such values."""
+        """A module value was stored, and its module needs a state object of this class, such as an index."""
 
     def wants_effects(self) -> bool:
         """Whether an AOF or replicas are attached. If not, a command need not build what it would propagate."""
@@ -137,7 +137,7 @@ class KeyspaceListener:
         return False
 
     def add_effect(self, db_index: i64, argv: list[bytes]) -> None:
-        """Propagate a command for any other change that the server made by itself."""
+        """Propagate a command for a change, other than expiry or eviction, that no client requested."""
 
     def on_removed_by_server(self, key: bytes, db_index: i64, evicted: bool) -> None:
         """A key was expired or evicted: propagate a DEL."""

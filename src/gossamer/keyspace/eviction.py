@@ -31,7 +31,7 @@ from gossamer.keyspace.keyspace import Keyspace
 POOL_SIZE: Final = 16
 KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
 SAMPLES_MAX: Final = 100  # consecutive samples that find only keys of importing slots
-BUCKET_BYTES: Final = 512  # typical
+BUCKET_BYTES: Final = 512  # typical size of a bucket, for prefetching
 _TENACITY_STEP: Final = 1.15
 
 
@@ -194,7 +194,7 @@ class Evictor:
     # -- sampling -----------------------------------------------------------------------------------------
 
     def sample(self, database: Database, policy: i64, count: i64) -> None:
-        """Offer at least `count` eligible entries, or all if there are fewer."""
+        """Offer the pool at least `count` eligible entries, or all if there are fewer."""
         by_slot = database.by_slot
         if by_slot is None:
             self.sample_table(database, policy, count)

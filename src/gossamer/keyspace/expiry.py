@@ -53,7 +53,7 @@ class ExpireCycle:
         self.hz = hz if hz > 0 else 1
 
     def slow(self) -> i64:
-        """Run one slice; returns the ms until the next."""
+        """Run one slice of the slow (timer-driven) cycle; returns the ms until the next."""
         self.sweep(SLICE_US)
         if not self.more:
             return 1000 // self.hz
@@ -61,7 +61,7 @@ class ExpireCycle:
         return SLICE_US * (100 - self.share_percent) // self.share_percent // 1000 + 1
 
     def fast(self) -> None:
-        """A shorter slice, at the end of a loop iteration, when the slow one could not finish."""
+        """Run a shorter slice at the end of an event loop iteration, if the last slice left work undone."""
         if not self.more:
             return
         now_us: i64 = self.clock.now_us()

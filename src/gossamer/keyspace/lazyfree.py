@@ -1,8 +1,8 @@
 """Lazy free: releases large values and flushed databases incrementally.
 
-A removed value waits here until no command can still be using it. It then hands over its internal lists
-(Value.hand_over), which are truncated one time slice after another. So neither DEL of a key with a million elements
-nor FLUSHALL blocks other clients.
+A removed value is queued here until no command can still be using it. Its internal lists are then detached
+(Value.hand_over) and truncated in short time slices. So neither DEL of a key with a million elements nor FLUSHALL
+blocks other clients.
 """
 
 from typing import Any, Final, final
@@ -14,7 +14,7 @@ from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import Value
 
 LARGE_BYTES: Final = 64 * 1024  # smaller values are freed immediately
-COUNTED_EFFORT: Final = 64  # they still count as lazily freed above this free_effort(), as in Redis
+COUNTED_EFFORT: Final = 64  # as in Redis, a value with a higher free_effort() counts as lazily freed
 FEW_VALUES: Final = 2  # values that may stay queued while new ones are created
 ENTRIES_PER_STEP: Final = 1024
 LAST_ENTRIES_PER_STEP: Final = 8  # freeing the last entries releases whole arenas, which is slow
@@ -37,7 +37,7 @@ class LazyFree:
         self.values.append(value)
 
     def make_room(self, new_bytes: i64) -> None:
-        """A large value was created: immediately free queued values of about its size, which adds little cost.
+        """When a large value is created, immediately free queued values of up to twice its size.
 
         Otherwise clients that keep replacing large values would outpace lazy free, and memory would grow without bound.
         """

@@ -67,7 +67,7 @@ class ModuleHooks:
         return None
 
     def load_aux(self, name: bytes, content: Any) -> None:
-        """Replace what aux() returns."""
+        """Replace the auxiliary data of this name with loaded content."""
 
 
 @final
@@ -102,7 +102,7 @@ class ModuleStates:
         self.opaque_aux = []
 
     def get(self, state_class: Any) -> ModuleHooks:
-        """The state of a class, up to date with the keys. The caller may change it."""
+        """The instance of a state class, up to date with the keys. The caller may change it."""
         self.deliver()
         if self.builds_synchronously:
             self.finish_builds()

@@ -44,7 +44,7 @@ class Prefetcher:
         self.idle: PackedTable = PackedTable(0)  # placeholder, so that no real table is kept alive
         self.tables: list[PackedTable] = [self.idle] * BATCH_KEYS
         self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash slot, later its bucket
-        self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash, later entry, then handle
+        self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its hash, then entry, then handle
         self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # overflow object numbers; -1: none
 
     def add(self, by_slot: SlotTables | None, key: bytes) -> None:

@@ -4,7 +4,7 @@ Owns which table holds a key, and the totals over all tables. A group of sixteen
 it exceeds 4,096 keys; then each slot gets its own. So an empty database costs a list of 16,384 references, a
 million keys cost about half a byte each, and iterating over a slot visits at most 4,096 keys of other slots.
 
-Invariants: a key is in `tables[slot]` and no other table; only the current table (`entered`, set by enter()) may
+Invariants: a key is in `tables[slot]` and no other table; only `current_table` (set by enter()) may
 change, and `count`, `expires` and `bytes` exclude its changes until add_changes() is called. `nothing` is the shared
 empty table and is never written to.
 """
@@ -167,8 +167,8 @@ class SlotTables:
     def scan(self, cursor: i64, keys: list[bytes]) -> i64:
         """SCAN group by group: a cursor's low bits select the group, and the rest are the position in it.
 
-        Positions are in hash space, so they stay valid after a group is split: each of its tables then resumes from
-        there, and the one with the fewest buckets sets the step.
+        Positions are in hash space, so they stay valid after a group is split: all its tables then resume from
+        that position, and the table with the fewest buckets determines how far one call advances.
         """
         group: i64 = cursor & (GROUP_COUNT - 1)
         place: i64 = cursor >> CURSOR_BITS
@@ -190,8 +190,10 @@ class SlotTables:
         return self.next_group(group)
 
     def scan_slot(self, slot: i64, place: i64, keys: list[bytes]) -> i64:
-        """Append a slot's next keys and return the next cursor, or 0 at the end. A slot in a shared table is
-        returned in full."""
+        """Append a slot's next keys and return the next cursor, or 0 at the end.
+
+        If the slot shares its table, all its keys are appended at once.
+        """
         table = self.tables[slot]
         if self.tables[slot ^ 1] is table:
             if table.count:

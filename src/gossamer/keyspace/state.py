@@ -49,7 +49,7 @@ class KeyspaceState:
         self.hidden_slots: frozenset[int] = frozenset()  # slots being imported, still owned by another node
         self.lazyfree: LazyFree = LazyFree()
         self.dirty: i64 = 0  # changes since the last save
-        self.forgotten_changes: i64 = 0
+        self.forgotten_changes: i64 = 0  # taken out of `dirty` so far; keeps version() from repeating
         self.scratch: BytesWriter = BytesWriter()  # for short strings; valid within one call
         self.hits: i64 = 0
         self.misses: i64 = 0
@@ -77,8 +77,10 @@ class KeyspaceState:
         return self.expires_now and not self.expiry_paused
 
     def removes_for_write(self) -> bool:
-        """Whether a write in import mode must first delete an expired key. Replicas would otherwise apply the write
-        to the old value."""
+        """Whether a write in import mode must first delete an expired key.
+
+        Replicas would otherwise apply the write to the old value.
+        """
         return self.importing and self.hides_expired and self.listener.is_writing()
 
     def is_replaying(self) -> bool:
@@ -95,7 +97,7 @@ class KeyspaceState:
         self.forgotten_changes += changes + 1
 
     def version(self, keys: i64) -> tuple[i64, i64, i64]:
-        """A value that changes with the data set, for statistics derived from it; `keys` is how many they cover.
+        """A cache key for statistics computed over `keys` keys: it changes whenever the data set does.
 
         It also changes every second, since a load or a slot import in progress counts no changes.
         """

@@ -1,6 +1,6 @@
 """One database's hashes with expiring fields, and when each must next be checked.
 
-Invariant: every hash with expiring fields is in `hashes`, with a time at or before which none of them has expired.
+Invariant: every hash with expiring fields is in `hashes`, with a lower bound of its fields' expire times.
 """
 
 from typing import final

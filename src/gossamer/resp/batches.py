@@ -16,7 +16,7 @@ LENGTH_MAX: Final = 99999  # bounds argument length and count; below every confi
 REMEMBERED_MAX_BYTES: Final = 64
 CRLF: Final = 0x0A0D
 _LEAST_ARGUMENT_BYTES: Final = 6
-_TAKEN: Final[list[bytes]] = []
+_TAKEN: Final[list[bytes]] = []  # placeholder for a request that was popped
 
 
 def short_length(data: bytes, at: i64, mark: i64) -> i64:

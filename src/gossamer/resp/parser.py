@@ -31,7 +31,7 @@ MAX_ARGUMENTS: Final = 0x7FFFFFFF
 UNAUTHENTICATED_MAX_ARGUMENTS: Final = 10
 UNAUTHENTICATED_MAX_BULK_BYTES: Final = 16384
 
-_VIEWED_BEHIND_MAX_BYTES: Final = 64 * 1024  # a view keeps the consumed bytes before it alive
+_VIEWED_BEHIND_MAX_BYTES: Final = 64 * 1024  # a memoryview keeps the consumed bytes alive too
 _INCOMPLETE: Final = -(1 << 60)
 _MALFORMED: Final = _INCOMPLETE - 1
 

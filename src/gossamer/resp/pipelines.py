@@ -95,7 +95,7 @@ def _head_number(data: bytes, at: i64, marker: i64) -> tuple[i64, i64]:
 
 
 def skip_requests(data: bytes, at: i64, commands: frozenset[bytes]) -> i64:
-    """The offset of the first thing from `at` on that is not a complete request of one of these commands."""
+    """Skip complete requests for any of `commands`, starting at `at`; returns the offset reached."""
     size: i64 = len(data)
     previous = b""
     while at < size:

@@ -22,7 +22,7 @@ Unit = list[tuple[int, list[bytes]]]  # database and arguments of each command
 
 @final
 class UnitParser:
-    """Its methods raise ProtocolError."""
+    """Parses a replication stream into units: single writes and whole transactions. Raises ProtocolError."""
 
     def __init__(self, db_index: int) -> None:
         limits = Limits()
@@ -67,7 +67,7 @@ class UnitParser:
 
 @final
 class StreamEncoder:
-    """Encodes writes, with a SELECT wherever the database changes. `names` has the commands that it was given."""
+    """Encodes writes, with a SELECT wherever the database changes. `names` collects the command names seen."""
 
     def __init__(self, db_index: i64) -> None:
         self.db_index: i64 = db_index
