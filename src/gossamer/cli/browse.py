@@ -63,7 +63,7 @@ def live_target(arguments: Arguments, resources: ExitStack) -> Target | None:
 
 
 def is_host_name(place: str) -> bool:
-    """Whether a word is a host without a port. Any other name could as well be a mistyped file."""
+    """Whether a word is `localhost` or an IP address. Any other name without a port may be a mistyped file name."""
     from ipaddress import ip_address
 
     with suppress(ValueError):
@@ -72,7 +72,7 @@ def is_host_name(place: str) -> bool:
 
 
 def open_embedded(path: str, resources: ExitStack) -> None:
-    """Become one of the store's users, which starts its server if necessary and keeps it running."""
+    """Open an embedded store. That starts its server if necessary, and keeps it running."""
     import gossamer
 
     try:
@@ -82,7 +82,7 @@ def open_embedded(path: str, resources: ExitStack) -> None:
 
 
 def open_snapshot(arguments: Arguments, place: str, resources: ExitStack) -> DataSource:
-    """Find a file or a backup now, so that a mistake ends the program. It is loaded in the background."""
+    """Open a file, backup or data directory: locate it now, to report errors early, and load it in the background."""
     from gossamer.ops.backup.origins import Choice, may_be_store, parts_of
     from gossamer.ops.browse.snapshots import SnapshotSource, has_aof
     from gossamer.ops.data.dataset import Scope

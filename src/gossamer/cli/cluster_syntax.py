@@ -103,7 +103,7 @@ def split(argv: list[str], known: dict[str, Option]) -> tuple[list[str], list[tu
 
 
 def is_further_value(flag: str, word: str, rest: list[str]) -> bool:
-    """For `--weight a=1 b=2` and `move --to A B`."""
+    """Whether a word is another value of the option before it, as in `--weight a=1 b=2` and `move --to A B`."""
     if word.startswith("-"):
         return False
     return "=" in word if flag in ("--weight", "--zones") else flag == "--to" and rest[:1] == ["move"]

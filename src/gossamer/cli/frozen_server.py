@@ -2,7 +2,7 @@
 
     python -m gossamer.cli.frozen_server PARENT_PID UNIX_MS [--directive value ...]
 
-Its wall clock stands at the time of the snapshot, so no key or field expires and every TTL is as it was then. If its
+Its wall clock is frozen at the time of the snapshot, so no key or field expires and every TTL stays as it was. If its
 parent is killed, it removes its directory, which may hold decrypted data, and exits.
 """
 
@@ -25,7 +25,7 @@ PARENT_CHECK_MS = 500
 
 
 class FrozenWallClock(Clock):
-    """Durations pass as usual, while the wall clock is continuously set back to one moment."""
+    """A clock whose monotonic time advances as usual, while its wall time stays fixed."""
 
     def __init__(self, unix_ms: int) -> None:
         self.frozen_us = unix_ms * 1000

@@ -24,7 +24,7 @@ SERVERS: Final = {
     "test-server": "start an empty server for a test in any language; it exits with its parent process",
     "pod": "the main process of a Kubernetes pod: a server, a Sentinel or a cluster's agent",
 }
-# These keep batches of thousands of objects, which the garbage collector would by default scan repeatedly.
+# These tools keep batches of thousands of objects, which the garbage collector would by default scan repeatedly.
 DATA_TOOLS: Final = ("backup", "compare", "restore")
 DATA_TOOLS_GC_THRESHOLD: Final = 50_000
 
@@ -77,7 +77,7 @@ def dispatch(argv: list[str] | None) -> int:
 
 
 def run_as_link(program: str, words: list[str]) -> int | None:
-    """Started as `redis-server` or similar: do what that program does. None for any other name."""
+    """Run as the program that a link such as `redis-server` is named after. Returns None for any other name."""
     from gossamer.cli.roles import role_of, version_line
 
     role = role_of(program)

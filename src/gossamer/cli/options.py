@@ -100,7 +100,10 @@ class Option:
         return self.settings.get("metavar") in ("FILE", "DIRECTORY") and self.settings.get("nargs") != "?"
 
     def reject(self, arguments: Arguments, where: str) -> None:
-        """The option has no effect `where`: warn if that is harmless, else raise UsageError."""
+        """Report that the option has no effect: warn if it is `harmless`, else raise UsageError.
+
+        `where` ends the message, as in "with --json".
+        """
         if not self.harmless:
             raise UsageError(f"{self.name} cannot be used {where}")
         arguments.warn(f"{self.name} has no effect {where}")

@@ -1,4 +1,4 @@
-"""Runs a subcommand that reports through a `Session`: those of `cluster`, and the administration tools."""
+"""Runs a subcommand that reports through a `ClusterSession`: those of `cluster`, and the administration tools."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ WAIT: Final = Option(
 
 
 def options_of(arguments: Arguments) -> ClusterOptions:
-    """Each option sets the field of `ClusterOptions` that its `dest` names."""
+    """Build the `ClusterOptions`: each option sets the field that its `dest` names."""
     values = vars(arguments)
     return ClusterOptions(
         **{

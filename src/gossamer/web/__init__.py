@@ -1,1 +1,1 @@
-"""Shows the findings of the tools in a browser."""
+"""The browser pages of the tools: the monitor and the data browser."""

@@ -82,7 +82,7 @@ def reading_document(reading: Reading) -> dict[str, Any]:
 
 
 class Page(Site):
-    """The page and its server, over one feed."""
+    """The monitor's page: serves the readings of one `Feed` over HTTP."""
 
     def __init__(self, options: PageOptions, handler: type[MonitorRequest] | None = None) -> None:
         super().__init__(options, handler or MonitorRequest)

@@ -37,7 +37,7 @@ class PageOptions:
     port: int = 63790
     has_password: bool = True
     allows_actions: bool = False
-    backups: str = ""  # a store
+    backups: str = ""  # the location of a backup store
 
 
 class PageError(Exception):
@@ -57,7 +57,7 @@ class Site:
             raise PageError("--no-password requires a loopback address")
 
     def open(self) -> PageServer:
-        """Open the listening socket. Requests are served only after `start()`."""
+        """Open the listening socket. Requests are served only once the caller runs `serve_forever`."""
         try:
             return PageServer((self.options.bind, self.options.port), self, self.handler)
         except OSError as error:
@@ -94,13 +94,13 @@ class PageServer(ThreadingHTTPServer):
         super().__init__(address, handler)
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """A browser that disconnects is not reported."""
+        """Report an error in a request, unless it is an OSError, as when a browser disconnects."""
         if not isinstance(sys.exception() if hasattr(sys, "exception") else sys.exc_info()[1], OSError):
             super().handle_error(request, client_address)  # type: ignore[arg-type]
 
 
 class PageRequest(BaseHTTPRequestHandler):
-    """One request."""
+    """The base class of the request handlers: access control and response headers."""
 
     server: PageServer
     protocol_version = "HTTP/1.1"

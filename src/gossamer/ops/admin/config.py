@@ -41,7 +41,7 @@ def settings_of(server: InspectedServer, pattern: str = "*") -> Settings:
 
 
 def shown(name: str, value: str) -> str:
-    """A value as people see it. Passwords are never shown."""
+    """A value formatted for display. Passwords are never shown."""
     if name in SECRETS:
         return "(set)" if value else "(not set)"
     return value if value and value.isprintable() and " " not in value else quote(value.encode()).decode()

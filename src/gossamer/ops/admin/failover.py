@@ -475,8 +475,7 @@ def preferred(
     priorities: dict[Address, int],
     successor: Address | None,
 ) -> Iterator[None]:
-    """Give the successor the best replica-priority within the block, and wait until the Sentinel knows all
-    priorities.
+    """Give the successor the best replica-priority during the block, and wait until the Sentinel has seen that.
 
     No replica is set to 0, so automatic failover still works if this run is killed.
     """
@@ -587,7 +586,7 @@ def primary_by(sentinel: Connection, name: str) -> Address:
 
 
 def in_cluster(session: ClusterSession, target: Target, request: FailoverRequest) -> int:
-    """The failover of one shard: that of the named server, or that of the target."""
+    """Fail over one shard of a cluster: the shard of the --to server, or else the shard of the target."""
     session.options.seeds, session.options.access = target.seeds, target.access
     with session.settled_view() as view:
         named = next((m for m in view.members if request.to in (m.address, m.me.address)), None)

@@ -20,7 +20,7 @@ from gossamer.ops.shell.key_sampling import key_text, scan
 from gossamer.resp.reply_reader import ErrorReply
 
 SCAN_COUNT: Final = 500
-SHARE: Final = 0.25  # of a server's time
+SHARE: Final = 0.25  # the largest fraction of a server's time that the tool uses
 REST_MAX_S: Final = 1.0
 EXAMPLES: Final = 5
 REPORT_EVERY_S: Final = 5.0

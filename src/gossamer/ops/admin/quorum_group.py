@@ -1,4 +1,4 @@
-"""The servers of one quorum group, with or without a primary that serves, and how to give them a new primary."""
+"""The servers of one quorum group, whether or not it has a serving primary, and how to switch them to a new one."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class QuorumGroup:
         return next((each for each in self.participants if each.server.node.address == found), None)
 
     def point_at(self, primary: InspectedServer) -> list[InspectedServer]:
-        """Outside a cluster: make this server the primary, and the others its replicas. Returns those."""
+        """Outside a cluster: make this server the primary, and the others its replicas. Returns the replicas."""
         others = [each.server for each in self.participants if each.server is not primary]
         primary.call("REPLICAOF", "NO", "ONE")
         for other in others:
@@ -66,7 +66,7 @@ class QuorumGroup:
 
 
 def groups_in(session: ClusterSession, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
-    """The shards in which a server has the directive. Further connections are added to `opened`."""
+    """The shards in which a server has `durability quorum`. Further connections are added to `opened`."""
     groups = []
     for shard in opened.system.shards:
         servers = [server for server in opened.servers if server.node in shard.nodes()]

@@ -18,7 +18,7 @@ from gossamer.ops.common.targets import Access, Address
 class StaleLogin:
     server: Address
     refused_by: Address
-    is_primary: bool  # it needs the login only after a failover
+    is_primary: bool  # if so, `server` needs its masterauth only after a failover
 
     def __str__(self) -> str:
         when = "after a failover" if self.is_primary else "after its next disconnection"

@@ -50,7 +50,7 @@ class KeyFinder:
                         self.positions[name.upper()] = (first, last, step)
 
     def ordinary_positions(self) -> dict[bytes, tuple[int, int, int]]:
-        """The positions of the commands for which `names` uses nothing else."""
+        """The key positions (first, last, step) of the commands that need no special case in `names`."""
         return {
             name: position
             for name, position in self.positions.items()
@@ -117,7 +117,7 @@ class Applier:
         self.needs_repair = False  # keys may differ, and only a full comparison can find them
         self.has_new_libraries = False
         self.indexes: set[bytes] = set()  # the search indexes that the source has had
-        self.addresses: list[Address] = []  # of the target's nodes, by the forwarder's numbers
+        self.addresses: list[Address] = []  # the target's nodes, indexed by the forwarder's node numbers
         self.in_flight: list[tuple[NodeBatch, Pipeline]] = []
         self.adopt_owners()
 

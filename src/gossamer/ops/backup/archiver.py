@@ -150,7 +150,7 @@ class Timeline:
         self.epoch_s = time.time() - time.monotonic()
         self.is_clock_set_back = False
         self.write_ms = 0  # the arrival of the last write
-        self.late_write_ms = 0
+        self.late_write_ms = 0  # the arrival of the last late write
 
     def now_ms(self) -> int:
         """Unix time in ms. It never decreases, even if the system clock is set back."""
@@ -260,7 +260,7 @@ class Archiver:
             pass
 
     def mark_restart(self, earlier: Sequence[State]) -> None:
-        """Record it if the source has restarted since the last archive, which may then be the better copy."""
+        """Store a marker if the source has restarted since the last archive, which may then be the better copy."""
         backup = self.backup
         end = next((state for state in reversed(earlier) if state.window is not None), None)
         if end is None:

@@ -1,5 +1,4 @@
-"""The marker key of a live copy. It changes twice a second, which distinguishes a running copy from an
-interrupted one.
+"""The marker key of a live copy. It changes twice a second, so a running copy differs from an interrupted one.
 
 Its lines: the source, a time, and the replication histories that were followed (`source_guard.py`).
 """
@@ -38,7 +37,7 @@ class CopyMarker:
         return b"%b\n%d\n%b" % (self.text, time.time_ns(), self.record())
 
     def finds_interrupted_copy(self) -> bool:
-        """Whether a copy of the same source was interrupted there. Raises DataError for any other job."""
+        """Whether a copy of the same source was interrupted. Raises DataError if the marker is another job's."""
         found = self.call("GET")
         if not isinstance(found, bytes):
             return False

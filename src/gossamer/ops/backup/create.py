@@ -128,7 +128,7 @@ def store_snapshot(
         except CorruptError:
             if version <= VERSION_LAST or version == VERSION_VALKEY:
                 raise
-            shard.is_parsed = False  # these versions are known from descriptions only: the checksum decides
+            shard.is_parsed = False  # the parser may be wrong about this version, so rely on the checksum
         while passing.read(REST_BYTES):
             pass
         if not shard.is_parsed:

@@ -38,7 +38,7 @@ class Mirror:
         self.applier, self.scope = shards.applier, shards.applier.scope
         self.print_line, self.report = shards.reporter.print_line, shards.reporter.report
         self.info_snapshot = InfoSnapshot(self.writing)
-        self.libraries: set[bytes] = set()  # the names of those that were copied
+        self.libraries: set[bytes] = set()  # the names of the function libraries that were copied
 
     def synchronize(self) -> None:
         """Bring every write that the source has made so far into the target."""

@@ -2,7 +2,7 @@
 
 Owns the names in a store and the format of a manifest. Must not know servers.
 
-    20261217-095500/                      one backup, named by the time when it was begun, in UTC
+    20261217-095500/                      one backup, named by its start time in UTC
         manifest.json                     written last: without it there is no backup, only leftovers
         shard-0.rdb.zst                   the snapshot of a shard (.sealed where it is encrypted)
         stream/0/...                      later writes, if `backup follow` was running (ops/backup/archive.py)
@@ -66,8 +66,8 @@ class Manifest:
     format: int = FORMAT
     system: str = ""  # the name that groups backups; derived for manifests that have none
     is_named: bool = False  # the user chose the system
-    identifiers: list[str] = field(default_factory=list)  # by which the system is recognized again
-    primary: str = ""  # its address, unless the system is a cluster
+    identifiers: list[str] = field(default_factory=list)  # IDs and addresses that identify the system
+    primary: str = ""  # the primary's address; empty for a cluster
     is_baseline: bool = False  # its key count has not collapsed, or the collapse was accepted
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
     order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
@@ -225,7 +225,7 @@ def unused_name(name: str, backups: Sequence[Manifest]) -> str:
 
 
 def authenticated(store: Store, backup: Manifest, key: bytes | None) -> Manifest:
-    """A manifest of the catalog, checked against the key if there is one."""
+    """A manifest from the catalog, with its MAC verified if a key is given."""
     if key is None:
         return backup
     return replace(

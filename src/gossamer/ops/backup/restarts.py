@@ -21,7 +21,7 @@ from gossamer.ops.data.server_info import number_in
 from gossamer.ops.data.sides import Side
 from gossamer.rdb.conversion import Losses
 
-RECENT_S: Final = 3600  # after a longer time without an archiver, differences are those of ordinary use
+RECENT_S: Final = 3600  # an older restart is ignored: ordinary writes would explain any differences
 UPTIME_PRECISION_S: Final = 2
 
 

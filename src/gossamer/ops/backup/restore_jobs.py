@@ -26,7 +26,7 @@ from gossamer.ops.data.sources import is_server
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.conversion import Losses
 
-UNHEALTHY: Final = 3  # as in jobs.py, whose imports a restore need not wait for
+UNHEALTHY: Final = 3  # repeated from jobs.py, which is slow to import
 
 
 def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:

@@ -1,7 +1,7 @@
 """Stops a live copy before a source that has lost data deletes the same data from the target.
 
 After a break in a shard's replication history, that shard's copied keys are counted in both systems by SCAN, and
-`base/copies.py` decides from the counts. Counting only then keeps resharding from distorting them. If the new history
+`base/copies.py` decides from the counts. Keys are counted only then, as resharding moves them. If the new history
 is unrelated to the old one, as after a restart from an AOF, counts cannot show whether the last writes were lost, so
 the contents are compared. The histories are saved in the target's marker key, so they survive a restart of the copy.
 """
@@ -69,7 +69,10 @@ def record_of(shards: Iterable[ShardPosition]) -> bytes:
 
 
 def recorded(record: bytes, source: System) -> list[ShardPosition]:
-    """What an interrupted copy had followed. Without a record: the present shards, with unknown histories."""
+    """Parse the shard positions that an interrupted copy saved in its marker.
+
+    Without a valid record, returns the current shards with unknown histories.
+    """
     try:
         shards = [
             ShardPosition(

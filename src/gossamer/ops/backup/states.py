@@ -24,7 +24,7 @@ EMPTIED_MIN_KEYS: Final = 10  # the threshold for a shard that became empty; 1 i
 @dataclass(eq=False)
 class State:
     backup: Manifest
-    at_ms: int  # by the clock of the process that stored it
+    at_ms: int  # its time, by the clock of the process that stored it
     shards: list[Copy]
     window: Window | None = None  # for the end of an archive
 

@@ -71,7 +71,7 @@ class Loader:
         self.foreign = 0
 
     def load(self, batch: list[Entry]) -> list[Entry]:
-        """Returns the entries that the server must have afterwards."""
+        """Write a batch. Returns the entries that the server must have afterwards."""
         batch = shifted(batch, POSTPONED_MS, -1)
         if left_out := {id(each) for each in of_types(batch, DOUBTFUL_TYPES) if not self.can_load(each)}:
             batch = [entry for entry in batch if id(entry) not in left_out]
@@ -89,7 +89,7 @@ class Loader:
 
 
 def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progress, verdict: Verdict) -> None:
-    """The backup is read once: each batch is both written to the server and digested."""
+    """Restore the snapshots into the server and compare the two, reading the backup only once."""
     restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True)])
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
         reader = comparison.source_reader

@@ -1,1 +1,1 @@
-"""The data access of `gossamer browse`. Nothing here knows HTTP; results are values for JSON."""
+"""The data access of `gossamer browse`. It is independent of HTTP; its results can be serialized as JSON."""

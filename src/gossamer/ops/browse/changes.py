@@ -1,6 +1,6 @@
 """Changes keys. An edit keeps the TTLs of the key and its fields, and fails if the value changed since it was read.
 
-An edit is WATCH, a check of the present value, and MULTI/EXEC, so it needs no scripts. Nothing is sent twice: after a
+An edit is WATCH, a check of the current value, and MULTI/EXEC, so it needs no scripts. Nothing is sent twice: after a
 lost connection the error says that the outcome is unknown.
 """
 
@@ -111,7 +111,7 @@ def edit(key: Key, kind: str, name: bytes, version: str, value: bytes) -> None:
 
 
 def field_expiry(connection: Connection, key: Key, field: bytes) -> Commands:
-    """The command that gives a field its expiry time again, since HSET removes it."""
+    """The command that restores a field's expiry time, which HSET removes."""
     try:
         reply: Any = connection.call("HPEXPIRETIME", key.name, "FIELDS", 1, field)
     except Refused as error:
@@ -124,7 +124,7 @@ def field_expiry(connection: Connection, key: Key, field: bytes) -> Commands:
 
 
 def add(key: Key, kind: str, name: bytes, value: bytes, creates: bool, ttl_ms: int = 0) -> None:
-    """Add an element, or create a key with its first. An existing element or key is never replaced."""
+    """Add an element, or create a key with one element. An existing element or key is never replaced."""
     if kind not in CREATED_TYPES or (not creates and kind in ("string", JSON_TYPE)):
         raise BrowseError(f"Use the console to add to a {kind}.")
     check_value(kind, value)

@@ -1,4 +1,4 @@
-"""Subscribes to channels for one viewer, through failovers, and passes on a bounded number of messages."""
+"""Subscribes to channels for one viewer, reconnects after failovers, and forwards a bounded number of messages."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ POLL_S: Final = 0.02
 
 
 def subscriptions(router: SourceRouter, pattern: bytes) -> list[tuple[Address, list[Word]]]:
-    """Any node delivers ordinary messages, but keyspace notifications stay on their node."""
+    """The subscribe commands for a pattern, each with the node to send it to.
+
+    Any node delivers ordinary messages, but keyspace notifications stay on their node.
+    """
     channel = literal_of(pattern)
     request: list[Word] = ["PSUBSCRIBE", pattern] if channel is None else ["SUBSCRIBE", channel]
     addresses = router.addresses if pattern.startswith(b"__key") else router.addresses[:1]

@@ -1,7 +1,7 @@
 """A connection whose replies take bounded memory, whatever the server sends.
 
-The shared reply parser keeps a whole reply. Here a long string is read to its end but only its beginning is kept
-(`Clipped`), and so are the first elements of a long array (`ClippedList`). It speaks RESP2, in which scores and
+The shared reply parser keeps a whole reply. This one reads a reply to its end, but keeps only the beginning of a long
+string (`Clipped`) or of a long array (`ClippedList`). The connection uses RESP2, in which scores and
 other numbers arrive as the server's own text.
 """
 
@@ -27,7 +27,7 @@ class Status(bytes):
 
 
 class ClippedList(list[Reply]):
-    """The first elements of an array of `size`."""
+    """The first elements of a long array; `size` is the length of the whole array."""
 
     size = 0
 
@@ -40,7 +40,7 @@ class ClippingConnection(Connection):
         super().__init__(address, access, timeout_s)
 
     def set_timeout(self, timeout_s: float | None) -> None:
-        """Someone is waiting at a page, so a server that does not answer is given up sooner than in a bulk job."""
+        """Set the timeout, capped at REPLY_TIMEOUT_S because a user is waiting for the page."""
         super().set_timeout(min(timeout_s or REPLY_TIMEOUT_S, REPLY_TIMEOUT_S))
 
     def receive_many(self, count: int) -> list[Reply]:

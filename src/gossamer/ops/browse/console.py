@@ -53,14 +53,15 @@ DESTRUCTIVE: Final = names("flushall flushdb sflush swapdb trimslots ft.dropinde
 ON_ALL_PRIMARIES: Final = names(
     "client commandlog config dbsize flushall flushdb function info latency memory ping pubsub role script slowlog time"
 )
-# Their cost does not grow with the size of the key.
+# Commands whose cost does not grow with the size of the key.
 CHEAP: Final = names(
     "exists expire expireat expiretime persist pexpire pexpireat pexpiretime pttl ttl type object unlink renamenx "
     "strlen getbit setbit append hlen hexists hstrlen hset hsetnx hdel hincrby httl hpttl hexpire llen lpush rpush "
     "scard sismember smismember sadd srem zcard zscore zmscore zrank zrevrank zcount zadd zrem zincrby xlen xadd xack "
     "xdel vcard vdim vinfo vemb arlen arcount ts.get ts.add ts.info bf.exists bf.add bf.info cf.exists cf.info"
 )
-BY_RANK: Final = names("lrange zrange zrevrange getrange substr")
+BY_RANK: Final = names("lrange zrange zrevrange getrange substr")  # commands that take a range of indexes
+# Commands that read only a few elements by default.
 BY_ELEMENT: Final = names("lindex hscan sscan zscan xinfo xpending vsim")
 ELEMENTS_MAX: Final = 1000
 KEYS_CHECKED: Final = 50
@@ -110,7 +111,7 @@ def keys_of(router: SourceRouter, words: Sequence[bytes]) -> list[bytes]:
     except Refused as error:
         if error.code() != "NOPERM":
             return []
-        for count in (2, 1):  # the documentation shows whether a key comes first
+        for count in (2, 1):  # fall back on the command docs: is the first argument a key?
             record = records().get(b" ".join(words[:count]).lower().decode("latin-1"), {})
             if [each["name"] for each in record.get("arguments", [])[:1]] == ["key"]:
                 return list(words[count : count + 1])
@@ -176,7 +177,7 @@ def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys
 def run_command(
     source: DataSource, db_index: int, line: str, confirmed: bool
 ) -> tuple[Document, list[bytes] | None]:
-    """The replies to a line by node, and the keys that it may have changed (None: any)."""
+    """Run a command line. Returns each node's reply, and the keys that may have changed (None: any key)."""
     words = split_arguments(encoded(line))
     if not words:
         raise BrowseError(
@@ -249,7 +250,7 @@ def reply_document(words: Sequence[bytes], reply: Any) -> Document:
 
 
 class ReplyFormatter:
-    """Makes nodes as in `decoding.py`, up to a total size."""
+    """Converts a reply into tree nodes (see `decoding.py`), up to a total size."""
 
     def __init__(self) -> None:
         self.nodes_left, self.bytes_left = SHOWN_NODES, SHOWN_BYTES

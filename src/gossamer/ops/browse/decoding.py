@@ -1,4 +1,4 @@
-"""Recognizes the format of a value and describes it as a tree, with bounded output and without running any of it.
+"""Recognizes the format of a value and describes it as a tree, with bounded output and without executing any code.
 
 A node is `[kind, content]`. The content of an "object" is a list of [name, node], that of an "array" a list of
 nodes; both may have a label as a third item. All other content is text, so numbers keep every digit.
@@ -56,7 +56,10 @@ def decode(data: bytes, is_whole: bool) -> Document | None:
 
 
 def decompress(data: bytes, notes: list[str]) -> tuple[str, bytes, bool] | None:
-    """The method, at most OUTPUT_MAX_BYTES of output, and whether that is all."""
+    """Remove one layer of compression; None if the data is not compressed.
+
+    Returns the name of the format, at most OUTPUT_MAX_BYTES of output, and whether the output is complete.
+    """
     if data.startswith(b"\x28\xb5\x2f\xfd"):
         return decompress_zstd(data, notes)
     is_gzip = data.startswith(b"\x1f\x8b\x08")

@@ -28,7 +28,7 @@ class NotComparable(Exception):
 
 
 class Difference(NamedTuple):
-    """None stands for an absent element."""
+    """One element that differs between the backup and the live system. None means that a side lacks it."""
 
     name: bytes
     backup: bytes | None

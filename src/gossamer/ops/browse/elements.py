@@ -1,7 +1,7 @@
 """Reads collections in pages of bounded size, without commands whose cost grows with the collection.
 
-Only a hash can report the size of an element before sending it. For other types, the size of a page comes from the
-memory of the key, and a key with very large elements is read only after a confirmation.
+Only for a hash can the size of an element be queried without reading it. For other types, the page size is derived
+from the key's memory usage, and a key with very large elements is read only after a confirmation.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PAGE_BYTES: Final = 256 << 10
 CELL_BYTES: Final = 16 << 10
 EXACT_MAX_ELEMENTS: Final = 10_000  # up to here, a command that visits each element takes about a millisecond
 BLOCKING_BYTES: Final = 4 << 20  # copying more into a reply may take several milliseconds
-SUSPECT_ELEMENT_BYTES: Final = 1024  # a higher mean may come from one huge element
+SUSPECT_ELEMENT_BYTES: Final = 1024  # a larger mean element size may be due to one huge element
 SEARCH_S: Final = 0.3
 SEARCH_COUNT: Final = 1000
 ARRAY_LAST_INDEX: Final = (1 << 64) - 2
@@ -40,7 +40,10 @@ LENGTH_COMMANDS: Final = {
 
 
 class Element(NamedTuple):
-    """`name` is a field, member, index or id. A stream entry has its fields and values in turn."""
+    """One element of a collection. `name` is a field, member, index or stream ID.
+
+    For a stream entry, `values` alternates between field names and values.
+    """
 
     name: bytes
     values: tuple[bytes, ...] = ()
@@ -78,7 +81,8 @@ def size_of_key(key: Key, kind: str) -> Size:
         return Size(length, sampled, sampled is not None and kind not in LENGTH_COMMANDS)
     is_exact = length <= EXACT_MAX_ELEMENTS
     memory = (key.call("MEMORY USAGE", "SAMPLES", 0) or 0) if is_exact else sampled
-    # Some servers always report the exact size. Only an estimate that is close shows that the elements are alike.
+    # The elements have similar sizes if the sampled estimate is close to the exact size. Equal figures prove nothing,
+    # because some servers always report the exact size.
     is_uniform = memory != sampled and sampled / 2 < memory < sampled * 2
     is_suspect = memory > max(2 * BLOCKING_BYTES, length * SUSPECT_ELEMENT_BYTES)
     return Size(length, memory, is_exact, is_suspect and not is_uniform)
@@ -101,7 +105,7 @@ class Collection:
         self.count = max(1, min(PAGE_ELEMENTS, PAGE_BYTES // max(size.element_bytes(), 1)))
         self.pattern = b"*"
         self.descending = False
-        self.read_bytes: float = BLOCKING_BYTES  # of the values of a hash, for each page
+        self.read_bytes: float = BLOCKING_BYTES  # the most bytes of hash values that one page reads
 
     def page(self, position: str) -> Page:
         if self.kind == "hash":
@@ -134,7 +138,10 @@ class Collection:
     # -- by cursor ----------------------------------------------------------------------------------------
 
     def scan_page(self, position: str, scan: Callable[[int, int], tuple[int, list[Element]]]) -> Page:
-        """A position is `cursor-skipped-count`: a small encoding ignores COUNT, so one reply may span pages."""
+        """Read a page with HSCAN, SSCAN or ZSCAN.
+
+        A position is `cursor-skipped-count`: compact encodings ignore COUNT, so one reply may span several pages.
+        """
         searches = self.pattern != b"*" and self.count == PAGE_ELEMENTS
         parts = position.split("-") if position else ["0", "0", str(SEARCH_COUNT if searches else self.count)]
         cursor, skipped, count = map(number_in, (parts + ["", ""])[:3])
@@ -190,7 +197,10 @@ class Collection:
         return Page(elements, following)
 
     def hash_values(self, fields: list[bytes]) -> dict[bytes, bytes]:
-        """The values of those fields that exist. Of a very large one, or beyond `read_bytes`, only the size is read."""
+        """The values of the fields that exist.
+
+        Only the size is read if a value is very large, or once the page has used up `read_bytes`.
+        """
         sizes = self.key.call_each([("HSTRLEN", self.key.name, field) for field in fields])
         values: dict[bytes, bytes] = {}
         batches: list[list[bytes]] = [[]]
@@ -212,6 +222,7 @@ class Collection:
     # -- by range -----------------------------------------------------------------------------------------
 
     def ranked(self, start: int, elements: list[Element]) -> Page:
+        """Build a page whose next position is an index."""
         elements = within_page(elements)
         end = start + len(elements)
         return Page(elements, str(end) if elements and end < (self.size.length or end + 1) else None)
@@ -235,7 +246,7 @@ class Collection:
         )
 
     def keyed(self, found: list[Element]) -> Page:
-        """A page from one element more than it needs, whose name is the next position."""
+        """Build a page from up to `count + 1` elements. The name of the first one left out is the next position."""
         elements = within_page(found[: self.count])
         following = found[len(elements)].name.decode("latin-1") if len(found) > len(elements) else None
         return Page(elements, following)

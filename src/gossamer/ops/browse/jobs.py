@@ -27,8 +27,8 @@ class Cancelled(Exception):
 class Job:
     """A thread that runs `work`. `state` is "running", "complete", "stopped" or "failed"."""
 
-    pauses_unwatched = True
-    is_costly = False  # other jobs are dropped before it
+    pauses_unwatched = True  # whether the job pauses while no page polls it
+    is_costly = False  # expensive to repeat, so `Jobs` drops other jobs first
 
     def __init__(self) -> None:
         self.id = secrets.token_hex(8)

@@ -1,6 +1,6 @@
 """The keys that a scan has found, in a temporary file, so that memory does not grow with their number.
 
-SQLite removes repeats and keeps the keys in order. The primary key starts with the depth (the number of separators
+SQLite removes duplicates and keeps the keys in order. The primary key starts with the depth (the number of separators
 in the key), so the keys directly in a folder are one range, and its subfolders are found by one seek each. The totals
 of large folders are kept up to date in memory; those of small ones are summed when they are shown.
 """
@@ -47,13 +47,13 @@ def temporary_database(owner: object, schema: str) -> sqlite3.Connection:
 
 
 def end_of(prefix: bytes) -> bytes | None:
-    """The least key after all that start with a prefix; None if there is none."""
+    """The smallest key that sorts after every key with this prefix; None if there is none."""
     head = prefix.rstrip(b"\xff")
     return head[:-1] + bytes([head[-1] + 1]) if head else None
 
 
 class KeyIndex:
-    """Any number of threads may use it. `separator` is one byte."""
+    """The keys of one scan, arranged as folders by the one-byte `separator`. Thread-safe."""
 
     def __init__(self, separator: bytes) -> None:
         self.separator = separator
@@ -62,7 +62,8 @@ class KeyIndex:
             self, f"CREATE TABLE keys (depth, {COLUMNS}, PRIMARY KEY (depth, key, db)) WITHOUT ROWID"
         )
         self.depths: set[int] = set()
-        self.totals: dict[bytes, list[int]] = {b"": [0, 0]}  # keys and bytes; includes every entry's parent
+        # The key count and bytes of each large folder. The parent of a listed folder is listed too.
+        self.totals: dict[bytes, list[int]] = {b"": [0, 0]}
 
     def depth_of(self, key: bytes) -> int:
         return min(key.count(self.separator), DEPTH_MAX)
@@ -84,7 +85,7 @@ class KeyIndex:
         return found
 
     def add(self, rows: Sequence[KeyRow]) -> None:
-        """Add keys that are not in the index. The caller holds `lock` since it checked that."""
+        """Add keys that are not in the index. The caller must hold `lock` from that check until this call returns."""
         records = [(self.depth_of(row.key), *row) for row in rows]
         self.database.executemany("INSERT INTO keys VALUES (?, ?, ?, ?, ?, ?)", records)
         self.depths.update(record[0] for record in records)
@@ -150,7 +151,7 @@ class KeyIndex:
         return found
 
     def rows(self, prefix: bytes, start: tuple[bytes, int], limit: int, recursive: bool) -> list[KeyRow]:
-        """The first keys of a folder, from a key and database on."""
+        """Up to `limit` keys of a folder, starting at the (key, database) pair `start`."""
         depth = self.depth_of(prefix)
         skipped = min(start[1], DATABASES_MAX)  # the first key may also be in earlier databases
         rest = f"ORDER BY key, db LIMIT {limit + skipped + 1}"

@@ -69,7 +69,7 @@ class KeyScan(Job):
 
     def work(self) -> None:
         with self.router:
-            # Whoever pastes the name of a key should not have to wait until the scan reaches it.
+            # Look up a literal key name first, so that the user need not wait until the scan reaches it.
             name = literal_of(self.filter.pattern.removeprefix(b"*").removesuffix(b"*"))
             if name and match(self.filter.pattern, name, False):
                 self.add(self.measure(self.router, None, max(self.filter.db, 0), [name]))
@@ -179,7 +179,11 @@ class KeyScan(Job):
         }
 
     def listing(self, prefix: bytes, start: Sequence[Any], limit: int, is_flat: bool) -> Document:
-        """A page of a folder: its subfolders, then its keys. A position is (is a key, name, database)."""
+        """A page of a folder: its subfolders, then its keys.
+
+        A position, such as `start`, has three items: whether it points at a key rather than a subfolder, the name,
+        and the database.
+        """
         in_keys, name, db_index = start
         entries: list[tuple[list[Any], Document]] = []
         if not (in_keys or is_flat):

@@ -1,4 +1,4 @@
-"""The memory report of a scan, from the sums and the prefix tree of `gossamer rdb`."""
+"""The memory report of a scan, built with the `Summary` and the prefix tree of `gossamer rdb`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ class Export(NamedTuple):
 
 
 class MemoryReport:
-    """Types and the largest keys are counted here, because the sums know module types only as one."""
+    """The memory of a scan's keys by prefix, TTL and type, and the largest keys.
+
+    Types and the largest keys are tracked here, because `Summary` counts all module types as one.
+    """
 
     def __init__(self, now_ms: int, separator: bytes) -> None:
         self.separator = separator
@@ -63,7 +66,7 @@ class MemoryReport:
     def document(self, export: Export) -> Document:
         report = Report(0, self.separator)
         report.add("", export.sums)
-        # The report's own names do not distinguish a byte from the text of its escape.
+        # Escape the prefixes here: `Report` would show the byte 0xff and the literal text \xff alike.
         report.rows["prefixes"] = {
             escape(name).encode(): row for name, row in report.rows["prefixes"].items()
         }

@@ -17,11 +17,11 @@ IGNORED: Final = ("PROTO", "FRAME", "READONLY_BUFFER")
 
 
 class Pairs(list[tuple[Any, Any]]):
-    """A mapping, in order and with repeated names."""
+    """A mapping as a list of pairs, which preserves their order and duplicate keys."""
 
 
 class Sequenced(list[Any]):
-    """A list, or with a label a tuple or a set."""
+    """The items of a list, tuple or set. `label` names the type, and is empty for a list."""
 
     label = ""
 

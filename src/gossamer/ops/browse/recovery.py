@@ -36,7 +36,7 @@ SAME, MISSING, EXPIRED, CHANGED, TTL, ADDED, UNKNOWN = (
 DENIED: Final = "denied"
 RESTORABLE: Final = (MISSING, EXPIRED, CHANGED, TTL, UNKNOWN)
 BATCH_KEYS: Final = 200
-STEP_KEYS: Final = 100  # what one step through a large value counts against the scan rate
+STEP_KEYS: Final = 100  # for the scan rate, one step through a large value counts as this many keys
 
 
 def query(router: SourceRouter, db_index: int, commands: Iterable[tuple[bytes, Sequence[Word]]]) -> list[Any]:
@@ -225,9 +225,9 @@ def verdict_of(saved: Entry, present: Entry | None) -> str:
 
 
 class Restore(Job):
-    """Copies keys from the backup, with the TTL that they had left in it, and checks that they arrived.
+    """Copies keys from the backup, with their remaining TTL at backup time, and checks that they arrived.
 
-    Each batch says whether it may replace keys. A key that was missing and has been created since is kept.
+    Each batch has a flag that allows it to replace keys. A key that was missing and has been created since is kept.
     """
 
     pauses_unwatched = False

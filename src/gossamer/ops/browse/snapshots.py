@@ -1,6 +1,6 @@
 """Loads a file, a backup or a closed data directory into a temporary server, so that all views work on it.
 
-The original is only read. The server's clock stands at the time of the snapshot (`cli/frozen_server.py`), and its
+The original is only read. The server's clock is frozen at the time of the snapshot (`cli/frozen_server.py`), and its
 memory is limited to a share of what the machine has available.
 """
 
@@ -66,7 +66,7 @@ def has_aof(path: str) -> bool:
 
 
 class SnapshotSource(DataSource):
-    """A source that is loaded in the background. Until then it reports its progress, or why it failed."""
+    """A source that is loaded in the background. It reports the progress of loading, or why loading failed."""
 
     def __init__(self, name: str, kind: str, scan_rate: int) -> None:
         super().__init__(name, kind, scan_rate)

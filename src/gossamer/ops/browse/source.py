@@ -1,6 +1,6 @@
 """The data set that is browsed: its servers, the connections to them, and the limit on the scan rate.
 
-Every view reads a server. A file or a backup becomes one in `snapshots.py`.
+Every view reads from a server; `snapshots.py` loads a file or a backup into a temporary one.
 """
 
 from __future__ import annotations
@@ -121,7 +121,7 @@ class DataSource:
     def current_primaries(self) -> set[Address]:
         """The primaries, discovered again, except one that Sentinel is replacing."""
         if self.system.kind != "single" or self.target.sentinel_name:
-            with suppress(Unreachable, Refused):  # the change itself reports that
+            with suppress(Unreachable, Refused):  # the write that follows reports the failure
                 self.rediscover()
         primaries = [shard.primary for shard in self.system.shards]
         return {node.address for node in primaries if "failover_in_progress" not in node.flags}
@@ -192,7 +192,7 @@ class DataSource:
 
 
 class SourceRouter(SystemRouter):
-    """A router that shares the topology of its source, and whose reads do not count as uses of a key."""
+    """A router that shares the topology of its source, and whose reads leave the LRU and LFU data unchanged."""
 
     wait_limit_s = WAIT_LIMIT_S
 
@@ -221,7 +221,7 @@ class SourceRouter(SystemRouter):
 
 
 class Key:
-    """One key, and repeatable commands about it."""
+    """One key, with methods that send it commands that are safe to retry."""
 
     def __init__(self, router: SourceRouter, db_index: int, name: bytes) -> None:
         self.router = router
@@ -233,7 +233,7 @@ class Key:
         return self.router.call(self.db_index, self.name, *command.split(), self.name, *arguments)
 
     def call_if_available(self, command: str, *arguments: Word) -> Any:
-        """The same, but None if the server lacks the command or denies it."""
+        """Like `call`, but returns None if the server lacks the command or denies it."""
         try:
             return self.call(command, *arguments)
         except Refused as error:
@@ -242,7 +242,7 @@ class Key:
             return None
 
     def call_each(self, commands: Sequence[Sequence[Word]]) -> list[Any]:
-        """The replies to whole commands. Raises Refused for the first error."""
+        """Send commands as given, without inserting the key, and return the replies. Raises Refused for an error."""
         if not commands:
             return []
         request = Request(self.db_index, self.name, commands)

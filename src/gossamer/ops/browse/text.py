@@ -100,7 +100,10 @@ def literal_of(pattern: bytes) -> bytes | None:
 
 
 def plain_text(data: bytes, is_part: bool = False) -> str | None:
-    """The text, if a text field preserves it. A part may end within a character, which is then left out."""
+    """The data as text; None if an HTML text field would alter it.
+
+    With `is_part`, the data may end in an incomplete character, which is left out.
+    """
     try:
         text = data.decode()
     except UnicodeDecodeError as error:
@@ -111,7 +114,7 @@ def plain_text(data: bytes, is_part: bool = False) -> str | None:
 
 
 def cell(data: bytes, limit: int) -> Document:
-    """A string for the page: at most `limit` bytes of it, and its whole size."""
+    """A "cell", the form in which the page gets a string: at most `limit` bytes of it as text, and its full size."""
     head, size = data[:limit], size_of(data)
     text = plain_text(head, len(head) < size)
     return {

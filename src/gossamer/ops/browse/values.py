@@ -61,12 +61,15 @@ class PageRequest:
 
 
 def version_of(data: bytes) -> str:
-    """Identifies the value that an edit started from."""
+    """A checksum of a value, by which an edit detects that the value changed since it was read."""
     return (data.checksum if isinstance(data, Clipped) else hashlib.sha256(data).digest()).hex()
 
 
 def describe(key: Key, request: PageRequest) -> Document:
-    """The key's type, TTL and size, and the requested page. `confirm` replaces a page that may block the server."""
+    """The key's type, TTL and size, and the requested page.
+
+    If reading the page may block the server, the result has the reason under `confirm` instead.
+    """
     kind = key.type()
     if kind == "none":
         return {"type": kind}
@@ -127,7 +130,7 @@ def string_chunks(key: Key, length: int) -> Iterator[bytes]:
 
 
 def bytes_page(data: bytes, offset: int, length: int) -> Document:
-    """The page of a value that starts with `data`. A page of text begins and ends at a whole character."""
+    """A page of a string, from the `data` at `offset`. A page of text begins and ends at a whole character."""
     data = data[:STRING_PAGE_BYTES]
     skipped = len(data[:3]) - len(data[:3].lstrip(bytes(range(0x80, 0xC0)))) if offset else 0
     if (text := plain_text(data[skipped:], offset + len(data) < length)) is not None:
@@ -255,7 +258,7 @@ def series_page(key: Key, position: str) -> Document:
 
 
 def json_page(key: Key, size: Size, request: PageRequest) -> Document:
-    """A value that is small enough as a tree; otherwise the paths of its children."""
+    """The JSON value at a path as a tree, or only the paths of its children if it is too large."""
     path, memory_bytes = request.path, size.memory_bytes or 0
     if not path.startswith("$"):
         raise BrowseError("A JSON path starts with $.")

@@ -1,8 +1,8 @@
 """Visits every key of a system by SCAN, at a bounded rate, through failovers and resharding.
 
-A key that exists during the whole walk is yielded at least once; the caller removes repeats. A cursor is valid only
-in the process that issued it, so a shard starts again when its primary changes. Keys that migrate can escape both
-of their nodes' cursors, so all shards are walked again until the slots stay in place for one pass.
+A key that exists during the whole walk is yielded at least once; the caller removes duplicates. A cursor is valid only
+in the process that issued it, so a shard starts again when its primary changes. A migrating key can be missed on both
+nodes, so all shards are walked again until no slot moves during a pass.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from gossamer.ops.data.shards import Layout, with_nodes
 
 SCAN_COUNT: Final = 1000  # about a millisecond of a server's time
 FIRST_COUNT: Final = 200
-SERVER_SHARE: Final = 0.5  # of the time, at most, is spent waiting for a server
+SERVER_SHARE: Final = 0.5  # the largest fraction of its time that a walk spends waiting for servers
 RETRY_S: Final = 0.5
 REPLY_TIMEOUT_S: Final = 5.0
 PASSES_MAX: Final = 4
@@ -36,9 +36,9 @@ class ShardCursor:
     """The position of the walk in one primary."""
 
     address: Address
-    connection: Connection | None = None  # on which the process was last identified
+    connection: Connection | None = None  # the connection on which `run_id` was last checked
     run_id: str = ""
-    databases: list[int] = field(default_factory=list)  # those that remain
+    databases: list[int] = field(default_factory=list)  # the databases still to scan
     cursor: bytes = b"0"
     total: int = 0
     examined: int = 0
@@ -47,7 +47,7 @@ class ShardCursor:
 
 
 class KeyWalk:
-    """One walk. `db_index` is -1 for all databases."""
+    """One walk over the keys that match a pattern. `db_index` is -1 for all databases."""
 
     def __init__(self, router: SourceRouter, job: Job, pattern: bytes, db_index: int) -> None:
         self.router = router

@@ -19,7 +19,8 @@ class Workspace:
         self.backup = backup
         self.separator = separator
         self.scans = Jobs[KeyScan](SCANS_MAX)
-        self.previews = Jobs[KeyScan](2)  # of deletions; later changes must not add keys to them
+        # Deletion previews are separate from `scans`, so that edits add no keys to them.
+        self.previews = Jobs[KeyScan](2)
         self.comparisons = Jobs[Comparison](2)
         self.changes = Jobs[Job](4)
 
@@ -32,7 +33,7 @@ class Workspace:
         return source
 
     def scan(self, source: DataSource, wanted: ScanFilter, is_fresh: bool, renews: bool) -> KeyScan:
-        """The scan for a filter. One that exists is shared, unless a fresh one is wanted, or `renews` and it is old."""
+        """The scan for a filter. An existing one is reused, unless `is_fresh`, or `renews` and it is outdated."""
         with self.scans.lock:
             scan = self.scans.find(lambda each: each.source is source and each.filter == wanted)
             if scan is not None and not is_fresh and not (renews and scan.is_outdated()):

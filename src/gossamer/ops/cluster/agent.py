@@ -88,7 +88,7 @@ class Agent:
         self.state = State([])
         self.since: dict[tuple[str, object], float] = {}  # since when a condition has been true
         self.last_report = ""
-        self.has_warned = False  # about nodes that cannot reach each other
+        self.has_warned = False  # whether it has warned that nodes cannot reach each other
         self.problems: dict[Address, str] = {}  # why an address from DNS did not answer
 
     # -- reading the state ----------------------------------------------------------------------------------
@@ -151,7 +151,7 @@ class Agent:
         return self.state.places.get(place) != member.me.primary
 
     def answers(self, places: Iterable[Address]) -> dict[Address, Member]:
-        """The nodes that answer in time. New addresses get less time: the next round takes their answers."""
+        """The nodes that answer in time. New addresses get less time: the next round collects their answers."""
         for place in places:
             if place not in self.asked:
                 self.asked[place] = self.pool.submit(self.ask, place)
@@ -275,9 +275,7 @@ class Agent:
                 member.cluster("SET-CONFIG-EPOCH", epoch)
 
     def reasons(self) -> str:
-        """Why nodes listed in DNS do not answer, so that a wrong password is not mistaken for a pod that is not
-        ready.
-        """
+        """Why nodes listed in DNS do not answer, so that a wrong password is not mistaken for an unready pod."""
         missing = sorted(
             place for place in self.listed if place not in self.members and place in self.problems
         )

@@ -64,7 +64,7 @@ def has_migrateslots(member: Member) -> bool:
 
 
 def move_atomically(session: ClusterSession, slots: Sequence[int], source: Member, target: Member) -> None:
-    """Raises Stop unless the migration succeeds."""
+    """Move slots with CLUSTER MIGRATESLOTS, retrying transient failures. Raises Stop unless it succeeds."""
     bounds = [bound for pair in ranges_of(slots) for bound in pair]
     for attempt in range(1, ATTEMPTS + 1):
         source.cluster("MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)

@@ -149,7 +149,7 @@ def role_plan_of(begun: dict[str, object], view: ClusterView) -> RolePlan | None
     return design
 
 
-# -- the design ---------------------------------------------------------------------------------------------
+# -- the role plan ------------------------------------------------------------------------------------------
 
 
 def plan_roles(session: ClusterSession, view: ClusterView) -> RolePlan:
@@ -204,8 +204,9 @@ def zone_of(session: ClusterSession, member: Member) -> str:
 def spread(
     primaries: Sequence[Member], others: Sequence[Member], zones: dict[str, str]
 ) -> list[tuple[Member, Member]]:
-    """Distribute the other nodes evenly as replicas, if possible on other hosts and in other zones than their
-    primaries. Returns (replica, primary) pairs.
+    """Distribute the other nodes evenly as replicas. Returns (replica, primary) pairs.
+
+    Where possible, a replica is on another host and in another zone than its primary.
     """
     places = [(other, primaries[index % len(primaries)]) for index, other in enumerate(others)]
 
@@ -272,7 +273,7 @@ def report_role_plan(session: ClusterSession, view: ClusterView, design: RolePla
 
 
 def build(session: ClusterSession, view: ClusterView, design: RolePlan) -> None:
-    """Carry out the design. An earlier run may already have taken any of the steps."""
+    """Carry out the role plan. An earlier run may already have taken any of the steps."""
     try:
         for node_id, (first, last) in design.slots.items():
             member = view.find(node_id)

@@ -50,8 +50,9 @@ def require_contact(view: ClusterView, primary: Member) -> None:
 
 
 def require_epoch_known(view: ClusterView, primary: Member) -> None:
-    """Raise Stop unless the other primaries learn this primary's new epoch: only then does a later election get a
-    higher one.
+    """Raise Stop unless the other primaries learn this primary's new epoch.
+
+    Only then does a later election get a higher epoch.
     """
     epoch = primary.figure("cluster_my_epoch")
     if not wait_for(lambda: is_seen(view, primary, epoch), CONTACT_TIMEOUT_S):

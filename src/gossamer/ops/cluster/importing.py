@@ -119,7 +119,7 @@ class Import:
     def plan(self) -> None:
         if info_of(self.source, "cluster").get("cluster_enabled") == "1":
             raise Stop("[ERR] The source node should not be a cluster node.")
-        with suppress(Refused):  # a user who may not list them
+        with suppress(Refused):  # the user may lack permission to list the indexes
             if names := search_indexes_of(self.source):
                 listed = b", ".join(names).decode(errors="replace")
                 warn(

@@ -214,7 +214,7 @@ def left_open(state: State, members: Sequence[Member]) -> Step | None:
 
 
 def disputed(members: Sequence[Member]) -> Step | None:
-    """Wait for a replaced primary that has not learned of it. It would count as a shard, and its data is old."""
+    """Wait while two primaries claim one slot: the replaced one has old data, and would count as a shard."""
     claims = sorted(
         (first, last, str(member)) for member in serving(members) for first, last in member.me.slots
     )
@@ -241,7 +241,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
             return release(members, wanted)
         ordered = interleave_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
         takers = [member for member in ordered if member in empty]
-        if state.quorums:  # keep to those whose groups have been begun
+        if state.quorums:  # prefer the nodes that already have replicas for their quorum group
             takers.sort(key=lambda member: -len(replicas_of(member, members)))
         takers = takers[:lacking]
         if step := found_groups(state, members, takers, wanted):
@@ -266,7 +266,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
 
 
 def surplus(primaries: Sequence[Member], count: int) -> list[Member]:
-    """Which primaries give up their slots: first those that have begun to, then the last by name.
+    """Which primaries give up their slots: first those that are partly drained, then the last by name.
 
     A StatefulSet removes its pods in the same order.
     """

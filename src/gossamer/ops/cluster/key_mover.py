@@ -31,7 +31,7 @@ BATCH_KEYS_MAX: Final = 1000
 BATCH_KEYS_MIN: Final = 10  # the minimum without a latency limit, however busy the machine is
 REST_MAX_S: Final = 0.1
 CONVERTED_AT_ONCE: Final = 50
-CONVERSION_PAUSE_MS: Final = 5000  # ends by itself if the tool is killed
+CONVERSION_PAUSE_MS: Final = 5000  # a CLIENT PAUSE, which ends by itself if the tool is killed
 CONVERSION_TRIES: Final = 10
 NOT_LOADED: Final = ("payload version", "Bad data format")
 TRANSIENT: Final = ("CLUSTERDOWN", "TRYAGAIN", "LOADING")
@@ -62,8 +62,10 @@ class BatchSizer:
 
 
 class KeyMover:
-    """Moves keys from `source` to `target`. Methods raise Refused, Unreachable, Stop, and DataError for a key that the
-    target cannot load."""
+    """Moves keys from `source` to `target`.
+
+    Methods raise Refused, Unreachable and Stop, and DataError for a key that the target cannot load.
+    """
 
     def __init__(self, session: ClusterSession, source: Member, target: Member) -> None:
         self.session = session
@@ -154,8 +156,9 @@ class KeyMover:
 
     @cached_property
     def forms_differ(self) -> bool:
-        """Whether the servers may differ in how they encode listpack back lengths, so that MIGRATE could crash the
-        target; see datatypes/back_lengths.py.
+        """Whether the servers may encode listpack back lengths differently.
+
+        MIGRATE could then crash the target; see datatypes/back_lengths.py.
         """
         infos = [member.info("server") for member in (self.source, self.target)]
         if any("gossamer_version" in info for info in infos):
@@ -237,9 +240,7 @@ class KeyMover:
             keep(self.session, slot, self.target, key, doubled[key][1])
 
     def return_to_owner(self, slot: int) -> None:
-        """Move stray keys to the target, which owns the slot, and close the slot. The target's copies take
-        precedence.
-        """
+        """Move stray keys to the target, which owns the slot, and close the slot. The target's copies win."""
         stray, owner = self.source, self.target
         owner.cluster("SETSLOT", slot, "STABLE")  # else it redirects requests for missing keys
         stray.cluster("SETSLOT", slot, "IMPORTING", owner.node_id)  # else it refuses requests for the slot

@@ -104,7 +104,7 @@ class KeyCountsBefore:
     """The key counts of some slots before their move, to compare with those after it."""
 
     def __init__(self, slots: Sequence[int], source: Member, target: Member, merges: bool) -> None:
-        """`merges`: keys that the target already has in these slots stay."""
+        """Count the keys. With `merges`, those that the target already has in these slots are expected to stay."""
         self.slots = slots
         self.source = source
         self.target = target

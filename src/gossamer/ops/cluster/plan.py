@@ -105,7 +105,7 @@ def key_sizes(member: Member, slot: int, limit: int) -> list[tuple[str, int]]:
 
 
 def sizes_of(member: Member, keys: Sequence[bytes]) -> list[tuple[str, int]]:
-    """Omits keys whose size the user may not ask for."""
+    """The name and MEMORY USAGE of each key. Keys whose size the user may not query are left out."""
     sizes = member.connection.call_each([["MEMORY", "USAGE", key] for key in keys])
     return [(text_of(key), size) for key, size in zip(keys, sizes, strict=True) if isinstance(size, int)]
 

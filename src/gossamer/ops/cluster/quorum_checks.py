@@ -1,6 +1,6 @@
 """The checks and waits with which the tools keep a shard with `durability quorum` serving.
 
-Each does nothing for a shard without the directive.
+Each does nothing for a shard without `durability quorum`.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ def incomplete_quorum(state: State, members: Sequence[Member]) -> Step | None:
 def found_groups(
     state: State, members: Sequence[Member], takers: Sequence[Member], wanted: DesiredLayout
 ) -> Step | None:
-    """The next step until these primaries, which have no slots yet, can accept some."""
+    """The next step in forming a quorum group for each of `takers`, the new primaries that have no slots yet."""
     kept = staying(members, wanted)
     shards = shards_of(members, kept)
     primaries = {primary.node_id for primary in [*takers, *serving(members)]}

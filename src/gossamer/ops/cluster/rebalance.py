@@ -158,8 +158,9 @@ def by_slots(shares: list[Share]) -> list[list[Move]]:
 
 
 def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
-    """Plan moves by load: the heaviest slots first, each to the node furthest below its share, as long as the move
-    brings both nodes closer to their shares.
+    """Plan moves by load: the heaviest slots first, each to the node that is furthest below its share.
+
+    A slot moves only if that brings both nodes closer to their shares.
     """
     moves: list[Move] = []
     for giver in sorted(shares, key=lambda share: -share.surplus()):

@@ -20,7 +20,7 @@ def indexes_of(member: Member) -> str:
         count = number_in(member.info("modules"), "search_number_of_indexes")
         if not count or "gossamer_version" not in member.info("server"):
             return ""
-    except Refused:  # a user who may not read that section
+    except Refused:  # the user may lack permission for INFO
         return ""
     try:
         return f"the search indexes {', '.join(map(text_of, search_indexes_of(member)))}"

@@ -71,7 +71,7 @@ class Mover:
 
     def move_between(self, slots: list[int], source: Member, target: Member) -> None:
         session = self.session
-        wait_until_idle(session, *filter(has_migrateslots, (source, target)))  # begun by an earlier run
+        wait_until_idle(session, *filter(has_migrateslots, (source, target)))  # started by an earlier run
         source.read()
         target.read()
         if not target.is_primary:

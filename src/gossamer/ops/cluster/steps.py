@@ -43,14 +43,14 @@ class State:
     keys: dict[str, int] = field(default_factory=dict)  # id of a replica without a link -> its number of keys
     offsets: dict[str, int] = field(default_factory=dict)  # id of a replica -> its replication offset
     histories: dict[str, Copy] = field(default_factory=dict)  # id of a replica -> its replication history
-    quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # of nodes with `durability quorum`, by id
+    quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # id of a node -> its quorum status
     pods: int | None = None  # how many pods the StatefulSet has, if the agent can ask Kubernetes
     open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open
 
 
 @dataclass(frozen=True)
 class Step:
-    """One thing to do. `why` is a text for people."""
+    """One action of the agent. `why` describes it for the log."""
 
     why: str
 
@@ -59,7 +59,7 @@ class Step:
 class Wait(Step):
     """Nothing can be done now. Perhaps a person has to act first."""
 
-    is_for_links: bool = False
+    is_for_links: bool = False  # the agent waits for the nodes' cluster bus links
 
 
 @dataclass(frozen=True)

@@ -87,8 +87,9 @@ def has_later_epoch(voter: Member, successor: Member) -> bool:
 
 
 def share_of_votes(view: ClusterView, successor: Member) -> float:
-    """The fraction of the reachable primaries that would receive the successor's vote request, grant it, and be able
-    to deliver their vote.
+    """The fraction of the reachable primaries whose vote the successor would get.
+
+    Such a primary receives the request, grants it, and can deliver its vote.
     """
     voters = voters_of(view)
     willing = [
@@ -161,7 +162,7 @@ class Takeover:
         self.successor = successor
         self.is_forced = is_forced
         self.problem = ""
-        self.spare_s = session.options.wait_s  # what is left of the limit for delays
+        self.spare_s = session.options.wait_s  # time left for delays between elections
 
     def run(self) -> None:
         # Redis keeps the votes of a won election for the first half of the delay. If it gets CLUSTER FAILOVER

@@ -37,7 +37,7 @@ def place(address: Address) -> str:
 
 
 def address_at(text: str) -> Address:
-    """The reverse of `place`."""
+    """Parse HOST:PORT, as `place` formats it."""
     host, _, port = text.rpartition(":")
     return Address(host, int(port))
 

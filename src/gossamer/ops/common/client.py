@@ -39,7 +39,10 @@ LOGIN_REFUSED: Final = "login refused"
 
 
 class LargeArgument(tuple[bytes, ...]):
-    """An argument of the last request of `call_each`, in pieces that are sent without being joined."""
+    """A large argument, in pieces that are sent without being joined.
+
+    Only the last request of `call_each` may have one.
+    """
 
 
 Word = bytes | str | int | float | LargeArgument
@@ -86,7 +89,7 @@ class LoginRefused(Refused):
 
 
 def encode(words: Iterable[Word]) -> bytes:
-    """A request in the form of the protocol."""
+    """Encode a request in RESP."""
     return requests_bytes([list(words)])
 
 
@@ -460,7 +463,7 @@ def unread_bytes(sock: socket.socket) -> int:
 
 
 def reason_of(error: Exception) -> str:
-    """The reason in the words of the operating system."""
+    """A short description of a socket or TLS error."""
     if isinstance(error, TimeoutError):
         return "no answer in time"
     if type(error).__module__ == "ssl":

@@ -42,7 +42,7 @@ def print_error(text: str) -> None:
 
 
 def drop_output() -> None:
-    """The reader of standard output is gone: discard the buffer, or Python would try to write it at exit."""
+    """Discard standard output after a broken pipe, so that Python does not try to flush it at exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 

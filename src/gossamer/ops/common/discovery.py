@@ -47,7 +47,7 @@ class DiscoveredNode:
     is_connected: bool = True  # from the view of the node that was asked
     hostname: str = ""
     bus_port: int = 0
-    # its last answer to the node that was asked, by the clock of that node; 0: never
+    # When the node that was asked last got a pong from this one, by the former's clock; 0: never.
     last_received_ms: int = 0
 
     def slot_count(self) -> int:

@@ -1,7 +1,7 @@
 """Passwords that change while a tool runs: tokens from a command, and files that are rotated.
 
-Owns when the source is read again: after a refused login, and shortly before a JSON Web Token expires. Never
-otherwise, since a command may ask its user for confirmation.
+The command or file is read again only after a refused login, and shortly before a JSON Web Token expires,
+because a command may prompt its user for confirmation.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-RETRY_S: Final = 1.0  # between two reads, while no server accepts the result
+RETRY_S: Final = 1.0  # the pause between two reads while no server accepts the password
 EXPIRY_MARGIN_S: Final = 240.0  # Azure asks for a new AUTH three minutes before expiry
 EXPIRY_RETRY_S: Final = 20.0  # a command may return its cached token
 

@@ -24,7 +24,10 @@ class QuorumMember:
 
 @dataclass(frozen=True)
 class QuorumStatus:
-    """One server's view. Without the directive, `state` is empty. Only a primary knows who is online."""
+    """One server's view of its quorum group.
+
+    `state` is empty without `durability quorum`. Only a primary knows which members are online.
+    """
 
     state: str
     problem: str

@@ -81,9 +81,9 @@ def without_passwords(text: str) -> str:
 
 
 def shown_name(name: str) -> str:
-    """A name that is not secret, for a message.
+    """Quote a name if `without_passwords` would mistake a part of it for a password.
 
-    Quotes keep `host:26379/mymaster` from being masked as a password.
+    An example is `host:26379/mymaster`.
     """
     return name if without_passwords(name) == name else f"'{name}'"
 

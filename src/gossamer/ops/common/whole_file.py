@@ -20,7 +20,7 @@ INCOMPLETE: Final = ".incomplete"
 
 
 class WholeFile:
-    """Write to it, then `finish()`; `abandon()` leaves nothing. OSError names the file if opening fails."""
+    """A file that is renamed into place by `finish()`, or removed by `abandon()`. Opening it may raise OSError."""
 
     def __init__(self, path: str | Path, mode: int = 0o666) -> None:
         check_change(f"write {path}")

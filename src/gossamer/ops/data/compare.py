@@ -1,7 +1,7 @@
 """Compares two data sets by content.
 
 One pass over each side stores a digest of every key in a temporary file, and a join of the two finds the suspects:
-keys that may differ. A live side keeps changing, so suspects are read again, on both sides within a moment, until
+keys that may differ. A live side keeps changing, so suspects are reread on both sides in quick succession, until
 they are equal or the rounds are used up.
 """
 
@@ -80,7 +80,7 @@ Prepare = Callable[[list[Entry]], list[Entry]]
 
 
 class SideReader(threading.Thread):
-    """Reads one side into its table of digests: by `read`, or by `start` in a thread of its own."""
+    """Reads one side into its table of digests. `read` does so in the calling thread, `start` in a new one."""
 
     def __init__(self, reader: DataReader) -> None:
         super().__init__(daemon=True)
@@ -91,7 +91,10 @@ class SideReader(threading.Thread):
         self.error: BaseException | None = None
 
     def read(self, prepare: Prepare | None = None, others: Sequence[SideReader] = ()) -> None:
-        """`prepare` may change the entries of a batch, and returns those to compare. Stops if one of `others` fails."""
+        """Read the whole side. Stops if one of `others` fails.
+
+        `prepare` may change the entries of a batch, and returns those to compare.
+        """
         with closing(self.reader.batches()) as batches:
             for batch in batches:
                 raise_failure(others)
@@ -237,7 +240,7 @@ class Comparison:
         )
 
     def recheck(self, rounds: int) -> None:
-        """Leave only the suspects that differ every time."""
+        """Reread the suspects up to `rounds` times, and keep only those that differ every time."""
         left = self.sift(False)
         for attempt in range(rounds if self.source.router or self.target.router else 0):
             if not left:
@@ -305,7 +308,7 @@ class Comparison:
         return found
 
     def differences(self, with_opaque: bool = True) -> Losses:
-        """All that differs. Libraries and module data count only if whole data sets are compared."""
+        """All differences. Libraries and module data count only if whole data sets are compared."""
         found = self.key_differences()
         for reader in (self.source_reader, self.target_reader):
             found.counts.update(reader.tally.losses.counts)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from gossamer.rdb.conversion import Losses
     from gossamer.rdb.entry_batches import KeySelection
 
-MARKER: Final = b"gossamer:restore:unfinished"  # in a target while a job writes to it; never data
+MARKER: Final = b"gossamer:restore:unfinished"  # marks a target that a job is writing to; not copied
 PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is being assembled
 AUX_OMITTED: Final = b"gossamer-omitted"  # an RDB aux field: something that SCAN could not read
 LOST_FIELD_EXPIRY: Final = "hashes whose fields no longer expire"  # as `rdb/hashes.py` reports it
@@ -34,7 +34,7 @@ class DataError(Exception):
 
 
 class Readable(Protocol):
-    """Anything that bytes can be read from: up to `size` of them, none at the end."""
+    """A source of bytes. `read` returns up to `size` bytes, and b"" at the end."""
 
     def read(self, size: int, /) -> bytes: ...
 
@@ -54,9 +54,9 @@ class Part:
     slots: Sequence[Sequence[int]] | None = None  # first and last slot of each range, for a cluster shard
     importing: set[int] = field(default_factory=set)  # slots whose keys may be incomplete copies here
     keys: dict[int, int] | None = None  # the keys it must have in each database, if that is known
-    databases: set[int] | None = None  # those known to have keys, without reading the part
+    databases: set[int] | None = None  # the databases known to have keys before the part is read
     missing: str = ""  # the evidence that a replay has fewer keys than its source had
-    surplus: str = ""  # the evidence that it has more, as when the snapshot came from a writable replica
+    surplus: str = ""  # the evidence that a replay has more keys, e.g. from a writable replica
     has_repeats: bool = False  # SCAN may have returned a key twice
     key_estimate: int = -1  # for the progress of a part whose size is unknown; opening may set it
     progress: Progress | None = None  # set by the reader, for an opener that takes long

@@ -147,7 +147,7 @@ class Destination:
         self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
 
     def expect(self, entries: list[Entry]) -> None:
-        """Record that the target must have these keys, which are of one database."""
+        """Record that the target must have these keys, which all belong to one database."""
         with decoding():
             self.stored.append(entries)
         self.expected[entries[0].db_index] += len(entries)

@@ -17,7 +17,7 @@ JOIN_BYTES: Final = 4 << 20  # a larger partition is split
 
 
 class DigestTable:
-    """Call `add` for all entries, then `joins`. `close` deletes the file."""
+    """The digests of one side. Call `add` for all entries, then `joins`. `close` deletes the file."""
 
     def __init__(self, level: int = 0) -> None:
         self.level = level

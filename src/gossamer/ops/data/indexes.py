@@ -84,7 +84,7 @@ def is_defined_by(link: RouterLink, create: list[bytes]) -> bool:
     No command returns an index's definition, so a probe index is created and the FT.INFO of both is compared.
     """
     options = create[2:]
-    if b"TEMPORARY" in options[: options.index(b"SCHEMA")]:  # a copy left behind would delete the documents
+    if b"TEMPORARY" in options[: options.index(b"SCHEMA")]:  # an expiring probe would delete the documents
         at = options.index(b"TEMPORARY")
         del options[at : at + 2]
     drop_indexes({PROBE}, link)

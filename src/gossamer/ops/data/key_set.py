@@ -25,7 +25,7 @@ class TemporaryFile:
         self.size_bytes = 0
 
     def append(self, data: bytes) -> int:
-        """Returns the offset of the data."""
+        """Append data, and return its offset."""
         try:
             self.file = self.file or tempfile.TemporaryFile(buffering=0)
             rest = memoryview(data)

@@ -61,7 +61,7 @@ class LiveSource:
         self.scope: Scope | None = None  # a hint: other keys need not be read
         self.may_use_mget = False  # see ScanSnapshot
         self.layout = Layout(target, connect)
-        self.only_shard: Shard | None = None  # of a cluster, if the others are not read
+        self.only_shard: Shard | None = None  # the one shard of a cluster to read; None: all shards
         self.info: dict[str, str] = {}  # INFO of the node being read, from just before its snapshot
 
     def read_shard(self, shard: Shard, consume: Callable[[DiscoveredNode, Readable], T]) -> T:

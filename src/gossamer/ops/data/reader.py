@@ -63,7 +63,7 @@ class SingleCopy(ValueJoiner):
 
 
 class Discarding(ValueJoiner):
-    """For a pass that only checks and counts: large values are not kept."""
+    """Discards large values, for a pass that only checks and counts."""
 
     def add(self, piece: bytes) -> None:
         pass
@@ -95,7 +95,7 @@ def to_released_form(entry: Entry) -> None:
 
 
 class PartReader:
-    """One pass over one part. `progress` gets its stored bytes, or its keys if it counts those."""
+    """One pass over one part. `progress` advances by the stored bytes read, or by keys if that is its unit."""
 
     def __init__(self, part: Part, index: int, progress: Progress) -> None:
         self.part = part
@@ -169,7 +169,7 @@ class DataReader:
         self.extras = Extras()
         self.databases: set[int] = set()  # source databases of the entries so far
         self.index = 0
-        self.completed = 0  # this many parts, from the first on, have no more batches
+        self.completed = 0  # the number of leading parts that are fully read
         self.is_releasing = False  # all parts are read, and the keys that were held back follow
         self.version = 0  # the RDB version of the part that was opened last
         self.aux: dict[bytes, bytes] = {}

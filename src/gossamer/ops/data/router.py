@@ -220,7 +220,7 @@ class Router:
         return self.links[address]
 
     def refresh(self) -> None:
-        """Find out again which nodes there are."""
+        """Discover the nodes again. This base class has only one, so it does nothing."""
 
     def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
         """Record a redirection. Returns whether the error is one to follow."""

@@ -51,7 +51,7 @@ SAMPLE_KEYS: Final = 256  # a batch of this size shows whether most keys are str
 
 
 def copied_types(version: int, is_gossamer: bool) -> bytes:
-    """A mark for each type byte whose DUMP payload goes into a file of that version as it is."""
+    """A table by type byte: 1 if such a DUMP payload can be copied unchanged into a file of this RDB version."""
 
     def is_copied(byte: int) -> bool:
         if is_templated(byte) or byte == TYPE_HASH_LISTPACK_EX_PRE_GA:
@@ -62,7 +62,9 @@ def copied_types(version: int, is_gossamer: bool) -> bytes:
 
 
 class ScanSnapshot:
-    """`read(size)` returns up to `size` bytes, none at the end. Keys outside `scope` are not fetched.
+    """An RDB stream that is built while it is read. Keys outside `scope` are not fetched.
+
+    `read(size)` returns up to `size` bytes, none at the end.
 
     With `may_use_mget`, strings are read by MGET where most keys are small strings. That spares the server their
     compression and checksum, but the file has them uncompressed.
@@ -86,11 +88,11 @@ class ScanSnapshot:
         self.written: deque[bytes] = deque()
         self.position = 0  # in the first piece of `written`
         self.omitted: list[bytes] = []
-        self.may_have_dictionaries = False  # no command of Redis lists them
+        self.may_have_dictionaries = False  # search dictionaries, which no Redis command lists
         self.version = 0  # RDB version of the file; 0 until its header is written
         self.writer = Writer(self.written.append, VERSION_DEFAULT, False)
         self.reader = KeyReader(self.router)
-        self.before: dict[str, str] = {}  # INFO
+        self.before: dict[str, str] = {}  # the node's INFO before the scan
         self.copied_types = bytes(256)  # none until the version is known
         self.selected = -1
         self.count = 0  # keys that were written, or are outside the scope
@@ -117,7 +119,7 @@ class ScanSnapshot:
         return data
 
     def run(self) -> Generator[bool]:
-        """Database 0 is always scanned: some services list no databases in INFO."""
+        """Write the snapshot step by step. Database 0 is always scanned: some services list no databases in INFO."""
         before = self.before = info_of(self.link)
         with KeySet() as seen:
             for db_index in sorted({0, *databases_of(self.link)}):
@@ -132,9 +134,9 @@ class ScanSnapshot:
         self.writer.end()
 
     def read_database(self, db_index: int, seen: KeySet) -> Iterator[bool]:
-        """One round trip has the next step of SCAN, and the values of keys from earlier steps.
+        """Write one database. Each round trip pipelines the next SCAN with reads of the keys from earlier ones.
 
-        Whatever gets no regular reply is requested again through the router, which retries and reports errors.
+        A request that gets no regular reply is sent again through the router, which retries and reports errors.
         """
         reader = self.reader
         cursor: bytes | None = b"0"
@@ -225,7 +227,7 @@ class ScanSnapshot:
     def write_dumps(
         self, db_index: int, keys: list[bytes], replies: list[Reply], base_ms: int
     ) -> list[bytes]:
-        """Returns the keys without a regular reply."""
+        """Write the keys from their DUMP replies. Returns the keys without a regular reply."""
         reader = self.reader
         others = copy_dumps(self.writer.output, keys, replies, self.copied_types, base_ms)
         self.count += len(keys) - len(others)

@@ -32,7 +32,7 @@ LOST_FUNCTIONS: Final = "function libraries"
 
 @contextmanager
 def writing(path: str) -> Iterator[None]:
-    """Name the file in an error such as a full disk."""
+    """Turn an OSError, such as a full disk, into a DataError that names the file."""
     try:
         yield
     except BrokenPipeError:

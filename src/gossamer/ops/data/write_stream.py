@@ -1,4 +1,4 @@
-"""The writes in a replication stream, as `resp/write_stream.py` parses them, with the errors of the tools."""
+"""Parses a replication stream with `resp/write_stream.py`, and reports protocol errors as DataError."""
 
 from __future__ import annotations
 

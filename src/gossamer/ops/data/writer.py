@@ -62,7 +62,7 @@ PENDING_KEYS: Final = 500
 PIPELINED_KEYS: Final = 4000  # the batch size once the target has accepted keys
 CONVERTED_MAX_BYTES: Final = 32 << 20  # a larger value goes in pieces: decoding it would take too much memory
 ATTEMPTS: Final = 3
-# Gossamer accepts the RDB versions of these, but not every value.
+# Gossamer accepts the RDB versions that have these types, but cannot hold every value of them.
 FOREIGN_TYPES: Final = frozenset((TYPE_BITMAP, TYPE_SET_LISTPACK_EX, TYPE_SET_METADATA, TYPE_PATH_HASH))
 LOST_EXISTING: Final = "keys were not written because the target has another value (--replace overwrites it)"
 
@@ -105,7 +105,7 @@ def encoded_for(entry: Entry, version: int, at_ms: int = -1) -> Encoded:
 
 @contextmanager
 def decoding() -> Iterator[None]:
-    """Name the key of a damaged value."""
+    """Turn DamagedEntry into a DataError that names the key."""
     try:
         yield
     except DamagedEntry as error:
@@ -151,13 +151,13 @@ class Sent(NamedTuple):
 
     pipeline: Pipeline
     entries: list[Entry]
-    lost: dict[Entry, str]  # what some of them lose there
+    lost: dict[Entry, str]  # for each entry that loses something on this node, what it loses
 
 
 class KeyWriter:
     """Writes entries: `add` or `add_all` them, then `flush`, which completes the counts.
 
-    `on_stored` is called with those that are in the target, in lists of one database.
+    `on_stored` is called with the entries that the target now holds, one database at a time.
     """
 
     def __init__(
@@ -231,7 +231,7 @@ class KeyWriter:
             self.write_each(left)
 
     def receive(self, following: list[Sent]) -> None:
-        """Count the outcomes of the entries that are in flight; `following` are so from now on."""
+        """Count the outcomes of the entries in flight, and record `following` as the ones now in flight."""
         sent, self.in_flight = self.in_flight, following
         failed = [entry for each in sent for entry in self.count_replies(each)]
         if sent and not following:
@@ -297,7 +297,7 @@ class KeyWriter:
         return [encoded.original for encoded, request in batch if not self.settle(encoded, request)]
 
     def encode(self, entry: Entry) -> Encoded | None:
-        """The best encoding that the key's node has not rejected; None if the key was dealt with otherwise."""
+        """The best encoding that the key's node has not rejected; None if the key needs no RESTORE."""
         if self.count_if_expired(entry):
             return None
         unknown = self.encoders[self.router.owner_of(entry.key)].rejected_versions

@@ -465,7 +465,7 @@ def agree_and_cut(
 
 
 def run(path: str, options: CheckAofOptions, show_progress: bool | None = None) -> int:
-    """Returns 0 if the data set is valid or was repaired, 1 otherwise."""
+    """Run `gossamer check-aof`. Returns 0 if the data set is valid or was repaired, 1 otherwise."""
     try:
         return 0 if check(path, options, Progress(sys.stderr, show_progress), print_line, ask) else 1
     except ManifestError as fault:

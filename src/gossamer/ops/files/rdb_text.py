@@ -1,4 +1,4 @@
-"""The text that `gossamer rdb` writes: the choice of a format of `rdb/text.py`, and keys as cells of CSV."""
+"""Chooses the output format of `gossamer rdb` from those in `rdb/text.py`, and encodes keys as CSV cells."""
 
 from __future__ import annotations
 

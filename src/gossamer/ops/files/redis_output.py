@@ -1,6 +1,6 @@
 """`check-rdb` and `check-aof` with the output of `redis-check-rdb` and `redis-check-aof`, which scripts parse.
 
-Owns those lines, and when those programs ask before they truncate. The checks and the repair are the same as with
+Owns the lines and confirmation prompts of those programs. The checks and the repair are the same as with
 Gossamer's own output: only the last file is truncated, never while a server uses it, and a copy is kept.
 """
 
@@ -30,7 +30,7 @@ QUOTE: Final = '"'
 
 
 def check_rdb(paths: list[str], show_progress: bool | None) -> int:
-    """Returns 0 if all files are valid, 1 otherwise."""
+    """Check RDB files as redis-check-rdb does. Returns 0 if all are valid, 1 otherwise."""
     progress = Progress(sys.stderr, show_progress)
     status = 0
     for path in paths:
@@ -52,7 +52,7 @@ def check_rdb(paths: list[str], show_progress: bool | None) -> int:
 
 
 def print_snapshot(findings: RdbFindings, end_offset: int, trailing_bytes: int) -> bool:
-    """Returns whether the snapshot is valid."""
+    """Print the findings in the lines of redis-check-rdb. Returns whether the snapshot is valid."""
     print_line(f"[offset 0] Checking RDB file {findings.name}")
     for name, value in findings.aux:
         print_line(f"[info] AUX FIELD {shown(name).strip(QUOTE)} = '{shown(value).strip(QUOTE)}'")
@@ -77,7 +77,7 @@ def print_snapshot(findings: RdbFindings, end_offset: int, trailing_bytes: int) 
 
 
 def check_aof(path: str, options: CheckAofOptions, show_progress: bool | None) -> int:
-    """Returns 0 if the data set is valid or was repaired, 1 otherwise."""
+    """Check an AOF as redis-check-aof does. Returns 0 if the data set is valid or was repaired, 1 otherwise."""
     try:
         data_set = find_data_set(path)
         return 0 if AofCheck(data_set, options, Progress(sys.stderr, show_progress)).run() else 1

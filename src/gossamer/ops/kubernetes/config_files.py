@@ -29,7 +29,7 @@ def lines(directives: Iterable[Directive]) -> str:
 
 
 def checked(text: str, file: str, own: Sequence[Directive]) -> str:
-    """The user's directives. Raises ReleaseError for one that the pod would override."""
+    """Check and return the user's directives. Raises ReleaseError for one that the pod would override."""
     for words in filter(None, map(words_of, text.splitlines())):
         name = words[0].lower()
         if name in RESERVED and [name, *words[1:]] not in [list(map(str, each)) for each in own]:

@@ -20,7 +20,7 @@ from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log
 PREVIOUS: Final = "_PREVIOUS"  # suffix of the Secret key that holds an old, still valid password
 RETIRE_AFTER_S: Final = 300.0  # the kubelet updates a mounted Secret within about 90 s
 EVERYTHING: Final = ("~*", "&*", "+@all")
-# What an application's user may do on a Sentinel, which does not know the commands in its rules.
+# The ACL rules of an application's user on a Sentinel. Its normal rules name commands that a Sentinel lacks.
 DISCOVERY: Final = (
     "&* +auth +hello +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname "
     "+sentinel|get-master-addr-by-name +sentinel|master +sentinel|masters +sentinel|replicas +sentinel|slaves "
@@ -37,7 +37,7 @@ def login_rules(passwords: Sequence[str]) -> list[str]:
 
 
 def rule_words(rules: str) -> list[str]:
-    """Rules cannot contain blanks, so quotes in them are ordinary characters."""
+    """Split ACL rules at blanks. A rule cannot contain a blank, so quotes are ordinary characters."""
     return rules.split()
 
 

@@ -25,7 +25,7 @@ class Peer:
     name: str
     phase: str = RUNNING
     has_files: bool = True  # its volume was not empty when the pod started
-    role: str = ""  # master or slave; empty while the server does not answer, or loads
+    role: str = ""  # master or slave; empty while the server is loading or does not answer
     keys: int = 0
     offset: int = 0
     is_in_sync: bool = False
@@ -47,7 +47,7 @@ def majority_of(answers: Sequence[str], count: int) -> str:
 
 
 def why_not_primary(has_files: bool, peers: Peers, waited_s: float) -> str:
-    """Why the pod that the Sentinels name must not start as the primary yet; else empty."""
+    """Why a pod must not start yet although the Sentinels name it as the primary; empty if it may start."""
     answering = [peer for peer in peers.values() if peer is not None]
     for peer in answering:
         if peer.role == "master" and (peer.has_data() or waited_s < FAILOVER_S):
@@ -84,7 +84,7 @@ def may_replace_primary(me: Peer, primary: Peer | None, others: Peers, is_overdu
 def first_primary(
     known: Sequence[tuple[int, str]], servers: Peers, sentinels: Peers, waited_s: float
 ) -> tuple[int, str] | None:
-    """The configuration epoch and the primary for a Sentinel without a file; None if it must wait.
+    """The configuration epoch and the primary for a Sentinel that has no saved state; None if it must wait.
 
     `known` has the epoch and primary of each running Sentinel. `servers` begins with the first pod.
     """

@@ -1,6 +1,7 @@
 """The pod of a server under Sentinels. It applies `decisions.py`.
 
-A replica has priority 0 until it is in sync, when it falls behind a serving primary, and while it stops.
+A replica has replica-priority 0, so that it is not promoted, in three cases: before its first sync, while it lags
+behind a serving primary, and while it stops.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class GroupPod(ReplicatedPod):
     def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
         super().__init__(release, pod, stop)
         self.known: set[str] = set()  # the servers that the Sentinels know
-        self.named_s = 0.0  # since when they name this pod as the primary, before its start
+        self.named_s = 0.0  # before the server starts: since when the Sentinels name it as the primary
         self.priority = 0
         self.is_monitored = False
         self.unserved_s = time.monotonic()  # since when the primary does not serve
@@ -42,9 +43,7 @@ class GroupPod(ReplicatedPod):
         self.label = RoleLabel(self.observer, Api(), pod, self.local) if pod.role_label else None
 
     def replicas(self) -> list[Address]:
-        """The other servers, including those that only the Sentinels know: the StatefulSet may have been scaled by
-        hand.
-        """
+        """The other servers, including those that only the Sentinels know, as after scaling by hand."""
         names = {address.host for address in self.release.server_addresses()}
         names |= {name for name in self.known if self.pods.ordinal(name) >= 0}
         return [Address(name, self.local.port) for name in sorted(names - {self.pod.name})]

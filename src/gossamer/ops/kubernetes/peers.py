@@ -45,7 +45,7 @@ def absent_members(fields: dict[str, str]) -> list[str]:
 
 
 def with_info(peer: Peer, fields: dict[str, str]) -> Peer:
-    """Add what the server's INFO says."""
+    """The peer, with the role, key count and replication state from its server's INFO."""
     if fields.get("loading") == "1":
         return peer
     role = fields.get("role", "")

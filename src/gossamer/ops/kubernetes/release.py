@@ -114,7 +114,7 @@ class Release:
         raise ReleaseError("sentinel.conf lacks the line `sentinel monitor NAME PRIMARY PORT QUORUM`")
 
     def durability(self) -> str:
-        """The value of that directive in server.conf."""
+        """The value of the `durability` directive in server.conf."""
         lines = map(words_of, self.config_text("server.conf").lower().splitlines())
         return ["async", *(words[1] for words in lines if len(words) == 2 and words[0] == "durability")][-1]
 

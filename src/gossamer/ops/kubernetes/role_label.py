@@ -1,9 +1,9 @@
 """Keeps a pod's label equal to its server's role. The Services for the primary and the replicas select by it.
 
-It runs in a thread of its own, so that a slow API does not delay the pod's checks, nor a slow peer the label.
+It runs in a thread of its own, so a slow API does not delay the pod's checks, and a slow peer does not delay the label.
 
 Invariant: a pod labels itself as the primary only if a majority of the Sentinels names it. It then removes that label
-from the others, since the old primary's node may be unable to.
+from the other pods, since the old primary may be down or unable to reach the API.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ REPLICA: Final = "replica"
 POLL_S: Final = 0.25
 RETRY_S: Final = 1.0
 VERIFY_EVERY_S: Final = 10.0
-ROUTING_S: Final = 3.0  # until the nodes have stopped sending new connections here
+ROUTING_S: Final = 3.0  # the time until Kubernetes stops routing new connections to a relabelled pod
 
 
 def pod_name(dns_name: str) -> str:
@@ -48,7 +48,7 @@ class RoleLabel:
         self.log_error = StatusLog()
 
     def problem(self) -> str:
-        """Why the pod is not ready. An API that fails later does not take it out of its Service."""
+        """Why the pod is not ready. Once the label is set, an API failure does not make the pod unready."""
         return "" if self.value else self.error or f"the label {self.key} is not set yet"
 
     def run(self) -> None:

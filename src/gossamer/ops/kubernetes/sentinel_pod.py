@@ -1,4 +1,4 @@
-"""The pod of a Sentinel. Its file is built at every start: settings from the ConfigMap, state from the last file."""
+"""The pod of a Sentinel. Each start builds its sentinel.conf from the ConfigMap and the previous file's state."""
 
 from __future__ import annotations
 

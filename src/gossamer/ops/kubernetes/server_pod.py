@@ -89,13 +89,13 @@ class ServerPod(Supervisor):
         log("loaded the renewed certificate")
 
     def drain(self, end_s: float) -> None:
-        """There is no peer to hand over to."""
+        """Do nothing: there is no peer to hand over to."""
 
 
 class ReplicatedPod(ServerPod):
     """A server that hands over to a replica before it stops."""
 
-    durability = ""  # as server.conf had it when it was last applied
+    durability = ""  # the value from server.conf that was last applied
 
     def prepare(self) -> list[str]:
         self.durability = self.release.durability()
@@ -104,7 +104,7 @@ class ReplicatedPod(ServerPod):
     def follow_configuration(self) -> None:
         """Switch `durability` in the running servers, the primary first.
 
-        A rolling restart cannot: a restarted replica would wait for a quorum, or take one away.
+        A rolling restart cannot do this: a restarted replica would wait for a quorum, or make its primary lose one.
         """
         wanted = self.release.durability()
         if wanted == self.durability or not (me := self.me()).role:
@@ -188,7 +188,7 @@ class ClusterPod(ReplicatedPod):
         ]
 
     def check_address(self) -> None:
-        """Nodes know each other by ID, so a cached address misleads nobody."""
+        """Skip the check: cluster nodes identify each other by ID, so a stale DNS entry does no harm."""
 
     def primary(self) -> Address:
         me, known = self.nodes()

@@ -58,7 +58,7 @@ def serve_status(status: Status, host: str, port: int) -> None:
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: object) -> None:
-            """Probes would fill the log."""
+            """Log nothing: probes would fill the log."""
 
     class Server(socketserver.ThreadingTCPServer):
         address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -66,6 +66,6 @@ def serve_status(status: Status, host: str, port: int) -> None:
         request_queue_size = 64
 
         def handle_error(self, request: object, client_address: object) -> None:
-            """A client that has gone needs no reply."""
+            """Ignore errors, such as a client that has disconnected."""
 
     threading.Thread(target=Server((host, port), Handler).serve_forever, daemon=True).start()

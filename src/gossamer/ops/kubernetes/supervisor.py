@@ -1,5 +1,4 @@
-"""The lifecycle of a pod with a server or a Sentinel: wait until it is safe to start, start, watch, prepare
-the stop.
+"""The lifecycle of a server or Sentinel pod: wait until it is safe to start, start, monitor, and drain before a stop.
 
 Owns the child process, the connection to it, and its users. Subclasses make the decisions.
 """
@@ -65,8 +64,8 @@ class Supervisor:
         self.observer = Observer(self.credentials)
         self.status = Status(pod.name)
         self.connection: Connection | None = None
-        self.users: Users = {}  # as the child has them
-        self.password = ""  # with which the child logs in to its peers
+        self.users: Users = {}  # the ACL users that the child has now
+        self.password = ""  # the password with which the child logs in to its peers
         self.has_answered = False
         self.defers_users = False  # the applications' users are added to the running child
         self.certificate = b""
@@ -167,8 +166,10 @@ class Supervisor:
         return [address for address in everybody if address.host != self.pod.name]
 
     def check_address(self) -> None:
-        """Raise NotReadyToStart while DNS has this address cached for a deleted peer: others would mistake this pod
-        for it."""
+        """Raise NotReadyToStart while a peer's DNS name resolves to this pod's address.
+
+        That is a cached entry of a deleted pod, and others would mistake this pod for that peer.
+        """
         siblings = [peer for peer in self.peers() if peer.port == self.local.port]
         for peer, found in zip(siblings, in_parallel(lambda a: addresses_of(a.host), siblings), strict=True):
             if self.pod.ip in found:
@@ -218,7 +219,7 @@ class Supervisor:
         return info_fields(text_of(self.call("INFO", *sections)))
 
     def linger(self, primary: Address, end_s: float) -> None:
-        """Stay while the primary is stopping too: it needs its replicas and Sentinels until its last write."""
+        """Wait while the primary is stopping too: it needs its replicas and Sentinels until its last write."""
         while time.monotonic() < end_s:
             peer = self.observer.pod(primary)
             if peer is None or peer.phase != STOPPING or peer.name == self.pod.name:

@@ -57,7 +57,7 @@ class AlertEvaluator:
         self.primaries: dict[tuple[str, int], str] = {}  # shard -> its last primary that answered
         self.lags: dict[str, list[float]] = {}
         self.cuts: dict[str, Disconnection] = {}
-        self.events: list[Alert] = []  # events, which are shown for a while after they happened
+        self.events: list[Alert] = []  # past events, which stay visible for REMEMBER_S
         self.since: dict[tuple[str, str], float] = {}
         self.offsets: dict[str, float] = {}
         self.rejected: dict[str, float] = {}
@@ -348,7 +348,7 @@ def cut_off(node: NodeSample) -> list[Alert]:
 
 
 def size(count: float) -> str:
-    """Bytes for people: 1.5 GB."""
+    """A readable size, such as 1.5 GB."""
     for unit in ("bytes", "KB", "MB", "GB"):
         if abs(count) < 1024 or unit == "GB":
             return f"{count:.0f} {unit}" if unit == "bytes" or count >= 100 else f"{count:.1f} {unit}"

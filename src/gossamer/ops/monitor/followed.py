@@ -137,7 +137,7 @@ class FollowedSystem:
         self.number_shards()
 
     def number_shards(self) -> None:
-        """A shard keeps the number of its primary. A failed primary without slots stays in its old shard."""
+        """Number the shards. Each keeps its primary's number; a failed primary without slots stays in its old shard."""
         if self.kind != "cluster" and self.follows:
             self.numbers = {key_of(node): 1 for node in self.nodes()}
             return

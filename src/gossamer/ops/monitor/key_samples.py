@@ -36,7 +36,7 @@ from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, number_of
 SHOWN: Final = 20
 NAME_SHOWN: Final = 200
 SLOTS_SHOWN: Final = 10
-SLOTS_EVERY: Final = 10  # steps
+SLOTS_EVERY: Final = 10  # slot statistics are read on every tenth step
 BATCH_KEYS: Final = 100  # small enough for a server to read and run in one piece
 COMMANDS: Final = "total_commands_processed"
 NOT_ASKED: Final = KeyRow("", "slot", 0.0, "", 0)

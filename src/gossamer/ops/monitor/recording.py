@@ -1,4 +1,4 @@
-"""Writes samples to a file and reads them again, to see later what happened at 03:12.
+"""Records samples in a file and reads them back, for `gossamer stat --record` and `--replay`.
 
 Owns the format: one JSON document per line. The first line of a recording holds everything, the others only
 the fields that changed, so that 50 servers need only some kilobytes per second. If the name ends in .gz, the

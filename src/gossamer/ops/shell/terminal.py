@@ -28,7 +28,7 @@ Look = Callable[[bytes, bytes], list[bytes]]  # (prefix, hash key or b"") -> the
 
 
 class CommandCompleter(Completer):
-    """Completes commands, subcommands and options; on request also keys and fields, by `look(begin, key)`."""
+    """Completes commands, subcommands and options; on request also keys and fields, which `look` finds by prefix."""
 
     def __init__(self, look: Look) -> None:
         self.look = look

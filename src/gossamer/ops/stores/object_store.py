@@ -91,7 +91,7 @@ def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[A
     if parts.scheme in AZURE_SCHEMES:
         azure = settings("AZURE", variable("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"))
         if "@" in parts.netloc or variable("AZURE_STORAGE_ACCOUNT_NAME") not in ("", parts.netloc):
-            return library.from_url(root, **azure), path  # it begins with the container
+            return library.from_url(root, **azure), path  # the URL begins with the container name
         container, _, path = path.partition("/")
         if not container:
             raise ValueError("expected az://ACCOUNT/CONTAINER/PATH")
@@ -217,7 +217,7 @@ class ObjectReader:
 class MultipartUpload:
     """Feeds the library's `put` in a thread: unlike its writer, `put` aborts an upload that fails.
 
-    Only the library can repeat a single part, so here it is the one that retries.
+    Only the library can resend a single part, so it does the retrying here instead of `Retries`.
     """
 
     def __init__(self, url: str, path: str, retries: Retries) -> None:

@@ -367,7 +367,7 @@ class SftpFile:
         return self.handle
 
     def transfer(self, kind: int, tails: list[bytes]) -> list[Answer]:
-        """Read or write consecutive blocks from `place` on."""
+        """Read or write consecutive blocks from `position` on."""
         bodies = [(self.position + n * BLOCK_BYTES).to_bytes(8, "big") + tail for n, tail in enumerate(tails)]
         return self.client.retrying(
             lambda on: on.ask_each(kind, [self.handle_on(on) + body for body in bodies])

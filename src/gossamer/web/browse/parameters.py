@@ -55,7 +55,7 @@ class Parameters:
         return bytes_of_cell(self.values.get(name) or {"text": ""})
 
     def position(self, *defaults: Any) -> list[Any]:
-        """`start`, a list with the types of `defaults`. Its names become bytes."""
+        """The parameter `start`, a list whose items have the types of `defaults`. Strings are unescaped to bytes."""
         start = self.typed("start", list(defaults))
         if list(map(type, start)) != list(map(type, defaults)) or not 0 <= start[-1] <= DATABASE_MAX:
             raise BrowseError("The parameter start is not a position.")
