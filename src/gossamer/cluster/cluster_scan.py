@@ -49,7 +49,7 @@ def cursor_at(fingerprint: bytes, slot: i64, place: i64) -> bytes:
 
 
 def parse_cursor(text: bytes) -> tuple[bytes, i64, i64]:
-    """Fingerprint, slot and position. Raises CommandError."""
+    """Parse a cursor into its fingerprint, slot and position. Raises CommandError."""
     fingerprint, dash, rest = text.partition(b"-")
     end = rest.rfind(b"}")
     place = rest[end + 2 :]

@@ -1,4 +1,4 @@
-"""What all parts of the cluster state machine share: state, backend, time, and deferred work.
+"""The context shared by all parts of the cluster state machine: state, backend, time, and deferred work.
 
 Owns opening and closing links, saving, and the header of every message. Makes no protocol decisions.
 
@@ -83,8 +83,9 @@ class Core:
         self.group: ShardGroup = ShardGroup()
         self.is_restoring: bool = False  # a new quorum leader does not yet know all nodes named in its log
         self.has_lost_leader: bool = False  # as of the last tick (lost_leader.py)
-        self.shard_peers: set[bytes] = set()  # while this node has no log (former_shard.py)
-        self.new_owners: set[bytes] = set()  # the nodes that have taken slots of its shard meanwhile
+        # The shard's node IDs, kept while this node has no quorum log (former_shard.py).
+        self.shard_peers: set[bytes] = set()
+        self.new_owners: set[bytes] = set()  # the nodes that took slots from the shard during that time
         self.unanswered: dict[bytes, tuple[Link, Message]] = {}  # handover requests that wait for a commit
         self.now_ms: i64 = 0
         self.started_ms: i64 = 0
@@ -98,7 +99,7 @@ class Core:
         self.asked_ms: i64 = 0  # when a replica was last asked to take over
         self.suspects: i64 = 0  # nodes with PFAIL, as of the last tick
         self.new_suspects: list[Node] = []  # since the last tick
-        self.suspect_entries: bytes = b""  # their gossip entries; empty: to be rebuilt
+        self.suspect_entries: bytes = b""  # cached gossip entries of the PFAIL nodes; empty: to be rebuilt
         self.random: Random64 = Random64(1)  # picks nodes to ping and gossip about; start() seeds it
         self.packets: i64 = 0  # gossip packets sent so far
         self.left_slots: set[int] = set()  # slots that this replica's primary lost (left_keys.py)
@@ -142,7 +143,7 @@ class Core:
         return False
 
     def forget_shard(self) -> None:
-        """This node has another primary or none, so what it knew about the former one's shard is void."""
+        """Forget the state of the former shard, after this node's primary has changed."""
         self.has_lost_leader = False
         self.shard_peers = set()
         self.new_owners = set()
@@ -161,7 +162,7 @@ class Core:
         return self.write(True)
 
     def make_durable(self) -> bool:
-        """save_now(), unless the disk has the state already."""
+        """Call save_now(), unless the current state is already durable."""
         return (self.is_durable and not self.unsaved) or self.save_now()
 
     def save(self) -> bool:

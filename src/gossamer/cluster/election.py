@@ -1,4 +1,4 @@
-"""The candidate's side of a failover election: when a replica requests votes, and what follows a win.
+"""The candidate's side of a failover election: when a replica requests votes, and what it does after a win.
 
     primary is FAIL -> delay (for FAIL to spread, plus a random part, plus more for each better replica)
         -> current epoch + 1, saved -> AUTH_REQUEST to all -> votes from a majority -> claim the slots
@@ -95,7 +95,7 @@ def is_electable(core: Core, replica: Node) -> bool:
 
 
 def replicas_before_me(core: Core) -> list[Node]:
-    """The replicas of the same primary that go first: they have more data, or as much and a smaller id."""
+    """The other replicas that rank before this one: they have more data, or the same offset and a smaller id."""
     myself = core.state.myself
     primary = myself.primary
     assert primary is not None

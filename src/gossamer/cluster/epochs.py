@@ -1,6 +1,6 @@
 """Epochs: the logical clock that orders slot claims.
 
-    current epoch   the greatest that this node has seen; it never decreases
+    current epoch   the greatest epoch that this node has seen; it never decreases
     config epoch    the epoch of a primary's last election. Of two claims to a slot, the greater epoch wins
 
 Two primaries can get the same config epoch, since some changes are made without a vote (CLUSTER SETSLOT,

@@ -125,7 +125,7 @@ def on_fail(core: Core, sender: Node, about: bytes) -> None:
 
 
 def on_answer(core: Core, node: Node) -> None:
-    """A node has answered a PING."""
+    """Clear PFAIL or FAIL, where allowed, on a node that has answered a PING."""
     if node.flags & PFAIL:
         node.flags &= ~PFAIL
         core.suspect_entries = b""
@@ -160,7 +160,7 @@ def update_state(core: Core) -> None:
     state = core.state
     reachable: i64 = 0
     seen: i64 = 0  # primaries seen since the start: without a majority this node may be partitioned
-    served: i64 = 0  # slots
+    served: i64 = 0  # slots whose owner has not failed
     state.size = 0
     for node in state.order:
         if node.votes():

@@ -123,7 +123,7 @@ def choose_entries(core: Core) -> bytes:
     out = BytesWriter()
     order = core.state.order
     count: i64 = len(order)
-    fresh: i64 = count - 2  # neither this node nor the receiver
+    fresh: i64 = count - 2  # nodes left to choose from, excluding this node and the receiver
     wanted: i64 = min(max(ENTRIES_MIN, count // 10), fresh)
     tries: i64 = wanted * 3
     core.packets += 1

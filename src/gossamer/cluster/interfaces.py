@@ -22,14 +22,14 @@ from gossamer.cluster.wire import Message
 
 
 class ShardGroup:
-    """The quorum group of this node's shard (`durability quorum`). This base class is a node without one."""
+    """The quorum group of this node's shard (`durability quorum`). The defaults describe a node without one."""
 
     def exists(self) -> bool:
         """Whether this node has the log of a group."""
         return False
 
     def lacks_log(self) -> bool:
-        """Whether this node has the directive, and waits for a group to give it a log."""
+        """Whether this node has `durability quorum`, but has not yet received a group's log."""
         return False
 
     def group_id(self) -> bytes:
@@ -51,7 +51,7 @@ class ShardGroup:
         return False
 
     def has_lost_leader(self) -> bool:
-        """Whether this replica has not reached its primary for longer than an ordinary failover takes to begin."""
+        """Whether this replica has been out of contact with its primary for longer than a failover takes to begin."""
         return False
 
     def is_majority(self, nodes: list[Node]) -> bool:
@@ -66,14 +66,14 @@ class ShardGroup:
         return True
 
     def is_committed(self) -> bool:
-        """Whether any successor would know this primary's present slot state, and the writes before it."""
+        """Whether the log has committed this primary's current slot state, and the writes before it."""
         return True
 
     def has_committed(self, offset: i64) -> bool:
         return True
 
     def leave(self) -> None:
-        """This node leaves its shard. A replica drops its data."""
+        """Leave the group, because this node is leaving its shard. A replica drops its data."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -115,7 +115,7 @@ class ClusterBackend:
         raise NotImplementedError
 
     def primary_moved(self, ip: bytes, port: i64) -> None:
-        """The primary that this server replicates has a new address, and still the same data."""
+        """Follow the current primary to its new address. Its data is unchanged."""
         self.follow(ip, port)
 
     def promote(self) -> None:
@@ -127,7 +127,7 @@ class ClusterBackend:
         raise NotImplementedError
 
     def offset(self) -> i64:
-        """The replication offset of this server; 0 for a replica that has not got its primary's data yet."""
+        """The replication offset of this server; 0 for a replica that has not received its primary's data yet."""
         raise NotImplementedError
 
     def has_diverged(self) -> bool:
@@ -151,7 +151,7 @@ class ClusterBackend:
         return False
 
     def forget_replicas(self) -> None:
-        """This node is leaving its cluster: its former replicas no longer count for lacks_data()."""
+        """Stop counting the former replicas for lacks_data(), because this node is leaving its cluster."""
 
     def offset_asked_by(self, replica: Node) -> i64:
         """The offset in a replica's last PSYNC, if it has data that this server lacks."""
@@ -175,14 +175,14 @@ class ClusterBackend:
         raise NotImplementedError
 
     def slots_changed(self, slots: list[int]) -> None:
-        """Other nodes serve these slots now: notify the clients blocked on their keys or subscribed to them."""
+        """Notify the clients that are blocked on or subscribed to these slots, which other nodes now serve."""
         raise NotImplementedError
 
     def on_slot_migrating(self, slot: i64) -> None:
-        """The slot has started migrating, so client-side caches of its keys may become stale."""
+        """Called when a slot starts migrating, after which client-side caches of its keys may become stale."""
 
     def state_changed(self, is_ok: bool) -> None:
-        """cluster_state has changed."""
+        """Called when cluster_state has changed."""
         raise NotImplementedError
 
     def publish(self, channel: bytes, message: bytes, is_sharded: bool) -> None:
@@ -193,7 +193,7 @@ class ClusterBackend:
         """Save which slots are being imported, so that their keys are deleted after a crash. Raises OSError."""
 
     def handovers_changed(self) -> None:
-        """`State.handovers` or `State.unconfirmed` has changed: paused writes may be able to run."""
+        """Called when `State.handovers` or `State.unconfirmed` has changed, so that paused writes can be retried."""
 
     def empty_data(self) -> None:
         """Delete the whole data set."""
@@ -206,7 +206,7 @@ class ClusterBackend:
         raise NotImplementedError
 
     def random_below(self, limit: i64) -> i64:
-        """Uniform over 0 to limit - 1."""
+        """A uniformly random integer from 0 to limit - 1."""
         raise NotImplementedError
 
     def random_id(self) -> bytes:

@@ -73,7 +73,7 @@ class LoggedSlots:
 
 
 def restore(core: Core, logged: LoggedSlots) -> None:
-    """This node leads a new term: make its slots those of the log."""
+    """Restore this node's slots from the log, when it starts to lead a new term."""
     state = core.state
     myself = state.myself
     read_open_slots(state, logged.open_slots)

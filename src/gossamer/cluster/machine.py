@@ -58,8 +58,8 @@ from gossamer.cluster.wire import (
 TICKS_A_SECOND: Final = 10
 SAMPLE: Final = 5
 SEEDS: Final = 1 << 60
-RETRY_MAX_MS: Final = 500  # between two attempts to connect to a node that is down
-CONNECTS_SHARE: Final = 10  # a tick reconnects to at most a tenth of the nodes, or ten
+RETRY_MAX_MS: Final = 500  # the longest interval between two attempts to connect to a node that is down
+CONNECTS_SHARE: Final = 10  # a tick reconnects to at most a tenth of the nodes, or ten if that is more
 
 
 @final
@@ -264,7 +264,7 @@ class Cluster:
     # -- links --------------------------------------------------------------------------------------------
 
     def on_connected(self, link: Link, now_ms: i64) -> None:
-        """An outbound link is connected: send the first PING or MEET."""
+        """Send the first PING or MEET on an outbound link that has just connected."""
         if not self.core.begin_event(now_ms):
             return
         link.is_open = True
@@ -274,7 +274,7 @@ class Cluster:
         gossip.send_heartbeat(self.core, link, MEET if node.flags & MEETING else PING)
 
     def on_lost(self, link: Link, now_ms: i64) -> None:
-        """A link was closed, or failed to connect."""
+        """Handle a link that was closed or failed to connect."""
         self.core.begin_event(now_ms)
         node = link.node
         if node is not None and node.link is link and node.ping_sent_ms == 0:
@@ -314,7 +314,7 @@ class Cluster:
     def sender_of(self, link: Link, message: Message) -> Node | None:
         """The node that sent a message; None for an unknown node, one in handshake, or this node itself.
 
-        The node for which a link was opened proves nothing: another node may have its address by now.
+        The link alone does not identify the sender: another node may have taken over the address.
         """
         node = link.node
         if node is not None and not node.is_in_handshake():
@@ -353,7 +353,7 @@ class Cluster:
         manual_failover.read_offset(core, message, sender)
 
     def on_heartbeat(self, link: Link, message: Message, sender: Node | None) -> None:
-        """PING, PONG or MEET."""
+        """Handle a PING, PONG or MEET."""
         core = self.core
         kind: i64 = message.kind
         if kind != PONG:

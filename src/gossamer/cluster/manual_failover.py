@@ -48,7 +48,7 @@ def take_over(core: Core) -> None:
 
 
 def on_start(core: Core, link: Link, sender: Node) -> None:
-    """On the primary: a replica asks it to pause writes."""
+    """On the primary: pause writes at the request of a replica (MFSTART)."""
     if sender.primary is not core.state.myself:
         return
     roles.end_manual_failover(core)
@@ -75,7 +75,7 @@ def read_offset(core: Core, message: Message, sender: Node) -> None:
 
 
 def advance(core: Core) -> None:
-    """Give up after the timeout; begin as soon as the replica has all that the primary wrote."""
+    """Abort a manual failover after its timeout, or allow it to start once the replica has caught up."""
     manual = core.manual
     if manual.end_ms and manual.end_ms < core.now_ms:
         core.log(LOG_WARNING, b"Manual failover timed out.")

@@ -72,7 +72,7 @@ def meet(core: Core, ip: bytes, port: i64, bus_port: i64) -> bool:
 
 
 def on_meet(core: Core, link: Link, message: Message) -> None:
-    """An unknown node has sent MEET: start a handshake at its announced address, or else its link's."""
+    """Handle MEET from an unknown node: start a handshake at its announced address, or else its peer address."""
     ip = named_address(core, link, message)
     for other in core.state.order:  # a repeated MEET must not cost more than a single one
         if other.is_in_handshake() and other.ip == ip and other.bus_port == message.bus_port:
@@ -87,7 +87,7 @@ def on_meet(core: Core, link: Link, message: Message) -> None:
 
 
 def finish_handshake(core: Core, link: Link, message: Message, sender: Node | None) -> bool:
-    """A node in handshake has sent its id. If that is invalid or already known, drop it and return False."""
+    """Complete a handshake with the node's id. If that is invalid or already known, drop the node and return False."""
     newcomer = link.node
     assert newcomer is not None
     if not is_node_id(message.sender):
@@ -154,7 +154,7 @@ def read_new_address(core: Core, node: Node, entry: GossipEntry) -> None:
 
 
 def move_to(core: Core, node: Node, ip: bytes, port: i64, bus_port: i64, plain_port: i64) -> None:
-    """A node has a new address. If this node replicates it, replication follows."""
+    """Record a node's new address. If it is this node's primary, replication reconnects there."""
     if (node.ip, node.port, node.bus_port, node.plain_port) == (ip, port, bus_port, plain_port):
         return
     node.ip = ip
@@ -180,7 +180,7 @@ def lose_address(core: Core, node: Node) -> None:
     if node.link is not None:
         core.close_link(node.link)
     if core.state.myself.primary is node:
-        core.backend.primary_moved(b"", 0)  # or the other node's data would replace this replica's
+        core.backend.primary_moved(b"", 0)  # otherwise the other node's data would replace this replica's
     core.unsaved = True
 
 
@@ -195,7 +195,7 @@ def is_address(text: bytes) -> bool:
 
 
 def is_node_id(text: bytes) -> bool:
-    """Whether a text is 40 digits and lowercase letters, as the real servers accept it."""
+    """Whether a text is a node id as Redis and Valkey accept it: 40 digits and lowercase letters."""
     if len(text) != ID_BYTES:
         return False
     for octet in text:

@@ -56,7 +56,7 @@ class ClusterSettings:
         self.manual_failover_ms: i64 = 5000
         self.kept_migrations: i64 = 1000
         self.migration_lag_bytes: i64 = 0  # pause once at most this much is unsent; -1: at once
-        self.migration_offer_ms: i64 = 10_000  # for the target to accept a handover
+        self.migration_offer_ms: i64 = 10_000  # how long the target has to accept a handover
         self.announced_ip: bytes = b""
         self.voters: dict[bytes, None] = {}  # ids; set by quorum.name_voters
         self.voters_mark: bytes = NO_VOTERS
@@ -75,7 +75,7 @@ class Link:
         self.is_inbound: bool = is_inbound
         self.created_ms: i64 = created_ms
         self.is_open: bool = is_inbound  # the other side has accepted it
-        self.sent: i64 = 0  # messages
+        self.sent: i64 = 0  # the number of messages sent
         self.pinged_ms: i64 = created_ms  # when the last PING or MEET was sent on it
         self.is_full: bool = False  # the send buffer limit was hit: the next tick closes it
         self.peer_ip: bytes = b""
@@ -88,7 +88,7 @@ class Node:
     """A member of the cluster, or a node in handshake."""
 
     def __init__(self, node_id: bytes, flags: i64, created_ms: i64) -> None:
-        # Fields read on every tick and packet are adjacent: a large cluster does not fit in the CPU caches.
+        # Fields read on every tick and packet are adjacent, because a large cluster does not fit in the CPU caches.
         self.flags: i64 = flags
         self.link: Link | None = None  # the link that this node opened
         self.ping_sent_ms: i64 = 0  # time of the oldest unanswered PING
@@ -128,8 +128,8 @@ class Node:
         self.knows_me: bool = False  # it has opened a link to this node, now or before
         self.data_received_ms: i64 = 0
         self.failed_ms: i64 = 0  # when it was marked as failed
-        self.voted_ms: i64 = 0  # when this node last voted for a replica of it
-        self.voted_for: bytes = b""  # and for which replica
+        self.voted_ms: i64 = 0  # when this node last voted for one of its replicas
+        self.voted_for: bytes = b""  # the replica that got that vote
         self.orphaned_ms: i64 = 0  # since when it has had no replica
         self.offset: i64 = 0  # replication offset
         self.offset_ms: i64 = 0
@@ -259,14 +259,15 @@ class State:
         self.order: list[Node] = []  # the same nodes, in the order in which they were added
         self.numbered: list[Node | None] = []  # by Node.number
         self.owners: list[Node | None] = [None] * SLOT_COUNT
-        self.not_claimed: set[i64] = set()  # slots that their owner has stopped claiming and no other claims
+        # Slots that their owner no longer claims, and no other node claims.
+        self.not_claimed: set[i64] = set()
         self.migrating: dict[i64, Node] = {}
         self.importing: dict[i64, Node] = {}
         self.forgotten: dict[bytes, i64] = {}  # ids that gossip must not re-add, and until when
         self.unconfirmed: UnconfirmedClaim | None = None
         self.handovers: dict[bytes, Handover] = {}  # by name; a replica copies its primary's
         self.imported: dict[bytes, set[int]] = {}  # see imported.py: node id -> slots it may still claim
-        # logged_slots.py
+        # Used by logged_slots.py.
         self.unannounced: bytes = NO_SLOTS  # imported slots whose new owner the log has not committed yet
         self.reclaimable: set[int] = set()  # importing slots that are this shard's according to the log
         self.current_epoch: i64 = 0
@@ -391,7 +392,10 @@ class State:
         return None
 
     def has_unconfirmed_claim(self, but: bytes) -> bool:
-        """Whether a new epoch would also renew a claim to slots that their source may be reclaiming."""
+        """Whether a new epoch would also renew a claim to slots that their source may be reclaiming.
+
+        The handover named `but` is ignored.
+        """
         slots = self.myself.slots
         for record in self.handovers.values():
             if record.name != but and not record.is_source and without(slots, record.bitmap) != slots:
@@ -403,7 +407,7 @@ class State:
         return not self.myself.owns(slot) and self.handover_of(slot) is None
 
     def keep_reclaimable(self, slot: int, claimant: Node) -> None:
-        """Another shard claims a slot whose keys are here: keep them, and mark the slot to be claimed back."""
+        """Keep the keys of a slot that another shard claims, and mark the slot to be claimed back."""
         if self.handover_of(slot) is None:
             self.importing[slot] = claimant
             self.reclaimable.add(slot)

@@ -198,7 +198,7 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
     if not rows:
         return None
     if b"lastvoteepoch" not in epochs:
-        # This is the last line. A file without it was truncated, and this node might vote twice in one epoch.
+        # `vars` is the last line. A file without it was truncated, and this node might vote twice in one epoch.
         raise ConfigError("Unrecoverable error: corrupted cluster config file: the line vars is missing")
     state = build_state(rows, epochs, now_ms)
     for name, value, number in migrations:
@@ -303,7 +303,7 @@ def read_unclaimed(state: State, variables: dict[bytes, i64]) -> None:
 
 
 def node_of(fields: list[bytes], number: int, now_ms: i64) -> Node:
-    """A node without its primary and its slots."""
+    """Parse a node's line, except for its primary and its slots."""
     node = Node(fields[0], 0, now_ms)
     place, *names = fields[1].split(b",")
     ip, colon, ports = place.rpartition(b":")
@@ -335,7 +335,7 @@ def is_port(text: bytes) -> bool:
 
 
 def read_names(node: Node, names: list[bytes]) -> None:
-    """The hostname first, then named fields; fields of later versions are ignored."""
+    """Parse the hostname and the named fields after it. Unknown fields are ignored."""
     for index, text in enumerate(names):
         name, equals, value = text.partition(b"=")
         if index == 0 and not equals:

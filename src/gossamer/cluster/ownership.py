@@ -25,7 +25,7 @@ from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, State, bitmap_of, common, without
 from gossamer.cluster.wire import NO_ID, NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
 
-OCTETS: Final = 2048
+OCTETS: Final = 2048  # the size of a slot bitmap in bytes
 
 
 def read_claim(core: Core, message: Message, sender: Node) -> None:
@@ -99,7 +99,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
         return
     if state.is_verifying_claim() and config_epoch <= myself.config_epoch:
         unverified = without(myself.slots, state.without_unverified(myself.slots))
-        claimed = without(claimed, unverified)  # migration/unconfirmed.py decides on these
+        claimed = without(claimed, unverified)  # migration/unconfirmed.py decides who owns these slots
     taken = slots_won(state, node, succession.claim_epoch(node, config_epoch), claimed)
     if not taken:
         return
@@ -189,7 +189,7 @@ def slots_won(state: State, node: Node, config_epoch: i64, claimed: bytes) -> li
 
 
 def is_replaced(state: State, primary: Node, node: Node) -> bool:
-    """Whether this shard's primary has nothing left after `node` took slots from it.
+    """Whether this shard's primary has no slots left after `node` took slots from it.
 
     The slots of a handover do not count: a successor may know better who owns them. The other shard of the
     handover is not a successor: replicating it would delete the keys before the outcome is known.

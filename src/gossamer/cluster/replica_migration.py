@@ -49,7 +49,7 @@ def migrate_if_needed(core: Core) -> None:
 
 
 def should_migrate(core: Core, most: i64) -> bool:
-    """Whether this replica is the one that moves, and enough stay."""
+    """Whether this replica is the one that should move, and enough replicas would remain."""
     state = core.state
     myself = state.myself
     primary = myself.primary

@@ -31,7 +31,7 @@ def read_role(core: Core, message: Message, sender: Node) -> None:
 
 
 def give_up_slots(core: Core, message: Message, sender: Node, primary: Node | None) -> None:
-    """A primary has become a replica: assign its slots to its new primary, without waiting for a claim."""
+    """Assign the slots of a primary that has become a replica to its new primary, without waiting for a claim."""
     state = core.state
     if primary is None or primary is state.myself or primary is sender:
         for slot in slots_of(sender.slots):
@@ -46,7 +46,7 @@ def give_up_slots(core: Core, message: Message, sender: Node, primary: Node | No
 
 
 def record_primary(core: Core, node: Node) -> None:
-    """A node is a primary now."""
+    """Record that a node is now a primary."""
     if node.is_primary():
         return
     if node.primary is not None:

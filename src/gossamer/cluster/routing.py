@@ -67,7 +67,7 @@ def comes_over_ipv6(client: Client) -> bool:
 
 @final
 class KeysOfRequest:
-    """What the keys of a request, or of a transaction, have in common."""
+    """A summary of the keys of a request or a transaction, for routing."""
 
     def __init__(self) -> None:
         self.slot: i64 = -1  # -1: there are no keys
@@ -148,7 +148,7 @@ class Router(ClusterRouting):
         usage = self.usage
         usage.cpu_us[slot] += elapsed_us
         usage.bytes_out[slot] += replied
-        if self.script_crosses and command.name in RUNNING_SCRIPTS:  # as Valkey
+        if self.script_crosses and command.name in RUNNING_SCRIPTS:  # as in Valkey
             return
         if client.block_keys is None:  # otherwise it is counted when it runs again
             usage.bytes_in[slot] += client.transport.inline_bytes(argv) or wire_bytes(argv)
@@ -259,8 +259,9 @@ class Router(ClusterRouting):
         return b"MOVED " + self.moved_target(client, slot, owner)
 
     def is_fenced(self, slot: i64, command: Command, writes: bool) -> bool:
-        """Whether a handover rejects a request. Early in a handover, writes are paused instead and routed again
-        later.
+        """Whether a handover rejects a request.
+
+        Early in a handover, writes are paused instead, and routed again later.
         """
         record = self.core.state.handover_of(slot)
         if record is None:

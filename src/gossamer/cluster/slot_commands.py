@@ -276,7 +276,7 @@ def timeout_option(client: Caller, argv: list[bytes], words: i64) -> i64:
 
 
 def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
-    """Do what SETSLOT asks for. The caller has checked it."""
+    """Apply a SETSLOT that the caller has validated."""
     state = core.state
     state.reclaimable.discard(int(slot))
     if target is None:
@@ -294,7 +294,7 @@ def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
 
 
 def check_empty(core: Core, slot: i64, target: Node) -> None:
-    """Check that a slot is given away only after its keys have left. Raises CommandError."""
+    """Check that the slot has no keys here if it is assigned to another node. Raises CommandError."""
     myself = core.state.myself
     if core.state.owners[slot] is myself and target is not myself and core.backend.holds_keys(slot):
         text = b"ERR Can't assign hashslot %d to a different node while I still hold keys for this hash slot."

@@ -17,7 +17,7 @@ from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.wire import NO_FAILOVER
 
-MARGIN_MS: Final = 500  # after the timeout of an attempt
+MARGIN_MS: Final = 500  # added to the manual failover timeout before asking again
 
 
 def successor(core: Core, with_data: bool) -> Node | None:

@@ -58,8 +58,9 @@ def claim_epoch(node: Node, config_epoch: i64) -> i64:
 
 
 def candidate_epoch(primary: Node, request: Message) -> i64:
-    """The effective epoch of a candidate's claim: its data is as stale as its primary's (scenario
-    a_stale_replica_requests_votes).
+    """The effective epoch of a candidate's claim.
+
+    The candidate's data is as stale as its primary's (scenario a_stale_replica_requests_votes).
     """
     if primary.replaced_epoch and request.term < primary.replaced_epoch:
         return min(request.config_epoch, primary.replaced_epoch - 1)
@@ -92,8 +93,9 @@ def defend(core: Core, node: Node, claimed: bytes) -> None:
 
 
 def on_refusal(core: Core) -> None:
-    """Stop serving: another node reports this one as replaced, so writes would be lost (scenario
-    the_successor_is_down).
+    """Stop serving when another node reports this one as replaced.
+
+    Writes accepted here would be lost (scenario the_successor_is_down).
     """
     if core.now_ms >= core.refused_until_ms:
         core.log(LOG_WARNING, b"This node was replaced in a failover. Waiting for its successor.")

@@ -1,4 +1,4 @@
-"""Grants or refuses this node's vote. election.py is the candidate's side; quorum.py counts.
+"""Grants or refuses this node's vote. election.py is the candidate's side; quorum.py defines a majority.
 
 Invariant: a node votes once in an epoch, and the vote is in nodes.conf before it is sent. The scenarios that
 comments name are simulator tests in tests/sim/cluster/.

@@ -374,7 +374,7 @@ def decode_publish(data: bytes, start: i64, message: Message) -> None:
 
 
 def decode_light(data: bytes, kind: i64) -> Message:
-    """A light packet does not name its sender: that is the node on the other side of the link."""
+    """Decode a light packet. It names no sender: the sender is the node at the other end of the link."""
     if u16(data, 8) != VERSION:
         raise BadPacket("a version of the protocol that is not known")
     if kind != PUBLISH and kind != PUBLISHSHARD:

@@ -62,7 +62,7 @@ class ClientTransport:
         return 0
 
     def resume(self) -> None:
-        """The client was unblocked: run the requests that arrived in the meantime."""
+        """Run the requests that arrived while the client was blocked."""
 
     def unsent_bytes(self) -> i64:
         """Reply bytes moved out of the writer but not yet sent."""
@@ -96,8 +96,11 @@ class Watch:
 
 
 def is_blocked(client: Client) -> bool:
-    """Whether the client is blocked. This is a function because running a command changes the answer, while an
-    inline `is None` test would be narrowed by the type checker and optimized away by mypyc."""
+    """Whether the client is blocked.
+
+    Running a command changes the answer. An inline `is None` test would be narrowed by the type checker and optimized
+    away by mypyc, so this is a function.
+    """
     return client.blocked_command is not None
 
 
@@ -166,8 +169,9 @@ class LoopState:
 
 
 class Client(Session):
-    """Per-client state. `client_id` is unique for the server's lifetime, and 0 for internal clients. Each subsystem
-    keeps here whatever it needs quickly when the client's next request arrives.
+    """Per-client state. `client_id` is unique for the server's lifetime, and 0 for internal clients.
+
+    Subsystems keep their per-client data here, for quick access on each request.
     """
 
     def __init__(

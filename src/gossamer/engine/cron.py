@@ -45,8 +45,7 @@ class Cron:
         self.expire_cycle.configure(self.config.settings.active_expire_effort, self.config.settings.hz)
 
     def start(self, add_timer: Callable[[i64, Callable[[], int]], None]) -> None:
-        """Start the timers. `add_timer(ms, call)` runs `call` after `ms`, then again after the delay that it
-        returns."""
+        """Start the timers. `add_timer(ms, call)` runs `call` after `ms`, then after each delay that it returns."""
         add_timer(1, self.tick)
         add_timer(1, self.expire)
         add_timer(1, self.free)

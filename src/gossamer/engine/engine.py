@@ -236,7 +236,7 @@ class Engine:
             self.blocking.unblock_all_on_role_change(primary)
 
     def finish_failover(self) -> None:
-        """The failover target has been promoted: redirect the clients that are still blocked here."""
+        """Redirect the clients that are still blocked here, once the failover target has been promoted."""
         if self.limits.compat.redirects_blocked_clients:
             self.blocking.unblock_all_on_role_change(self.config.primary())
 
@@ -270,9 +270,9 @@ class Engine:
         self.pausing.end_if_over()
         while self.pausing.released:
             self.run_released()
-            self.resume_clients()  # its pipelined requests run before the next client's
+            self.resume_clients()  # so that a client's pipelined requests run before the next client's
         try:
-            # Keys made ready by expiry, eviction or a full sync, which no command has served.
+            # Serve the clients blocked on keys that expiry, eviction or a full sync made ready, outside any command.
             if self.blocking.blocked_keys.ready:
                 self.blocking.serve_ready()
             if self.blocking.blocked_keys.deadlines:
@@ -436,7 +436,7 @@ class Engine:
             self.blocking.serve_ready()
 
     def is_only_acl_restricted(self, client: Client, command: Command, argv: list[bytes]) -> bool:
-        """Whether the client's flags need no admission: it has only an ACL user, which allows the request."""
+        """Whether admission can be skipped: the client's only flag is an ACL restriction, which allows the request."""
         return (
             client.flags == CLIENT_ACL_RESTRICTED
             and not command.flags & PROTECTED

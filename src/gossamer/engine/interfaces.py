@@ -127,7 +127,7 @@ class DurabilityBackend:
         return -1
 
 
-# Cluster: may a request run on this node? The default implementation is not part of a cluster.
+# Cluster: may a request run on this node? The default implementation allows every request.
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -176,7 +176,7 @@ class ClusterRouting:
         return True
 
     def on_transfer_failed(self, keys: list[bytes]) -> None:
-        """MIGRATE has failed, and its target may have copies of keys that are still here."""
+        """Called when MIGRATE has failed, so that its target may have copies of keys that are still here."""
 
     def owns_slots(self) -> bool:
         return False
@@ -298,7 +298,7 @@ class ReplicationBackend:
         """Ask the replicas to acknowledge their offsets soon."""
 
     def on_flushed_all(self) -> None:
-        """All databases were flushed, so a snapshot in progress for replicas is obsolete."""
+        """Called after all databases were flushed, which makes a snapshot in progress for replicas obsolete."""
 
     def forget(self, client: Client) -> None:
         """Forget a disconnected client, if it is a replica."""
@@ -332,7 +332,7 @@ class SnapshotBackend:
         self.consecutive_failures: int = 0
         self.last_background_took_s: i64 = -1
         self.background_since_s: i64 = -1  # -1 if no BGSAVE is running
-        self.saves: i64 = 0  # successful saves since startup
+        self.saves: i64 = 0  # saves attempted since startup
         self.keys_expired_at_load: i64 = 0
         self.keys_loaded: i64 = 0
 
@@ -345,7 +345,7 @@ class SnapshotBackend:
         raise CommandError(b"ERR Background saving is currently not in progress or scheduled")
 
     def on_flushed_all(self) -> None:
-        """All databases were flushed, so a snapshot in progress is obsolete."""
+        """Called after all databases were flushed, which makes a snapshot in progress obsolete."""
 
     def start_background(self, may_wait: bool, may_run_now: bool = True) -> bool:
         """Start a background save; raises CommandError if that is impossible.
@@ -392,7 +392,7 @@ class DebuggerBackend:
         return None
 
     def write(self, reply: bytes) -> None:
-        """Send immediately."""
+        """Send a reply to the client immediately."""
 
     def end(self, reply: bytes) -> None:
         """Send the finished script's reply. A forked child exits here."""

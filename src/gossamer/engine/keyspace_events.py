@@ -87,8 +87,7 @@ class KeyspaceEvents(KeyspaceListener):
         self.modules.need(state_class)
 
     def record_writer(self, key: bytes, db_index: i64) -> None:
-        """Record whether a client or the primary wrote a key: a replica expires only keys written by its own
-        clients."""
+        """Record whether a client or the primary wrote a key: a replica expires only its own clients' keys."""
         running = self.loop_state.running
         if running is not None:
             self.own_expiring.record_written(key, db_index, not running.is_replay_source)

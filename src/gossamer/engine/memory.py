@@ -11,7 +11,7 @@ from mypy_extensions import i64
 
 from gossamer.engine.engine import Engine
 
-SCRIPTS_IDLE_BYTES: Final = 4 << 20  # generous size of Lua runtimes without garbage
+SCRIPTS_IDLE_BYTES: Final = 4 << 20  # an upper estimate for Lua runtimes that hold no garbage
 
 
 @final
@@ -42,7 +42,7 @@ class MemoryAccount:
         self.scripts_bytes = self.engine.scripts.memory_bytes() + self.engine.functions.memory_bytes()
 
     def free_scripts_garbage(self) -> bool:
-        """Collect Lua garbage before any key is evicted; False if there is too little to bother."""
+        """Collect Lua garbage before any key is evicted; False if the runtimes are too small for that to help."""
         if self.scripts_bytes <= SCRIPTS_IDLE_BYTES:
             return False
         self.measure_scripts()  # a flush or the collector may have freed it since

@@ -1,4 +1,4 @@
-"""`durability quorum`, as clients see it: replies wait for their commit, and requests wait for a majority.
+"""Holds replies under `durability quorum` until the writes that they may reveal are committed.
 
 A command runs immediately. Its reply, like anything else that a client is sent, is stamped with the replication
 offset and the time. It is sent when that offset is committed and the primary's lease covers that time.
@@ -91,8 +91,10 @@ class ReplyHold:
             client.set_flag(CLIENT_NO_DATA_ACCESS, False)
 
     def needed_offset(self) -> i64:
-        """The offset that must be committed first. A slow script may have notified subscribers of writes that are
-        not in the stream yet."""
+        """The offset that must be committed before the current output is sent.
+
+        A slow script may have notified subscribers of writes that are not in the stream yet.
+        """
         offset: i64 = self.backends.replication.offset()
         return offset + 1 if self.effects.waiting else offset
 
@@ -142,7 +144,7 @@ class ReplyHold:
     def stop_serving(self, clients: list[Client]) -> i64:
         """Close the clients whose replies are not confirmed, and return their number.
 
-        Their writes may or may not survive. An error would claim that they did not happen.
+        Their writes may or may not survive. An error reply would wrongly imply that they failed.
         """
         unconfirmed = [client for client in clients if self.has_output(client) and self.must_hold(client)]
         self.is_serving = False
@@ -157,7 +159,7 @@ class ReplyHold:
         return client.transport.gathered_bytes() > 0
 
     def release_all(self) -> None:
-        """Send all held output: the directive was switched off."""
+        """Send all held output, after `durability quorum` was switched off."""
         self.is_serving = False
         while self.queue:
             self.send_first()

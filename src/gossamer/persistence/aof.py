@@ -98,7 +98,7 @@ class AppendOnlyFile(WriteFeed):
         self.timestamp_s: i64 = 0  # the last timestamp written
         self.annotate_history: Callable[[bool], bytes] | None = None  # argument: `lacks_history`
         self.lacks_history: bool = True  # the file has no replication history annotation yet
-        # Set with `durability quorum`: makes a batch's header (aof_batches.py) from the buffer's size and whether this
+        # Set with `durability quorum`: builds a batch's header (aof_batches.py) from the buffer's size and whether this
         # is the file's first batch.
         self.batch_header: Callable[[i64, bool], bytes] | None = None
         self.has_batch_header: bool = False
@@ -106,7 +106,7 @@ class AppendOnlyFile(WriteFeed):
         # The file
         self.file: OutputFile | None = None
         self.written_bytes: i64 = 0  # the file's size
-        self.earlier_bytes: i64 = 0  # bytes fed that went into earlier files or were dropped
+        self.earlier_bytes: i64 = 0  # bytes that were fed, and went into earlier files or were dropped
         self.sums: ChecksumState = ChecksumState()
         self.rest: bytes = b""  # remainder of a partly written batch that could not be truncated
         self.postponed_since_us: i64 = -1

@@ -24,7 +24,7 @@ LINE_TEXT_BYTES: Final = 900  # Redis reads annotations of up to 1,023 bytes
 def batch_header(
     size: i64, offset: i64, database: i64, replication_id: bytes, membership: bytes | None
 ) -> bytes:
-    """What precedes `size` bytes of commands. `membership`: None if it is unchanged, empty if there is none."""
+    """The header lines for `size` bytes of commands. `membership` is None if unchanged, empty if there is none."""
     lines = b""
     if membership is not None:
         for start in range(0, len(membership), LINE_TEXT_BYTES):
@@ -36,12 +36,12 @@ def batch_header(
 
 @final
 class LoadedBatches:
-    """Follows the annotations and commands of an AOF that is being loaded."""
+    """Tracks the quorum position and membership while an AOF is being loaded."""
 
     def __init__(self) -> None:
         self.header: list[bytes] = []
         self.membership: bytes = b""
-        self.batch_end: i64 = 0  # offset in the current file
+        self.batch_end: i64 = 0  # where the current batch ends in the current file
 
     def begin_file(self) -> None:
         self.batch_end = 0
@@ -60,7 +60,7 @@ class LoadedBatches:
         self.membership = b""
 
     def fields(self) -> dict[bytes, bytes]:
-        """The position at the end, under the names that snapshots use; empty if there is none."""
+        """The position after the last batch, as a snapshot's auxiliary fields; empty if there is none."""
         if not self.membership or len(self.header) < 4:
             return {}
         return {

@@ -61,7 +61,7 @@ MAX_ARGUMENTS: Final = 0x7FFFFFFF
 
 CHECKSUM_MARK: Final = b"#CRC64:"
 _CHECKSUM_SHAPE: Final = b"#CRC64:hhhhhhhhhhhhhhhh:hhhhhhhhhhhhhhhh\r\n"
-# A line that differs from the shape by this many bytes is a corrupt checksum line.
+# A line that differs from the shape in at most this many bytes is a corrupt checksum line.
 DAMAGED_MAX_BYTES: Final = 8
 HISTORY_MARK: Final = b"#HISTORY:"
 OFFSET_MARK: Final = b"#OFFSET:"
@@ -205,8 +205,7 @@ class AofScanner:
         return COMMAND
 
     def finish(self) -> None:
-        """Signal the end of the file. Raises CorruptError if an incomplete item turns out to be corrupt rather than
-        torn."""
+        """Signal the end of the file. Raises CorruptError if an incomplete item is corrupt rather than torn."""
         if not self.is_past_end:
             if self.waiting:
                 self._join_pending()
@@ -394,7 +393,10 @@ class AofScanner:
     # -- memory -------------------------------------------------------------------------------------------
 
     def _need(self, end: i64) -> None:
-        """The current argument, including CR LF, ends at `end`. If the file is shorter, the rest is only searched."""
+        """Wait for data up to `end`, the end of the current argument.
+
+        If the file is shorter than that, its remainder is only searched for checksum lines.
+        """
         self.needed = end
         if 0 <= self.total_bytes <= end - 2:
             self._give_up_item()

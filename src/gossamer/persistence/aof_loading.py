@@ -168,7 +168,7 @@ class AofClient:
             out.truncate(0)
 
     def log_error(self, reply: bytes, name: bytes) -> None:
-        """Log a command that succeeded when it was written but fails now: the data set differs."""
+        """Log a command that succeeded when it was written but fails now, so that the data set differs."""
         text = error_for_log(self.engine.config, reply).removeprefix("-ERR ")
         self.log.warning(
             "== CRITICAL == This server is sending an error to its AOF-loading-client: "
@@ -263,7 +263,7 @@ class AofLoading:
         return self.passed_bytes + self.scanner.end_offset
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
-        """Load some more; True when all is loaded. Raises AofLoadError."""
+        """Load the next part; True when all is loaded. Raises AofLoadError."""
         if not self.has_started:
             self.begin()
         engine = self.engine
@@ -506,7 +506,7 @@ class AofLoading:
         return True
 
     def handle_truncated_tail(self, file: AofFile, is_last: bool) -> None:
-        """The file ends inside a command or transaction: truncate it, or reject the file."""
+        """Truncate a file that ends inside a command or transaction, or reject it."""
         end = self.scanner.complete_end
         if self.scanner.unit_start >= 0:
             self.log.warning(f"Revert incomplete MULTI/EXEC transaction in AOF file {file.name}")

@@ -8,7 +8,7 @@ Owns the manifest, and the order in which files are created, listed and removed:
     4. rename the new base into the directory and list it; mark the files that it replaces as history
     5. delete the history files, then remove them from the manifest
 
-While the AOF is being turned on, there is nothing to catch up with: writes go to a temporary incremental file,
+While the AOF is being turned on, step 1 is skipped: writes go to a temporary incremental file,
 which is listed together with the first base. A failure at any step leaves a valid manifest.
 
 Invariants: one child at a time; the child's view of memory plus the incremental file started just before the fork
@@ -100,7 +100,7 @@ class Rewrites:
         self.manifest: Manifest = Manifest()
         self.directory: str = ""
         self.prefix: str = ""
-        self.other_child_active: bool = False  # a snapshot, a transfer to a replica
+        self.other_child_active: bool = False  # a snapshot or a transfer to a replica is running
         # The rewrite
         self.child_id: i64 = -1
         self.child_ended: bool = False
@@ -113,7 +113,7 @@ class Rewrites:
         self.last_copied_bytes: i64 = 0  # copy-on-write size of the last child
         self.last_ok: bool = True
         self.rewrites: i64 = 0
-        self.failures: i64 = 0  # in a row
+        self.failures: i64 = 0  # consecutive failed rewrites
         self.next_try_s: i64 = 0
         # Sizes
         self.listed_bytes: i64 = 0  # size of all listed files except the current one
@@ -221,7 +221,7 @@ class Rewrites:
         self.manifest = listed
 
     def restore_manifest(self) -> None:
-        """After a failed manifest update, the new one may be in place anyway: restore the one that we use."""
+        """Store the manifest in use again after a failed update, which may have replaced the file anyway."""
         if not self.manifest.files():
             return
         try:
@@ -345,12 +345,11 @@ class Rewrites:
         return True
 
     def run_child(self) -> i64:
-        """The child's job."""
+        """Write the new base, in the child process. Returns the exit status."""
         return 0 if self.write_base(temporary_base(self.processes.own_id())) else 1
 
     def begin_unlisted(self) -> None:
-        """Prepare a rewrite while the AOF is off or being turned on: the base plus later writes will form the data
-        set."""
+        """Prepare a rewrite while the AOF is off or being turned on. New files stay out of the manifest for now."""
         self.disk.make_directory(self.directory)
         self.disk.sync_directory()
         if self.state == FIRST_REWRITE:

@@ -14,7 +14,7 @@ from gossamer.persistence.persistence import Persistence
 
 @final
 class PersistenceInfo:
-    """The fields of one server."""
+    """Adds one server's persistence fields to INFO."""
 
     def __init__(self, persistence: Persistence) -> None:
         self.persistence = persistence

@@ -40,7 +40,7 @@ class KeyspaceTarget(LoadTarget):
     def __init__(self, keyspace: Keyspace, keeps_old: bool = False) -> None:
         self.keyspace: Keyspace = keyspace
         self.keeps_old: bool = keeps_old  # an existing key is skipped instead of being an error
-        self.most_keys: i64 = 0  # the most that the file can hold, whatever it declares
+        self.most_keys: i64 = 0  # the most keys that the file can hold, whatever count it declares
         self.functions: list[bytes] = []
         self.keys: list[bytes] = []  # the current batch
         self.values: list[bytes | Value] = []
@@ -149,7 +149,7 @@ class SnapshotLoading:
         return self.reader.stored_offset()
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
-        """Load some more; True when the file is complete and indexed. Raises CorruptError and OSError."""
+        """Load the next part; True when the file is loaded and indexed. Raises CorruptError and OSError."""
         if not self.has_started:
             self.has_started = True
             self.reader.begin()

@@ -81,13 +81,13 @@ class Persistence:
         self.manifest: Manifest | None = None  # manifest of the AOF being loaded
         self.loading_since_us: i64 = 0
         self.aof_has_error = False
-        self.disk_is_nearly_full = False  # then admission checks that each write fits
+        self.disk_is_nearly_full = False  # if set, admission checks that each write fits on the disk
         self.rewrites_at_start = False  # whether startup waits for a due rewrite
         self.start_deadline_us: i64 = 0  # deadline for that wait
         self.replacing = False  # a replica's data set is being replaced and must not be saved
         self.loaded_aux: dict[bytes, bytes] = {}  # aux fields of the snapshot loaded at startup
         self.loaded_position: dict[bytes, bytes] = {}  # from a quorum member's AOF (aof_batches.py)
-        self.starts_as_replica: bool = config.primary() is not None  # then its primary controls expiry
+        self.starts_as_replica: bool = config.primary() is not None  # if so, expired keys are loaded too
         self.transfer_runs = False  # a child makes a snapshot for replicas
         self.fail: Callable[[str], None] = self.raise_failure
         self.prefers_snapshot: Callable[[AofLoading | None], bool] | None = None
@@ -250,7 +250,7 @@ class Persistence:
         return self.config.settings.loading_process_events_interval_bytes
 
     def begin_appending(self, loaded_bytes: i64, loading: AofLoading | None) -> None:
-        """Loading is complete: append writes to the AOF from now on."""
+        """Start appending writes to the AOF, once loading is complete."""
         try:
             self.rewrites.open_at_start(
                 self.manifest, loaded_bytes, loading.last_checksums if loading is not None else None

@@ -52,7 +52,7 @@ OTHER_CHILD: Final = (
 )
 FAILED: Final = b"ERR"
 
-RETRY_DELAY_S: Final = 5  # before a save point retries after a failure
+RETRY_DELAY_S: Final = 5  # the delay before a save point retries after a failure
 INCREMENTAL_SYNC_BYTES: Final = 4 << 20
 REPORT_EVERY_KEYS: Final = 1024  # how often a child reports its progress
 
@@ -62,7 +62,7 @@ HINT_IDLE: Final = 1
 HINT_FREQUENCY: Final = 2
 
 # Which kind of server will read the file.
-READERS_UNKNOWN: Final = 0  # or both kinds
+READERS_UNKNOWN: Final = 0  # also used when the readers are of both kinds
 READERS_REDIS: Final = 1
 READERS_VALKEY: Final = 2
 
@@ -86,7 +86,7 @@ class SyncingSink:
 
 @final
 class SnapshotContent:
-    """Writes the keyspace as it is now."""
+    """Writes the current keyspace in RDB format."""
 
     def __init__(self, keyspace: Keyspace, config: Config) -> None:
         self.keyspace: Keyspace = keyspace
@@ -135,8 +135,7 @@ class SnapshotContent:
         return self.keyspace.state.limits.compat.valkey_rdb_format
 
     def version_for_replica(self, wanted: int) -> int:
-        """The version that a replica requests, or the next that holds everything. `rdb-version 9` allows losing
-        data."""
+        """The version that a replica requests, or the next that holds all the data. `rdb-version 9` allows loss."""
         loses = wanted < VERSION_WITH_LISTPACKS and self.config.settings.rdb_version >= VERSION_WITH_LISTPACKS
         return VERSION_WITH_LISTPACKS if loses and not self.fits_version_9() else wanted
 
@@ -260,7 +259,7 @@ class Snapshots(SnapshotBackend):
         self.last_copied_bytes: i64 = 0  # copy-on-write size of the last child
         self.scheduled: bool = False
         self.load_warnings: list[str] = []
-        self.other_child_active: bool = False  # an AOF rewrite, a transfer to a replica
+        self.other_child_active: bool = False  # an AOF rewrite or a transfer to a replica is running
         self.before_replacing: Callable[[], None] | None = None  # called before the last snapshot is replaced
         self.last_save_s = self.now_s()
 
@@ -326,7 +325,7 @@ class Snapshots(SnapshotBackend):
         return True
 
     def record_success(self, dirty: i64) -> None:
-        """A snapshot that contains `dirty` changes is on disk."""
+        """Record that a snapshot with `dirty` changes is on disk."""
         self.content.keyspace.state.forget_changes(dirty)
         self.last_save_s = self.now_s()
         self.last_background_ok = True
@@ -371,7 +370,7 @@ class Snapshots(SnapshotBackend):
         return True
 
     def run_child(self) -> i64:
-        """The child's job."""
+        """Write the snapshot, in the child process. Returns the exit status."""
         return 0 if self.write_file(temporary_name(self.processes.own_id())) else 1
 
     def finish_background(self, status: i64) -> None:

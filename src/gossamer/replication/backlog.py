@@ -12,7 +12,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 BLOCK_BYTES: Final = 16384
-BLOCKS_AT_LEAST: Final = 16  # blocks in a full backlog, which bounds its overshoot
+BLOCKS_AT_LEAST: Final = 16  # a full backlog has at least this many blocks, which bounds its overshoot
 SPARE_BLOCKS: Final = 64  # dropped blocks left at the list's head before it is compacted
 
 
@@ -26,7 +26,7 @@ class Backlog:
         self.first: i64 = end + 1
         self.blocks: list[bytes] = []
         self.ends: list[i64] = []  # offset of each block's last byte
-        self.head: i64 = 0  # the first block that is held
+        self.head: i64 = 0  # index of the first block that has not been dropped
 
     def length(self) -> i64:
         return self.end - self.first + 1
@@ -58,7 +58,7 @@ class Backlog:
             self.ends.append(self.end)
 
     def trim(self, needed: i64) -> None:
-        """Drop the blocks beyond the configured size, but nothing from offset `needed` on."""
+        """Drop the oldest blocks beyond the configured size, but keep every byte from offset `needed` on."""
         n: i64 = len(self.blocks)
         while self.head < n:
             block_end: i64 = self.ends[self.head]
@@ -73,7 +73,7 @@ class Backlog:
             self.head = 0
 
     def read(self, offset: i64, most: i64) -> bytes:
-        """Bytes from the offset on: at least one if there is one, up to the end of a block, at most `most`."""
+        """Read at most `most` bytes from `offset`, stopping at the end of a block; empty only past the last byte."""
         if offset > self.end:
             return b""
         index = self._block_of(offset)

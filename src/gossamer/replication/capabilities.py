@@ -38,13 +38,18 @@ SNAPSHOT_RETRY_US: Final = 5_000_000
 
 @final
 class Capabilities:
+    """Probes what replicas support, and finds the writes and data that they could not apply."""
+
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine
         self.environment: ReplicationEnvironment | None = None
-        self.in_data: dict[bytes, i64] = {}  # requirements of a recent snapshot, and when each expires
+        self.in_data: dict[bytes, i64] = {}  # requirement of a recent snapshot -> when the entry expires
 
     def probe(self, replica: Replica, then: Callable[[Replica], None]) -> bool:
-        """Start probing a replica if that is due. If so, `then` is called afterwards, between commands."""
+        """Start probing a replica if a probe is due, and return whether one started.
+
+        `then` is called between commands once the probe has ended.
+        """
         environment = self.environment
         if environment is None or not replica.skips_errors() or replica.is_identified:
             return False
@@ -78,13 +83,17 @@ class Capabilities:
         return requirement != REDIS_7 or self.engine.config.settings.rdb_version != VERSION_OLDEST_WRITTEN
 
     def first_lacking(self, replica: Replica, marks: dict[bytes, i64], least: i64) -> bytes:
-        """A requirement that the replica lacks, of those marked with `least` or more; empty if there is none."""
+        """The first requirement that the replica lacks and whose mark is at least `least`; empty if there is none.
+
+        `marks` maps each requirement to a stream offset or an expiry time.
+        """
         for requirement, mark in marks.items():
             if mark >= least and self.lacks(replica, requirement):
                 return requirement
         return b""
 
     def record_in_data(self, requirement: bytes) -> None:
+        """Remember for a short time that the data set has this requirement, so that retries cause no fork."""
         self.in_data[requirement] = self.engine.loop_state.now_us + SNAPSHOT_RETRY_US
 
     def refusal(self, replicas: list[Replica], command: Command, argv: list[bytes]) -> bytes | None:
@@ -154,6 +163,7 @@ class ProbeAttempt:
         return -1
 
     def conclude(self) -> None:
+        """Record what the replica supports. If the probe failed, assume the commands of a likely release."""
         replica = self.replica
         commands = self.probe.commands
         failure = self.probe.failure

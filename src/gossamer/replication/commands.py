@@ -1,4 +1,4 @@
-"""REPLICAOF, FAILOVER, ROLE, and the commands of replicas to their primary: PSYNC, SYNC, REPLCONF."""
+"""REPLICAOF, FAILOVER, ROLE, and the commands that replicas send to their primary: PSYNC, SYNC, REPLCONF."""
 
 from typing import Final
 

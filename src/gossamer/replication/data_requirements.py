@@ -49,7 +49,10 @@ def has_ambiguous_stream(content: SnapshotContent) -> bool:
 
 
 def first_module(content: SnapshotContent, lacking: dict[bytes, bytes]) -> bytes:
-    """`lacking` maps the names of value types and auxiliary data to their requirements."""
+    """The first requirement in `lacking` that the module data has; empty if there is none.
+
+    `lacking` maps the names of value types and auxiliary data to their requirements.
+    """
     modules = content.keyspace.modules
     names = [aux_type.name for aux_type in modules.aux()]
     for name in names + [module_type_name(Input(record).unsigned()) for record in modules.opaque_aux]:

@@ -106,8 +106,10 @@ class Failover:
         self.replicas.engine.pausing.release_writes(BY_FAILOVER)
 
     def advance(self) -> None:
-        """Hand over once a replica has caught up. Relies on its ACK every second, since a GETACK would extend the
-        stream."""
+        """Hand over once a replica has caught up.
+
+        This relies on the ACK that replicas send every second, because a GETACK would extend the stream.
+        """
         if self.state != WAITS_FOR_SYNC:
             return
         replicas = self.replicas

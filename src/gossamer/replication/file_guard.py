@@ -1,4 +1,4 @@
-"""`safe-start-guard` for a server's own files: the snapshot and the AOF are two copies, and a save replaces one.
+"""`safe-start-guard` for a server's own files: keeps older data from replacing the snapshot or the AOF.
 
 Owns the comparison of the data set with the file that was not loaded, and with the snapshot that a save replaces.
 It reads only the header of a snapshot, and the last incremental file of an AOF.
@@ -55,9 +55,7 @@ class FileGuard:
         return self.persistence.config.settings.safe_start_guard
 
     def read_snapshot(self) -> Copy | None:
-        """The snapshot's key count and history; None if there is no snapshot that a server could load. Raises
-        OSError.
-        """
+        """The snapshot's key count and history; None if there is no loadable snapshot. Raises OSError."""
         persistence = self.persistence
         file = persistence.disk.open(persistence.snapshots.file_name())
         if file is None:
@@ -90,7 +88,8 @@ class FileGuard:
             return snapshot is not None
         persistence = self.persistence
         if persistence.config.settings.durability == b"quorum":
-            # The AOF is the member's log. A newer snapshot is that of a full sync, which the group repeats.
+            # The AOF is the quorum member's log. A newer snapshot comes from an unfinished full sync, which is
+            # repeated.
             if self.is_snapshot_of_group or loading.batches.fields():
                 return False
         keys: i64 = persistence.engine.keyspace.size()

@@ -59,7 +59,7 @@ class NodeBatch:
         self.node: i64 = node
         self.db_index: i64 = db_index
         self.out: BytesWriter = BytesWriter()
-        self.count: i64 = 0  # of requests, and so of replies
+        self.count: i64 = 0  # the number of requests, and so of expected replies
         self.forwarded: list[Forwarded] = []
 
     def add(self, argv: list[bytes]) -> None:
@@ -115,14 +115,14 @@ class Forwarder:
         self.stale: set[Name] = set()  # to be copied
         self.settling: set[Name] = set()  # copied, but the streams have not yet passed the time of the copy
         self.touched: set[Name] | None = None  # while a comparison runs: every key that changed
-        self.databases: set[int] = {0}  # those that the streams have written to
+        self.databases: set[int] = {0}  # the databases that the streams have written to
         self.has_imported: bool = False  # a Valkey shard has imported slots atomically
         self.importers: dict[int, set[str]] = {}  # slot -> the shards that had keys of it without owning it
         self.origin: str = ""
         self.origin_slots: set[int] | None = None
         self.nodes: list[int] = []  # the target's node for each slot; empty if the target is no cluster
         self.batches: list[NodeBatch] = []
-        self.last_batches: dict[int, NodeBatch] = {}  # of each node
+        self.last_batches: dict[int, NodeBatch] = {}  # node -> its newest batch
 
     def mark_stale(self, names: list[Name]) -> None:
         for name in names:
@@ -164,7 +164,10 @@ class Forwarder:
         return batches
 
     def check_replies(self, batch: NodeBatch, replies: list[object] | None) -> list[ErrorReply]:
-        """Mark the keys stale whose writes may have failed; None is a lost connection. Returns the error replies."""
+        """Mark as stale the keys whose writes may have failed, and return the error replies.
+
+        `replies` is None if the connection was lost.
+        """
         errors: list[ErrorReply] = []
         at: i64 = 0
         for forwarded in batch.forwarded:
@@ -198,7 +201,7 @@ class Forwarder:
         return names
 
     def _divide(self, db_index: i64, argv: list[bytes], names: list[Name], writes: list[Write]) -> None:
-        """Append a command's writes. For a cluster, DEL, UNLINK and MSET are split by key."""
+        """Append a command to `writes`. For a cluster target, DEL, UNLINK and MSET are split by key."""
         if self.into_db >= 0:
             db_index = self.into_db
         command = argv[0]

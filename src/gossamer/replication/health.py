@@ -20,7 +20,7 @@ FILE_MAX_BYTES: Final = 4096
 
 @final
 class ReplicaHealth:
-    """Both error strings are empty while the replica is healthy."""
+    """A replica's last fault and its retry backoff. Both error strings are empty while it is healthy."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine

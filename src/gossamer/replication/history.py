@@ -1,10 +1,11 @@
-"""This server's data set as a `Copy`, and the text of a copy in files and in the handshake (`safe-start-guard`).
+"""Describes this server's data set as a `Copy` (key count and replication history) for `safe-start-guard`.
 
     500 <id> 5120 restart:<id>:4000 failover:<id>:900 rival:<id> empty
     keys, id and offset; ancestors and their ends, oldest first; conflicts; whether it began empty
 
-A snapshot has the text as an auxiliary field, an AOF as annotations. The position in an AOF is a lower bound, used
-only to compare copies: an AOF can be edited, so no partial resync starts from it.
+This text is sent in the handshake, and stored in an auxiliary field of a snapshot and in annotations of an AOF. The
+position in an AOF is a lower bound, used only to compare copies: an AOF can be edited, so no partial resync starts from
+it.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ def encode(copy: Copy) -> bytes:
 
 
 def decode(text: bytes) -> Copy | None:
-    """None if the text is malformed. Unknown words are skipped."""
+    """Parse the text form of a copy; None if it is malformed. Unknown words are skipped."""
     words = text.split(b" ", WORDS_MAX)
     if len(words) < 3 or not is_replication_id(words[1]):
         return None
@@ -58,7 +59,7 @@ def decode(text: bytes) -> Copy | None:
 
 
 def copy_in_file(fields: dict[bytes, bytes]) -> Copy | None:
-    """The history that the auxiliary fields of a loaded file state, if any."""
+    """The history recorded in the auxiliary fields of a loaded file, if any."""
     copy = decode(fields.get(HISTORY_FIELD, b""))
     if copy is not None:
         copy.offset = max(copy.offset, offset_of(fields.get(HISTORY_OFFSET_FIELD, b"")))
@@ -69,12 +70,16 @@ def copy_in_file(fields: dict[bytes, bytes]) -> Copy | None:
 
 @final
 class History(WriteFeed):
-    """This server's replication history. It is a write feed from a primary's start until its first write."""
+    """This server's replication history.
+
+    After a primary starts, this is registered as a write feed in order to detect the first write.
+    """
 
     def __init__(self, engine: Engine, stream: ReplicationStream) -> None:
         self.engine: Engine = engine
         self.stream: ReplicationStream = stream
-        # What a primary loaded, until its first write. PINGs and messages move the offset, but not the data.
+        # The copy that a primary loaded; None after its first write. PINGs and Pub/Sub messages advance the offset
+        # without changing the data.
         self.unchanged: Copy | None = None
         self.is_shared: bool = False  # a replica may have adopted the id that this server started with
         self.recorded_past: Copy | None = None  # as last written to the AOF
@@ -85,7 +90,7 @@ class History(WriteFeed):
         self.engine.effects.switch_feed(self, False)
 
     def restore(self, fields: dict[bytes, bytes]) -> None:
-        """Continue from the file that was loaded at the start."""
+        """Restore the history from the auxiliary fields of the file that was loaded at startup."""
         stream = self.stream
         loaded = copy_in_file(fields)
         if self.engine.is_replica:
@@ -118,18 +123,19 @@ class History(WriteFeed):
             stream.open(self.engine.config.settings.repl_backlog_size)
 
     def offered(self) -> Copy:
-        """What a replica of this server would become."""
+        """The copy that a replica would have after a full sync from this server."""
         stream = self.stream
         return stream.past.at(self.engine.keyspace.size(), stream.replication_id.decode(), stream.offset())
 
     def held(self) -> Copy:
-        """What this server would lose in a full sync."""
+        """The copy that this server would lose in a full sync from another server."""
         unchanged = self.unchanged
         if unchanged is None:
             return self.offered()
         return unchanged.at(self.engine.keyspace.size(), unchanged.replication_id, unchanged.offset)
 
     def add_rival(self, replication_id: str) -> None:
+        """Record a history that conflicts with this one, so that neither replaces the other."""
         stream = self.stream
         if replication_id not in stream.past.rivals:
             stream.past = stream.past.at(0, "", 0)

@@ -390,14 +390,14 @@ class IncomingSnapshot(LinkBackend):
         return -1
 
     def finish_arriving(self, arriving: ArrivingFile) -> None:
-        """The data set has been read: wait for the EOF mark that follows it."""
+        """Wait for the EOF mark that follows the data set."""
         while not arriving.whole:
             if arriving.broken or self.environment.is_ending():
                 raise OSError(104, "the link to the primary was lost")
             self.wait_for_bytes()
 
     def adopt(self, loading: SnapshotLoading) -> bool:
-        """Replace the old data set with the complete new one. False until it is indexed."""
+        """Replace the old data set with the fully loaded new one. Returns False while it is still being indexed."""
         engine = self.engine
         new_keyspace = self.new_keyspace
         engine.functions.load_all(loading.target.functions)  # may fail, so the old data set must still exist
@@ -459,8 +459,7 @@ class IncomingSnapshot(LinkBackend):
             self.link.snapshot_loaded(False, 0)
 
     def resume_appending(self) -> None:
-        """Restart the AOF from the new data set. If that fails the server must exit, or its writes would not be
-        durable."""
+        """Restart the AOF from the new data set. If that fails the server exits, since writes would not be durable."""
         for _ in range(APPENDING_ATTEMPTS):
             if self.persistence.resume_appending():
                 return

@@ -24,7 +24,7 @@ from gossamer.replication.stream import ReplicationStream
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.reply_reader import ErrorReply, ReplyReader
 
-OLDEST_PAIRS: Final = 4096
+OLDEST_PAIRS: Final = 4096  # the maximum length of `durable_pairs`
 DISK_WARNING_PERIOD_US: Final = 10_000_000
 
 
@@ -60,7 +60,7 @@ class IncomingStream:
         self.next_disk_warning_us: i64 = 0
 
     def start_over(self, database: i64, offset: i64) -> None:
-        """A snapshot at this offset was loaded, and the next AOF starts from it."""
+        """Reset the database and the durable offset after a full sync: the next AOF starts from its snapshot."""
         self.database = database
         self.durable_offset = offset
 
@@ -83,7 +83,7 @@ class IncomingStream:
         self.durable_pairs = []
 
     def end(self) -> None:
-        """The link is gone: drop a transaction that is not complete."""
+        """Clean up after the link has closed, dropping any incomplete transaction."""
         client = self.client
         if client is not None:
             self.forward()
@@ -195,7 +195,7 @@ class IncomingStream:
         return self.durable_offset
 
     def check_disk(self, argv: list[bytes]) -> None:
-        """Persistence is failing: a write stops the server, unless `replica-ignore-disk-write-errors` is set."""
+        """While persistence fails, exit on a write command, unless `replica-ignore-disk-write-errors` is set."""
         engine = self.engine
         command = engine.commands.find(argv)
         if command is None or not command.flags & WRITE:
@@ -211,7 +211,7 @@ class IncomingStream:
             )
 
     def check_reply(self, argv: list[bytes], queued: list[list[bytes]], data: bytes) -> None:
-        """Find the errors in a reply, also inside that of EXEC."""
+        """Record the errors in a reply, including those inside the reply to EXEC."""
         reader = ReplyReader()
         reader.feed(data)
         reply = reader.next()
@@ -226,7 +226,7 @@ class IncomingStream:
                     self.record_error(request, item.message, loses_data(request))
 
     def record_error(self, argv: list[bytes], message: bytes, diverges: bool) -> None:
-        """A command that succeeded on the primary has failed here."""
+        """Log a command that succeeded on the primary but failed here. If `diverges`, raise WriteFailed or exit."""
         engine = self.engine
         engine.statistics.unexpected_error_replies += 1
         name = printable(argv[0].lower())

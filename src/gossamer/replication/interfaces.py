@@ -10,7 +10,7 @@ from gossamer.base.processes import ChildPipe
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ReplicationEnvironment:
-    """One server has one connection to a primary at a time."""
+    """The server's I/O and timers, as replication uses them. There is at most one connection to a primary."""
 
     # -- the connection to the primary --------------------------------------------------------------------
 
@@ -58,7 +58,7 @@ class ReplicationEnvironment:
         return False
 
     def role_changed(self) -> None:
-        """This server has become a replica or a primary."""
+        """Called when this server has become a replica or a primary."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -97,4 +97,4 @@ class LinkBackend:
         raise NotImplementedError
 
     def role_changed(self) -> None:
-        """This server has become a replica or a primary."""
+        """Called when this server has become a replica or a primary."""

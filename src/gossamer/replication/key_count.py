@@ -1,7 +1,7 @@
-"""Asks a Redis or Valkey replica how many keys it has, because after a restart from its AOF its PSYNC looks like an
-empty replica's. Gossamer replicas report the count in the handshake. A replica that cannot be reached counts as empty.
+"""Asks a Redis or Valkey replica for its key count. After a restart from its AOF, such a replica sends the same PSYNC
+as an empty one. Gossamer replicas report the count in the handshake. A replica that cannot be reached counts as empty.
 
-Invariant: a replica is sent only a password that gives it no rights on this server beyond those that it has.
+Invariant: a password is sent to a replica only if it would give that replica no further rights on this server.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ KEYS_MAX: Final = 1 << 40
 
 
 def add_keys(keys: i64, line: bytes) -> i64:
-    """Add the keys of a database, if this line of INFO describes one."""
+    """Return `keys` plus the key count in this line of INFO, if the line describes a database."""
     name, _, value = line.partition(b":")
     if not name.startswith(b"db") or not value.startswith(b"keys="):
         return keys

@@ -139,7 +139,7 @@ class OutgoingSnapshots(TransferBackend):
         return True
 
     def start_to_disk(self, replicas: list[Replica]) -> None:
-        """On OSError, no file is left behind."""
+        """Fork a child that writes the snapshot to a temporary file. On OSError, no file is left behind."""
         name = self.engine.backends.hooks.random_bytes(4).hex()
         path = f"temp-replication-{int(self.persistence.processes.own_id())}-{name}.rdb"
         file = self.persistence.disk.create(path)
@@ -155,7 +155,7 @@ class OutgoingSnapshots(TransferBackend):
         self.log.notice(f"Background saving started by pid {int(self.child_id)}")
 
     def start_diskless(self, replicas: list[Replica]) -> None:
-        """On OSError, no pipe is left open."""
+        """Fork a child that writes the snapshot to a pipe. On OSError, no pipe is left open."""
         pipe = self.environment.open_pipe()
         try:
             self.fork(replicas, pipe.write, self.replicas.new_id())
@@ -216,7 +216,7 @@ class OutgoingSnapshots(TransferBackend):
         self.replicas.capabilities.record_in_data(requirement)
         for replica in receivers:
             self.log.warning(f"Cannot send the data set: {explanation(replica, requirement).decode()}")
-            replica.version = 0  # an older one would not help
+            replica.version = 0  # so that the disconnect does not count as a rejection of the RDB version
             replica.client.transport.close()
 
     def forget(self, replica: Replica) -> None:
@@ -309,7 +309,7 @@ class OutgoingSnapshots(TransferBackend):
             self.persistence.disk.remove(path)
 
     def begin_file(self, replica: Replica) -> None:
-        """The file is complete: begin to send it to this replica."""
+        """Start sending the finished snapshot file to this replica."""
         problem = "it is gone"
         file: InputFile | None = None
         try:
@@ -379,10 +379,10 @@ def unsent(client: Client) -> i64:
 
 
 def no_history() -> list[tuple[bytes, bytes]]:
-    """The data set belongs to no known history."""
+    """The default for `find_history`: no replication history fields."""
     return []
 
 
 def no_moves() -> list[tuple[bytes, bytes]]:
-    """Outside a cluster, a snapshot has no slot migration fields."""
+    """The default for `find_moves`: outside a cluster, a snapshot has no slot migration fields."""
     return []

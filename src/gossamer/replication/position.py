@@ -21,7 +21,7 @@ PRIMARY_COMPAT_FIELD: Final = b"repl-primary-compat"
 
 @final
 class Position:
-    """`replication_id` is empty if the snapshot has no replication position."""
+    """A replication ID, offset and selected database. The ID is empty if the snapshot records no position."""
 
     def __init__(self, replication_id: bytes, offset: i64, database: i64) -> None:
         self.replication_id: bytes = replication_id
@@ -41,7 +41,7 @@ def offset_of(word: bytes) -> i64:
 
 
 def primary_compat_of(fields: dict[bytes, bytes]) -> Compat | None:
-    """The release whose writes follow a snapshot: its writer's, or that of the writer's primary if it differs."""
+    """The release that produces the stream after a snapshot: the writer's primary if recorded, else the writer."""
     product = b"valkey" if b"valkey-ver" in fields else b"redis"
     name = fields.get(PRIMARY_COMPAT_FIELD, product + b":" + fields.get(product + b"-ver", b""))
     product, _, version = name.partition(b":")

@@ -50,7 +50,7 @@ ASKED_VERSION: Final = 5
 ASKED_PSYNC: Final = 6
 ASKED_QUORUM: Final = 7
 ASKED_KEY_COUNT: Final = 8
-ASKED_COPY: Final = 20  # these three before PSYNC, with safe-start-guard
+ASKED_COPY: Final = 20  # this and the next two precede PSYNC if safe-start-guard is on
 ASKED_INFO: Final = 21
 ASKED_INFO_END: Final = 22
 
@@ -131,7 +131,7 @@ class PrimaryLink:
         self.set_server_flags()
 
     def clear_primary(self) -> None:
-        """Clear the primary: this server has become one."""
+        """Forget the primary, because this server has been promoted."""
         self.host = b""
         self.enter(NO_PRIMARY)
         self.health.recover()
@@ -139,7 +139,7 @@ class PrimaryLink:
         self.knows_history = False
 
     def await_election(self) -> None:
-        """Become a primary that cannot write until it is elected, and so keeps the history that it followed."""
+        """Become an unelected quorum primary, which cannot write yet and so keeps its replication history."""
         self.host = b""
         self.is_fetching = False
         self.enter(NO_PRIMARY)
@@ -159,7 +159,7 @@ class PrimaryLink:
             self.forget_connection()
 
     def silence_ms(self) -> i64:
-        """The ms since the last contact with the primary; very large before the first sync."""
+        """Milliseconds since the last contact with the primary; very large before the first sync."""
         if self.is_electable():
             return 0
         if not self.has_data:
@@ -200,7 +200,7 @@ class PrimaryLink:
         self.send_request(ASKED_PING, [b"PING"])
 
     def lost(self, reason: str, by_peer: bool = True) -> None:
-        """The connection was lost or could not be made: schedule a retry."""
+        """Schedule a retry after the connection was lost or could not be made."""
         before: i64 = self.state
         if before < CONNECTING:
             return
@@ -423,7 +423,7 @@ class PrimaryLink:
         return len(words) < 2 or len(words[1]) != ID_BYTES or is_replication_id(words[1])
 
     def continue_stream(self, replication_id: bytes) -> None:
-        """+CONTINUE: the next byte of the stream is the one that we asked for."""
+        """Handle +CONTINUE: the stream resumes at the requested offset."""
         stream = self.replicas.stream
         self.log.notice("Successful partial resynchronization with master.")
         if replication_id and replication_id != stream.replication_id:
@@ -437,7 +437,7 @@ class PrimaryLink:
     # -- snapshot -----------------------------------------------------------------------------------------
 
     def handle_snapshot_header(self, line: bytes) -> None:
-        """`$EOF:mark` or `$bytes`, or an error."""
+        """Handle the line before the snapshot: `$EOF:<mark>`, `$<size>` or an error."""
         if line.startswith(b"$EOF:") and len(line) == 5 + MARK_BYTES:
             self.mark = line[5:]
             self.remaining_bytes = -1
@@ -500,16 +500,16 @@ class PrimaryLink:
         self.backend.complete_snapshot()
 
     def drop_history(self) -> None:
-        """The data set is about to be replaced, so neither this server nor its replicas can partially resync."""
+        """Forget the history before the data set is replaced, so that no partial resync can use it."""
         self.knows_history = False
         self.has_data = False
         self.replicas.abandon_stream()
         self.engine.own_expiring.forget()
 
     def snapshot_loaded(self, succeeded: bool, database: i64) -> None:
-        """Loading has succeeded or failed. On success, `database` is the one selected in the stream.
+        """Handle the result of loading. On success, `database` is the one selected in the stream.
 
-        With diskless loading, it may fail before the whole snapshot has arrived.
+        With diskless loading, loading may fail before the whole snapshot has arrived.
         """
         if self.state != LOADING and (succeeded or self.state != TRANSFER):
             return
@@ -561,7 +561,7 @@ class PrimaryLink:
             self.diverge(str(failure))
 
     def diverge(self, reason: str) -> None:
-        """The stream cannot be followed any further. Only a full sync makes this a copy of the primary again."""
+        """Drop a stream that cannot be applied. Only a full sync makes this server a copy of the primary again."""
         self.log.warning(f"This replica has diverged and needs a full sync: {reason}")
         self.knows_history = False
         self.has_data = False

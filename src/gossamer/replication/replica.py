@@ -43,9 +43,9 @@ class Replica:
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
         self.keys: i64 = -1  # its key count; -1 if it was not asked
-        self.reported_keys: i64 = -1  # from REPLCONF key-count, which spares asking it
+        self.reported_keys: i64 = -1  # from REPLCONF key-count, which makes a request unnecessary
         self.key_count_error: str = ""  # its reply, if it refused to reveal the count
-        self.copy: Copy | None = None  # what it holds, if it has safe-start-guard
+        self.copy: Copy | None = None  # its key count and history, if it has safe-start-guard
         self.quorum_log: bytes = b""  # its position, if it has `durability quorum`
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything
         self.is_identified: bool = False  # `supported` was probed rather than assumed

@@ -48,7 +48,7 @@ class TransferBackend:
     """Makes snapshots for replicas."""
 
     def may_start(self) -> bool:
-        """Whether no child runs."""
+        """Whether a snapshot may start now, which requires that no child process runs."""
         raise NotImplementedError
 
     def start(self, replicas: list[Replica], to_disk: bool) -> bool:
@@ -60,7 +60,7 @@ class TransferBackend:
         raise NotImplementedError
 
     def forget(self, replica: Replica) -> None:
-        """A replica has disconnected. A transfer that no other replica waits for may be cancelled."""
+        """Clean up after a replica has disconnected. A transfer that no other replica waits for may be cancelled."""
         raise NotImplementedError
 
 
@@ -104,7 +104,7 @@ class Replicas(ReplicationBackend):
     # -- the role of this server --------------------------------------------------------------------------
 
     def become_replica(self) -> None:
-        """From now on the stream comes from the primary: this server adds nothing to it."""
+        """Stop feeding local writes into the stream, which comes from the primary from now on."""
         stream = self.stream
         self.safe_start.decide()
         stream.seal()
@@ -137,7 +137,7 @@ class Replicas(ReplicationBackend):
             self.stream.open(self.engine.config.settings.repl_backlog_size)
 
     def abandon_stream(self) -> None:
-        """The data set is about to be replaced by that of another history."""
+        """Disconnect the replicas and drop the history, before a full sync replaces the data set."""
         self.disconnect_replicas()
         self.stream.restart(self.new_id(), 0)
         self.safe_start.history.unchanged = None
@@ -148,8 +148,7 @@ class Replicas(ReplicationBackend):
             replica.client.transport.close()
 
     def restore_history(self, replication_id: bytes, offset: i64) -> None:
-        """At a primary's start, restore the replication position from its file, so that replicas can partially
-        resync."""
+        """At a primary's start, restore the position from its file, so that replicas can partially resync."""
         stream = self.stream
         stream.restart(replication_id, offset)
         stream.promote(self.new_id())
@@ -265,8 +264,7 @@ class Replicas(ReplicationBackend):
                 replica.client.transport.close()
 
     def open_stream(self) -> None:
-        """Start recording writes in a backlog. The ID changes, because unrecorded writes make a partial resync
-        unsafe."""
+        """Start recording writes in a backlog, under a new ID: unrecorded writes make a partial resync unsafe."""
         stream = self.stream
         if stream.backlog is None:
             stream.change_id(self.new_id())
@@ -338,7 +336,7 @@ class Replicas(ReplicationBackend):
         self.refuse_or_allow_writes()
 
     def transferred(self, replica: Replica, awaits_acknowledgement: bool) -> None:
-        """The whole snapshot has been handed to the replica's connection."""
+        """Put the replica online, now that its connection has the whole snapshot."""
         if replica.rdb_only:
             replica.state = TRANSMITTED
             return
@@ -416,8 +414,7 @@ class Replicas(ReplicationBackend):
             self.refuse_or_allow_writes()
 
     def learn_version(self, replica: Replica) -> None:
-        """A replica has disconnected. If it acknowledged nothing after a snapshot, it may not support that RDB
-        version."""
+        """If a disconnected replica never acknowledged its snapshot, record that it may not support the RDB version."""
         endpoint = replica.endpoint()
         if not replica.version or replica.has_acknowledged or replica.rdb_only or not endpoint:
             return

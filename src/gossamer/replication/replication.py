@@ -96,7 +96,7 @@ class Replication:
         self.quorum.begin()
 
     def follow_guard(self) -> None:
-        """With `safe-start-guard` every write counts in the offset, and the AOF records the position."""
+        """Apply `safe-start-guard`: when it is on, every write advances the offset and the AOF records the position."""
         safe_start = self.replicas.safe_start
         aof = self.persistence.aof
         if self.engine.config.settings.safe_start_guard:

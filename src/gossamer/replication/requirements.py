@@ -1,7 +1,7 @@
 """What a replica must support to apply a write or to load a snapshot.
 
-A requirement is the name of a command. An option or a value type is represented by a command that came with it, and
-an RDB version by `rdb-<version>`. What Redis 6.2 can do requires nothing.
+A requirement is the name of a command. An option or a value type is represented by a command that came with it, and an
+RDB version by `rdb-<version>`. Anything that Redis 6.2 supports has no requirement.
 """
 
 from typing import Final
@@ -29,7 +29,7 @@ FORMS: Final[dict[int, bytes]] = {
 }  # the replica reads that encoding
 NONE: Final[list[bytes]] = []
 
-# The releases that have each command, as marks of base/compat.py.
+# The releases that have each command, as arguments of `Compat.has()` (base/compat.py).
 RELEASES_OF: Final = {
     name: marks
     for marks, names in [
@@ -173,7 +173,7 @@ def _of_payload(payload: bytes) -> list[bytes]:
 def met_by(commands: set[bytes], reports_valkey: bool) -> set[bytes]:
     """The requirements that a server with these commands meets."""
     met = commands | {rdb_version(version) for version, name in RDB_READERS.items() if name in commands}
-    # Valkey does not read the versions of Redis 7.4. An older Gossamer, which also announces a version, does.
+    # Valkey cannot read RDB version 12 (Redis 7.4). An older Gossamer, which announces a version like Valkey, can.
     if reports_valkey and REDIS_82 not in commands:
         met.discard(rdb_version(12))
     return met

@@ -22,7 +22,7 @@ from gossamer.replication.replicas import Replicas
 
 @final
 class Role(RoleBackend):
-    """`replicas` are this server's replicas; `link` connects to its primary."""
+    """Changes one server's role. `replicas` are this server's replicas; `link` connects to its primary."""
 
     def __init__(self, engine: Engine, replicas: Replicas, link: PrimaryLink) -> None:
         self.engine: Engine = engine
@@ -85,7 +85,7 @@ class Role(RoleBackend):
         link.backend.role_changed()
 
     def stop_writing(self) -> None:
-        self.link.knows_history = True  # its own history
+        self.link.knows_history = True  # its data set matches its own replication ID and offset
         self.become_replica()
         self.link.incoming.database = max(self.replicas.stream.database, 0)
 

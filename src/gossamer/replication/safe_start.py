@@ -29,7 +29,8 @@ from gossamer.replication.position import OFFSET_MAX, is_replication_id
 from gossamer.replication.replica import Replica
 from gossamer.replication.stream import ReplicationStream
 
-ASKS_WITHIN_US: Final = 10_000_000  # replicas retry once a second
+# A refused replica that is silent this long is gone; replicas retry once a second.
+ASKS_WITHIN_US: Final = 10_000_000
 # How long the guard lasts after the start of a cluster node, or of a server that Sentinels monitor.
 CLUSTER_GUARD_US: Final = 60_000_000
 REPLICAS_MAX: Final = 1024  # most replicas remembered
@@ -56,7 +57,7 @@ class SafeStart:
         self.waiting: bool = False
         self.holding: bool = False  # in the outdated state
         self.reported: set[bytes] = set()  # the replicas that have reported during the wait
-        self.refused: dict[bytes, str] = {}  # the replicas that have more, and their histories
+        self.refused: dict[bytes, str] = {}  # endpoint -> replication ID of each replica that has more data
         self.expected: frozenset[bytes] = frozenset()  # endpoints of a cluster node's former replicas
         self.asked: dict[bytes, i64] = {}  # by endpoint: the PSYNC offset of each replica that has more
         self.since_us: i64 = engine.loop_state.now_us
@@ -65,7 +66,7 @@ class SafeStart:
     # -- the wait -----------------------------------------------------------------------------------------
 
     def begin(self, fields: dict[bytes, bytes]) -> None:
-        """A guarded server has loaded its data set, from a file with these auxiliary fields."""
+        """Restore the history from the loaded file's auxiliary fields. A primary then waits for its replicas."""
         self.history.restore(fields)
         self.started_empty = self.engine.keyspace.size() == 0 and self.history.held().offset == 0
         if not self.engine.is_replica:
@@ -77,7 +78,8 @@ class SafeStart:
     def advance(self) -> None:
         """End the wait when it is over. Writes are delayed for `safe-start-delay`, and refused after that."""
         if self.holding and self.engine.backends.cluster is not None:
-            self.holds_for_cluster()  # checked here too: a node without slots is never asked
+            # Checked here too, because the cluster never calls it on a node without slots.
+            self.holds_for_cluster()
         if not self.waiting:
             return
         settings = self.engine.config.settings
@@ -131,7 +133,10 @@ class SafeStart:
         return encode(offered)
 
     def unrelated_objection(self, copy: Copy) -> str:
-        """Before its first write, a primary also yields to an unrelated replica with a higher offset or more keys."""
+        """Why an unrelated replica with a higher offset or more keys must not be overwritten; empty if it may.
+
+        This applies only before the primary's first write.
+        """
         if self.decided or self.history.unchanged is None or copy.keys == 0:
             return ""
         if relation(self.history.offered(), copy) != UNRELATED or not self.is_outranked_by(copy):
@@ -268,7 +273,7 @@ class SafeStart:
         self.decide()
 
     def decide(self) -> None:
-        """End the guard: the data set of this server is the right one, or it is a replica now."""
+        """End the guard, because this server's data set is confirmed or the server has become a replica."""
         self.decided = True
         self.refused = {}
         self.enter(False, False)

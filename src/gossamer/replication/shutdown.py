@@ -164,5 +164,5 @@ def nothing() -> None:
 
 
 def no_replica() -> bool:
-    """A server without a cluster asks no replica to take over."""
+    """The default handover callback: outside a cluster, no replica takes over."""
     return False

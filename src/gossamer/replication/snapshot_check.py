@@ -58,7 +58,7 @@ class SnapshotCheck:
         self.reader: Reader = Reader(source, loader, engine.limits, engine.config.settings.rdbchecksum)
 
     def step(self, limit_bytes: i64) -> bool:
-        """Check some more; True at the end. Raises CorruptError, CommandError and OSError."""
+        """Check the next part of the file; True at the end. Raises CorruptError, CommandError and OSError."""
         reader = self.reader
         if reader.version == 0:
             reader.begin()

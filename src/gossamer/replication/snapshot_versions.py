@@ -40,12 +40,16 @@ class SnapshotVersions:
         return min(version, NEWEST_FOR_VALKEY) if reports_valkey else version
 
     def accept(self, endpoint: bytes) -> None:
-        """The replica has loaded the snapshot that it was sent."""
+        """Record that the replica has loaded the snapshot that it was sent."""
         self.cuts.pop(endpoint, None)
         self.exhausted.pop(endpoint, None)
 
     def refuse(self, endpoint: bytes, version: int, was_whole: bool) -> int:
-        """The replica disconnected without an ACK, after all or part of its snapshot; returns the consequence."""
+        """Record a disconnect without an ACK, after all or part of a snapshot.
+
+        Returns OLDER_NEXT if the next snapshot will be older, NONE_OLDER the first time that there is no older version,
+        and NOTHING otherwise.
+        """
         if not was_whole:
             count = self.cuts.get(endpoint, 0) + 1
             self.remember(self.cuts, endpoint, count)

@@ -50,7 +50,7 @@ def add_primary(
     quorum: int,
     now_ms: int,
 ) -> Instance:
-    """Monitor a primary (no event, nothing saved); InstanceError if that is impossible."""
+    """Add a primary to monitor, without emitting an event or saving. Raises InstanceError."""
     if quorum <= 0:
         raise InstanceError(BAD_QUORUM)
     if name in state.primaries:

@@ -213,8 +213,7 @@ def monitor(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
     except InstanceError as refusal:
         reply.error(b"ERR " + refusal.reason)
         return
-    # This primary may have been monitored and voted on before, so cast no vote in an epoch that has already
-    # begun.
+    # This primary may have been monitored and voted on before, so cast no vote in an epoch that has already begun.
     primary.leader_epoch = state.current_epoch
     saved = core.save()
     core.event(LOG_WARNING, b"+monitor", primary, b" quorum %d" % primary.quorum)

@@ -83,7 +83,7 @@ _LOOSE_INTEGER_DIGITS: Final = 18
 
 
 class SentinelConfig(SentinelLines):
-    """Collects the lines while the file is read; `load` reads them into the state, `rows` writes it."""
+    """Collects the `sentinel` lines of the file. `load` applies them to the state; `rows` formats the state."""
 
     def __init__(self, state: SentinelState) -> None:
         self.state: SentinelState = state

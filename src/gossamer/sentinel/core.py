@@ -1,4 +1,4 @@
-"""What all parts of the Sentinel share: the state, the backend, the current time, events, saving.
+"""The context shared by all parts of the Sentinel: the state, the backend, the current time, events, saving.
 
 Owns the text of an event, where it is sent, and whether the file is up to date. Must not know what the events
 mean.

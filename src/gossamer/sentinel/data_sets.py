@@ -1,4 +1,4 @@
-"""Compares the data sets of a primary and its replicas, from INFO, to choose well in a failover.
+"""Compares the data sets of a primary and its replicas, from INFO, to choose the replica to promote.
 
 Offsets of different replication histories cannot be compared, and a replica that restarted from its AOF may
 report none.
@@ -63,7 +63,7 @@ def is_outside_group(primary: Instance, replica: Instance) -> bool:
 def has_worse_data(core: SentinelCore, replica: Instance, others: list[Instance]) -> bool:
     """Whether a replica should be skipped, whatever its priority and offset.
 
-    That is so if it synced from a primary that lost its data, or has never synced and lacks most of the keys.
+    It is skipped if it synced from a primary that lost its data, or has never synced and lacks most of the keys.
     """
     primary = replica.primary
     if refuses_primary(core, replica) or primary is None:

@@ -1,4 +1,4 @@
-"""A failover, from the decision to try one to the new address.
+"""Runs a failover, from the decision to start it to the switch to the new primary.
 
     WAIT_START -> SELECT_SLAVE -> SEND_SLAVEOF_NOONE -> WAIT_PROMOTION -> RECONF_SLAVES -> UPDATE_CONFIG
      elected?      which one?       REPLICAOF NO ONE      INFO (roles.py)   other replicas    +switch-master
@@ -55,7 +55,7 @@ LINK_DOWN_FACTOR: Final = 10  # how long a candidate's link to the primary may b
 
 
 def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
-    """Begin a failover of a primary that is down, unless one was just tried; return whether it began."""
+    """Start a failover if the primary is down and none was tried recently; return whether one started."""
     if not primary.flags & OBJECTIVELY_DOWN or primary.flags & FAILOVER_IN_PROGRESS:
         return False
     pause_ms = primary.failover_timeout_ms * 2
@@ -69,7 +69,7 @@ def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
 
 
 def may_retry_early(core: SentinelCore, primary: Instance) -> bool:
-    """Whether this Sentinel's last failover found no replica, but one with the primary's lost data is now eligible."""
+    """Whether to retry early: the last failover found no replica, but one that has the lost data is now eligible."""
     return (
         primary.found_no_replica
         and primary.leader_epoch == primary.failover_epoch
@@ -268,7 +268,7 @@ def reconf_slaves(core: SentinelCore, primary: Instance) -> None:
 
 
 def awaits_later_leader(core: SentinelCore, primary: Instance) -> bool:
-    """Whether this leader has just voted in a later epoch, whose promoted replica its REPLICAOF could demote."""
+    """Whether this leader has just voted in a later epoch. Its REPLICAOF could demote that epoch's new primary."""
     is_recent = core.now_ms - primary.voted_ms < core.state.timings.publish_period
     return is_recent and primary.leader_epoch > primary.failover_epoch
 
@@ -328,4 +328,4 @@ def advance(core: SentinelCore, primary: Instance) -> None:
         if primary.failover_state not in (FAILOVER_SELECT_SLAVE, FAILOVER_SEND_SLAVEOF_NOONE):
             return
         if primary.failover_state == before:
-            return  # it waits for INFO from replicas, or for a link to one
+            return  # it is waiting for INFO from the replicas, or for a link to one

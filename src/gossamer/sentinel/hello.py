@@ -109,9 +109,8 @@ def send_hello(core: SentinelCore, instance: Instance) -> bool:
 def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
     """Send hello messages to all at the next tick, because the configuration has changed.
 
-    If `down-after-milliseconds` is about a second, send them a moment later. A redis-sentinel that has just
-    tried to reach the old primary tries the new one only a second later. If it has known the new one for
-    longer than `down-after-milliseconds` by then, it considers it down.
+    If `down-after-milliseconds` is about a second, delay them slightly. A redis-sentinel connects at most once a
+    second, so it could flag the new primary as down before its first attempt to connect to it.
     """
     hold_ms = 0
     if not primary.flags & FORCE_FAILOVER:
@@ -127,7 +126,7 @@ def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
 
 
 def receive(core: SentinelCore, message: bytes) -> None:
-    """Act on a hello message, whichever way it came. This Sentinel's own messages change nothing."""
+    """Handle a hello message, received by subscription or directly. This Sentinel's own messages are ignored."""
     hello = parse(message)
     if hello is None or hello.run_id == core.state.my_id:
         return
@@ -269,7 +268,7 @@ def adopt_configuration(core: SentinelCore, primary: Instance, sentinel: Instanc
 
 
 def is_overtaken(primary: Instance, hello: Hello) -> bool:
-    """Whether a failover of this Sentinel is older than the configuration in a hello message."""
+    """Whether this Sentinel's running failover is superseded by the configuration in a hello message."""
     return bool(primary.flags & FAILOVER_IN_PROGRESS) and primary.failover_epoch <= hello.config_epoch
 
 

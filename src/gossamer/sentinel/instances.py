@@ -108,7 +108,7 @@ class Address:
 
 
 class Request:
-    """A command that was sent and waits for its reply: the token that SentinelBackend.send carries.
+    """A command that awaits its reply. It is passed to SentinelBackend.send, and comes back with the reply.
 
     `kind` is one of the REQUEST_ constants; only the state machine reads the fields.
     """
@@ -141,7 +141,7 @@ class Connection:
         self.instance: Instance = instance
         self.purpose: int = purpose
         self.opened_ms: int = opened_ms
-        self.made: bool = False  # the other side has accepted it
+        self.made: bool = False  # the connection is established
         # Messages connection only: handshake replies still expected before any message.
         self.greetings: int = 0
         self.handle: object | None = None

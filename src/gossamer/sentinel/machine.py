@@ -133,14 +133,14 @@ class Sentinel(SentinelCore):
                     and primary.failover_state == FAILOVER_SELECT_SLAVE
                     and not self.state.tilt
                 ):
-                    failover.advance(self, primary)  # the choice of a replica waits for this
+                    failover.advance(self, primary)  # the selection of a replica waits for this INFO
         elif kind == REQUEST_IS_DOWN:
             primary = instance.primary
             if primary is None or primary.address is not request.address:
                 return  # the reply is about a former primary
             voting.on_is_down_reply(self, instance, reply)
             if not self.state.tilt:
-                self.decide(primary)  # at once, not at the next tick: clients wait
+                self.decide(primary)  # at once, not at the next tick, because clients are waiting
 
     def on_message(self, connection: Connection, value: Reply, now_ms: int) -> None:
         """Handle a handshake reply or a published message on the messages connection."""
@@ -150,7 +150,7 @@ class Sentinel(SentinelCore):
         if connection.greetings > 0:
             connection.greetings -= 1
             if connection.greetings == 0 and isinstance(value, ErrorReply):
-                links.close(self, connection)  # this last reply is that of SUBSCRIBE: try again
+                links.close(self, connection)  # the last handshake reply is that of SUBSCRIBE: reconnect
         if not isinstance(value, list):
             return
         connection.link.last_message_ms = now_ms
@@ -160,12 +160,12 @@ class Sentinel(SentinelCore):
                 hello.receive(self, message)
 
     def on_connected(self, connection: Connection, now_ms: int) -> None:
-        """The other side has accepted a connection."""
+        """Record that the other side has accepted a connection."""
         connection.made = True
         if connection.link.commands is connection:
             connection.link.timed_out_attempts = 0
 
     def on_lost(self, connection: Connection, reason: str, now_ms: int) -> None:
-        """A connection failed to connect, or was closed."""
+        """Handle a connection that failed to connect or was closed."""
         self.now_ms = now_ms
         links.forget(self, connection)

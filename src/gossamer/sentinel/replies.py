@@ -69,7 +69,7 @@ def flags_text(instance: Instance) -> bytes:
 
 
 def fields_of(core: SentinelCore, instance: Instance) -> list[Field]:
-    """Everything that is shown of an instance."""
+    """The fields of an instance in SENTINEL MASTER, REPLICAS and SENTINELS."""
     link = instance.link
 
     def age(since_ms: int) -> bytes:

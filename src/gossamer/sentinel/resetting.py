@@ -1,6 +1,6 @@
-"""What is forgotten about a primary, and what is kept, at SENTINEL RESET and at a switch to another address.
+"""Resets the state of a primary, on SENTINEL RESET and when it switches to another address.
 
-Invariant: `leader_epoch`, `config_epoch` and the directives outlive everything here, so no vote is ever given twice.
+Invariant: `leader_epoch`, `config_epoch` and the directives survive every reset, so no vote is cast twice.
 """
 
 from __future__ import annotations

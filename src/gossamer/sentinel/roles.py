@@ -72,7 +72,7 @@ def was_up_for(core: SentinelCore, instance: Instance, wait_ms: int) -> bool:
 
 
 def react(core: SentinelCore, instance: Instance, role: bytes) -> None:
-    """React to an INFO that was read; in TILT, do nothing."""
+    """Act on the role in an instance's INFO; in TILT, do nothing."""
     primary = instance.primary
     if core.state.tilt or primary is None or not instance.flags & REPLICA:
         return  # a primary that reports role:slave counts as down after a while (monitoring.py)

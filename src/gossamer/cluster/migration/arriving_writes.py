@@ -50,7 +50,8 @@ def run(engine: Engine, client: Client, argv: list[bytes]) -> None:
     """Run a write with expiry disabled."""
     state = engine.state
     before = (state.expires_now, state.hides_expired, state.expiry_paused)
-    state.expires_now = state.hides_expired = state.expiry_paused = False  # the source decides
+    # The source decides when keys expire.
+    state.expires_now = state.hides_expired = state.expiry_paused = False
     try:
         engine.process(client, argv)
     finally:

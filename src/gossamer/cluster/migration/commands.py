@@ -40,7 +40,10 @@ ALREADY_IMPORTED: Final = b"ERR Slot is already being imported on the target by 
 
 
 def slot_ranges(client: Caller, argv: list[bytes], index: i64) -> tuple[SlotRanges, i64, Node | None]:
-    """The slot ranges up to the next keyword, its index, and the slots' owner. Raises CommandError."""
+    """Parse slot ranges up to the next keyword. Returns them, the keyword's index and the slots' owner.
+
+    Raises CommandError.
+    """
     state = core_of(client).state
     ranges: SlotRanges = []
     owner: Node | None = None
@@ -98,7 +101,7 @@ def check_leading(client: Caller) -> None:
 
 
 def target_argument(client: Caller, argv: list[bytes], index: i64) -> Node:
-    """NODE id. Raises CommandError."""
+    """Parse `NODE id` into the target node. Raises CommandError."""
     if index + 1 >= len(argv) or argv[index].lower() != b"node":
         raise CommandError(SYNTAX)
     node_id = argv[index + 1]
@@ -304,7 +307,7 @@ def establish(client: Caller, argv: list[bytes]) -> None:
 
 
 def request_for(jobs: SlotJobs, job: MigrationJob) -> MigrationJob | None:
-    """The CLUSTER MIGRATION IMPORT that a source responds to. Raises CommandError if it was cancelled meanwhile."""
+    """The pending CLUSTER MIGRATION IMPORT that led to this job, if any. Raises CommandError if it was cancelled."""
     for other in jobs.jobs:
         if other.awaits_source and other.source == job.source and other.slots == job.slots:
             if other.state == CANCELLED:

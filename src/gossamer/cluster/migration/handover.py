@@ -44,8 +44,8 @@ ASK_AGAIN_MS: Final = 500
 QUICK_REPEATS: Final = 5  # rounds that follow at once; later ones wait for a tick
 BACKOFF_MS: Final = 200
 BACKOFF_MAX_MS: Final = 2000
-PREPARED_MS: Final = 10_000  # for the target's replicas to catch up
-DELETED_MS: Final = 2000  # for replicas to apply the deletions
+PREPARED_MS: Final = 10_000  # how long the target's replicas may take to catch up
+DELETED_MS: Final = 2000  # how long replicas may take to apply the deletions
 CLAIMING_STAGES: Final = frozenset((PREPARED, ELECTING, CLAIMED, CONFIRMED))
 
 
@@ -66,7 +66,7 @@ def begin(core: Core, name: bytes, slots: list[int], peer: Node, is_source: bool
 
 
 def cancel(core: Core, record: Handover) -> None:
-    """The migration has failed. Drop the record if it is only OFFERED; any later stage must be aborted."""
+    """Cancel the handover of a failed migration: drop an OFFERED record, and abort any later stage."""
     if record.stage == OFFERED:
         core.state.handovers.pop(record.name, None)
     else:
@@ -75,7 +75,7 @@ def cancel(core: Core, record: Handover) -> None:
 
 
 def on_heartbeat(core: Core, link: Link, message: Message, sender: Node) -> None:
-    """Called after the sender's role and claim have been read."""
+    """Handle the handover part of a heartbeat, after the sender's role and claim have been read."""
     if message.kind == PING and link.is_inbound:
         rounds.answer(core, link, message, sender)
     elif message.kind == PONG and not link.is_inbound and core.state.handovers:
@@ -133,9 +133,9 @@ def decide(core: Core, record: Handover) -> None:
             # the other shard, and writes accepted here would be lost (scenario the_target_loses_its_data).
             enter(core, record, CONFIRMED)
     elif is_claimed_elsewhere(core, record, NO_RECORD):
-        # The new owner has finished and serves the slots. Releasing on its bare claim would delete the last
-        # copy if it then restarted empty (scenario the_target_loses_its_data). Lifting the fence on a timeout
-        # would accept writes that the new owner never gets (scenario the_source_gets_the_claim_late).
+        # The new owner has finished and serves the slots. Releasing on its claim alone would delete the last copy if it
+        # then restarted empty (scenario the_target_loses_its_data). Lifting the fence on a timeout would accept writes
+        # that the new owner never gets (scenario the_source_gets_the_claim_late).
         enter(core, record, RELEASED)
     elif (stage == ABORTED or stage == FENCED) and claimed_elsewhere(core, record, NO_RECORD):
         # The record is stale, and other nodes serve some of its slots. Reclaiming those would replace their

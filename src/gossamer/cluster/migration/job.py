@@ -67,7 +67,7 @@ class MigrationJob:
 
     def __init__(self, name: bytes, is_import: bool, ranges: SlotRanges, unix_ms: i64) -> None:
         self.name: bytes = name
-        self.task_id: bytes = name  # in CLUSTER MIGRATION, where the target chooses it
+        self.task_id: bytes = name  # the ID in CLUSTER MIGRATION, chosen by the target
         self.awaits_source: bool = False  # CLUSTER MIGRATION IMPORT has asked the source to begin
         self.is_import: bool = is_import
         self.ranges: SlotRanges = ranges

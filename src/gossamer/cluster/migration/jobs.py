@@ -64,10 +64,10 @@ if TYPE_CHECKING:
     from gossamer.engine.engine import Engine
 
 ACK_EVERY_MS: Final = 1000
-PAUSE_MS: Final = 10_000  # for the target to receive PAUSED and answer
+PAUSE_MS: Final = 10_000  # how long the target has to receive PAUSED and answer
 GRANTED_MS: Final = 2000  # the minimum pause after a grant, for the new owner's claim to arrive
 DRAIN_MS: Final = 1000  # pause after this time, even if the send buffer is still large
-REPLICAS_MS: Final = 2000  # for the target's replicas to have everything
+REPLICAS_MS: Final = 2000  # how long the target waits for its replicas to receive every write
 HANDOVER_PAUSE_MS: Final = 1000  # after this time only the slots of the handover refuse writes
 SMALL_BYTES: Final = 64 * 1024
 TOO_MUCH_BYTES: Final = 32 << 20  # a larger send buffer pauses writers
@@ -124,7 +124,7 @@ class SlotJobs:
         job.link = self.links.open(job, target)
 
     def on_established(self, job: MigrationJob) -> None:
-        """The target has accepted ESTABLISH: start sending the keys."""
+        """Start sending the keys, after the target has accepted ESTABLISH."""
         link = job.link
         if link is not None:
             job.last_received_ms = self.core.now_ms
@@ -162,7 +162,8 @@ class SlotJobs:
         now_ms: i64 = self.core.now_ms
         if link is None or self.core.manual.end_ms or self.is_claiming():
             return
-        if self.engine.loop_state.running is not None:  # a slow script: its writes are still to come
+        # A slow script is running, and has not propagated its writes yet.
+        if self.engine.loop_state.running is not None:
             return
         lag_bytes: i64 = self.core.state.settings.migration_lag_bytes
         if lag_bytes < 0 or link.unsent_bytes() <= lag_bytes or now_ms - job.asked_ms > DRAIN_MS:
@@ -276,7 +277,7 @@ class SlotJobs:
         if command is None or not arriving_writes.is_allowed(client, command, argv, job.slots):
             self.fail(job, NOT_PROCESSED + quoted(argv[0][:64]) + b" is no known write to these slots")
             return
-        if self.engine.loop_state.runs_command():  # a slow script
+        if self.engine.loop_state.runs_command():  # a slow script is running
             self.engine.pausing.postpone(client, command, argv)
             return
         if not arriving_writes.has_memory(self.engine, command):
@@ -416,7 +417,7 @@ class SlotJobs:
             self.follow_import(name, words)
 
     def follow_import(self, name: bytes, words: list[bytes]) -> None:
-        """This replica's primary imports the slot ranges in `words`."""
+        """Track an import of this replica's primary. `words` are the slot ranges."""
         ranges = [word.partition(b"-") for word in words]
         if all([first.isdigit() and last.isdigit() and int(last) < SLOT_COUNT for first, _, last in ranges]):
             job = MigrationJob(
@@ -491,7 +492,7 @@ class SlotJobs:
         self.update_pause()
 
     def check_owners(self) -> None:
-        """End the jobs whose slots have got a new owner."""
+        """End the jobs whose slots have a new owner."""
         state = self.core.state
         for job in self.active():
             owners = {state.owners[slot] for slot in job.slots}
@@ -507,7 +508,7 @@ class SlotJobs:
             elif not state.myself.is_primary() and (owner_id != job.target or job.hands_over):
                 self.fail(job, b"This node is no primary any more")
             elif not job.is_import and owner_id == job.target:
-                # Before deleting the keys: a restarted target relies on this node's claim.
+                # Save before deleting the keys, because a restarted target relies on this node's claim.
                 self.core.save_now()
                 self.finish(job, SUCCESS, b"")
             elif owner_id != job.source:
@@ -518,7 +519,7 @@ class SlotJobs:
     # -- time ---------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Called ten times a second."""
+        """Advance the jobs and drop old finished ones; called ten times a second."""
         if not self.jobs:
             return
         self.check_owners()

@@ -39,9 +39,7 @@ class KeySources:
         self.clients[group] = client
 
     def close_all(self) -> None:
-        """Close all connections when a new term begins: the sources may have registered with another leader
-        meanwhile.
-        """
+        """Close all connections at the start of a term, as the sources may have registered with another leader."""
         for client in self.clients.values():
             if not client.closed:
                 client.transport.close()

@@ -38,7 +38,7 @@ class Answer:
     def __init__(self, message: Message, stage: bytes, agrees: bool) -> None:
         self.message: Message = message  # with its role, slots and replication offset at that moment
         self.stage: bytes = stage
-        self.agrees: bool = agrees  # it accepts the asker's claim, and has voted if asked to
+        self.agrees: bool = agrees  # it accepts the requester's claim, and has voted if asked to
 
 
 @final

@@ -175,7 +175,7 @@ def answer_deferred(core: Core) -> None:
 
 
 def name_owners(core: Core, link: Link, candidate: Node, record: Handover) -> None:
-    """Send the slots' owners to a candidate before voting.
+    """Before voting, send the candidate an UPDATE about each owner of the slots.
 
     The slots may have moved to a node that is down, and the candidate would win them back with stale keys (simulator
     test the_slot_moves_on).
@@ -188,7 +188,7 @@ def name_owners(core: Core, link: Link, candidate: Node, record: Handover) -> No
 
 
 def agrees(core: Core, message: Message, sender: Node, record: Handover) -> bool:
-    """Whether this node sees the sender as the owner of all that it claims, and grants the vote it asks for."""
+    """Whether this node sees the sender as the owner of every slot that it claims, and grants any requested vote."""
     if not sender.is_primary() or without(message.slots, sender.slots) != NO_SLOTS:
         return False
     if record.stage != ELECTING:

@@ -45,7 +45,7 @@ def record(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
 
 
 def on_answer(core: Core, message: Message, sender: Node) -> None:
-    """A member has answered a PING."""
+    """Confirm or withdraw the claim, according to a member's reply to a PING."""
     myself = core.state.myself
     claim = core.state.unconfirmed
     if claim is None:
@@ -81,7 +81,7 @@ def give_up(core: Core, claim: UnconfirmedClaim, slots: list[int], owner: Node) 
 
 
 def advance(core: Core) -> None:
-    """Called at every tick."""
+    """Advance the confirmation or verification of the claim; called at every tick."""
     state = core.state
     claim = state.unconfirmed
     if claim is None:
@@ -111,7 +111,7 @@ def advance(core: Core) -> None:
 
 
 def ask_all(core: Core, claim: UnconfirmedClaim) -> bool:
-    """Ping the nodes that have not answered. True once all reachable nodes, a majority and the sources have."""
+    """Ping the nodes that are still silent. True once all reachable nodes, a majority and the sources answered."""
     state = core.state
     answered = [state.myself]
     is_complete = True

@@ -1,6 +1,6 @@
 """ACL LOG: requests and logins that were denied, newest first.
 
-Must not know users, rules. Invariant: no more than `max_len` entries (acllog-max-len); equal denials within a
+Must not know users or rules. Invariant: no more than `max_len` entries (acllog-max-len); equal denials within a
 minute share one entry with a count.
 """
 

@@ -1,4 +1,4 @@
-"""The usual outcome of an ACL check, reached without allocating: the user's root selector allows the request.
+"""The ACL fast path: checks, without allocating, whether the user's root selector allows a request.
 
 Invariant: whatever is allowed here, the full check in users.py allows too. That check decides every other request.
 """
@@ -17,7 +17,7 @@ def is_plainly_allowed(selector: Selector, command: Command, argv: list[bytes]) 
         return False
     if selector.all_keys:
         return True
-    if 0 < command.single_key < len(argv):  # with a finder, the kind of access depends on the request
+    if 0 < command.single_key < len(argv):  # with a `key_finder`, the kind of access depends on the request
         needed = command.keys[0].permission if command.key_finder is None else i64(READ_WRITE)
         return selector.grants(argv[command.single_key], needed)
     if command.key_finder is not None:

@@ -1,7 +1,7 @@
 """ACL rules: what a selector allows, how rules modify it, and its canonical text.
 
 Owns: Selector (commands, key patterns, channel patterns), rule parsing, and the text shown by ACL LIST and GETUSER.
-Must not know users, passwords, clients.
+Must not know users, passwords or clients.
 
     ~app:* %R~shared:* resetchannels &news -@all +@read -keys +config|get +select|0
 
@@ -76,7 +76,7 @@ class Catalogue:
         self.by_category = {}
 
     def categories(self) -> dict[bytes, list[Command]]:
-        """The commands of each category. Sorted on first use: most servers never need them."""
+        """The commands of each category. Built on first use, because most servers never need them."""
         if not self.by_category:
             self.by_category = {name.encode(): [] for name in CATEGORY_ORDER}
             for command in self.commands.values():
@@ -113,7 +113,8 @@ class KeyPattern:
         self.glob: bytes = glob
         self.permission: i64 = permission
         is_prefix = len(glob) > 1 and glob.endswith(b"*") and glob[:-1].translate(None, b"*?[\\") == glob[:-1]
-        self.prefix_bytes: i64 = len(glob) - 1 if is_prefix else 0  # for the usual form, `prefix*`
+        # Prefix length of a `prefix*` pattern, else 0.
+        self.prefix_bytes: i64 = len(glob) - 1 if is_prefix else 0
 
     def matches(self, key: bytes) -> bool:
         size: i64 = self.prefix_bytes

@@ -65,7 +65,7 @@ class Denial:
 
 @final
 class OpenParenthesis(GossamerError):
-    """A selector is not closed; `word` is where it opens."""
+    """A selector lacks its closing parenthesis; `word` is the token that opens it."""
 
     def __init__(self, word: bytes) -> None:
         super().__init__("unmatched parenthesis")

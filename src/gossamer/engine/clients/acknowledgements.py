@@ -73,7 +73,7 @@ class Acknowledgements:
         self.begin_waiting(client)
 
     def run_held(self, client: Client, command: Command, wanted: i64, argv: list[bytes]) -> None:
-        """A held command was unblocked: run it if enough replicas have it."""
+        """Run an unblocked client's held command if enough replicas have it, else reply with an error."""
         if self.replicas(client) < wanted:
             client.reply.error(NO_REPLICAS)
             return

@@ -159,7 +159,7 @@ class BlockedKeys:
             self.ready.append(mark)
 
     def record_overwritten(self, key: bytes, db_index: i64) -> None:
-        """A key was overwritten: wake the clients blocked on a consumer group of the old stream."""
+        """Wake the clients blocked on a consumer group of a stream that was overwritten."""
         queue = self.waiting[db_index].get(key)
         if queue is not None and queue.group_readers > 0:
             self.record_modified(key, db_index)
@@ -212,12 +212,12 @@ class Blocking:
         self.acl: Acl = acl
         self.loop_state: LoopState = calls.loop_state
         self.acknowledgements: Acknowledgements = calls.acknowledgements
-        self.slots_moved: bool = False  # since the last redirect()
+        self.slots_moved: bool = False  # slots have moved since the last redirect()
 
     # -- blocking -----------------------------------------------------------------------------------------
 
     def begin(self, client: Client, command: Command, argv: list[bytes]) -> None:
-        """Block the client: its command has called `block()`."""
+        """Block a client whose command has called `block()`."""
         keys = client.block_keys
         client.block_keys = None
         assert keys is not None
@@ -306,7 +306,7 @@ class Blocking:
             self.run_again(client)
 
     def run_again(self, client: Client) -> None:
-        """Rerun a blocked client's command. The client keeps its place if it still cannot be served."""
+        """Rerun a blocked client's command. The client keeps its queue position if it still cannot be served."""
         command = client.blocked_command
         argv = client.blocked_argv
         assert command is not None and argv is not None
@@ -373,8 +373,7 @@ class Blocking:
         return None if cluster is None else cluster.refusal_of_woken(client, command, argv)
 
     def serve_acknowledged(self) -> bool:
-        """Unblock the clients whose replica or AOF acknowledgements have arrived; returns whether a held command
-        ran."""
+        """Unblock the clients whose replica or AOF acknowledgements have arrived. True if a held command ran."""
         ran = False
         for client, error, was_held in self.acknowledgements.pop_served():
             self.end(client, error)
@@ -434,7 +433,7 @@ class Blocking:
                 self.end(client, refusal)
 
     def unblock_all_on_role_change(self, primary: tuple[bytes, int] | None) -> None:
-        """This server became a replica: unblock its clients, which must retry on the new primary.
+        """Unblock the clients when this server becomes a replica, so that they retry on the new primary.
 
         If `primary` is given, READONLY readers stay blocked, and clients with CLIENT CAPA redirect get -REDIRECT.
         """

@@ -20,7 +20,8 @@ from gossamer.engine.observation.statistics import Statistics
 
 CLIENT_BYTES: Final = 2200  # a Client, its parser, writer, connection and socket objects, as measured
 ENTRY_BYTES: Final = 100  # per watched key, subscription or prefix: the object and two table entries
-SMALL_CLIENT_BYTES: Final = 1 << 17  # two reads of input; recounted only after its requests have run
+# The size of two reads; a smaller client is recounted only after its requests have run.
+SMALL_CLIENT_BYTES: Final = 1 << 17
 
 
 def client_bytes(client: Client) -> i64:
@@ -104,7 +105,7 @@ class ClientMemory:
         client.held_bytes = 0
 
     def record_growth(self, client: Client, more_bytes: i64) -> None:
-        """A command is about to grow a client's output: drop the largest clients if needed, possibly this one."""
+        """Account for output that a command is about to add, and drop the largest clients if needed, even this one."""
         if not self.is_evictable(client):
             return
         self.account(client, client_bytes(client) + more_bytes)

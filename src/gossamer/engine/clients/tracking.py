@@ -186,8 +186,7 @@ class Tracking:
             self.send(client, state, [key], False)
 
     def invalidate_slots(self, slots: list[int]) -> None:
-        """Invalidate the keys of slots that moved: another server may now change them, or create those that were
-        missing."""
+        """Invalidate the keys of slots that moved, because another server may now change or create them."""
         by_slot = self.by_slot
         if by_slot:
             for slot in slots:
@@ -195,7 +194,7 @@ class Tracking:
                     self.invalidate_readers(key, None)
 
     def send_flush(self) -> None:
-        """A database was flushed: invalidate every client's entire cache."""
+        """Invalidate every client's entire cache, after a database was flushed."""
         self.flush_due = False
         self.table = {}
         if self.by_slot is not None:

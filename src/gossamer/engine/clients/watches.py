@@ -71,7 +71,7 @@ class Watches:
             self.mark_dirty(watch.client)
 
     def mark_dirty(self, client: Client) -> None:
-        """A watched key has changed: the client's next EXEC fails, so its other watches are dropped."""
+        """Make the client's next EXEC fail because a watched key has changed, and drop its watches."""
         self.forget(client)
         client.watch_dirty = True
         client.free_queued_commands()

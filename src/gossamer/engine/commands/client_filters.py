@@ -18,7 +18,7 @@ _LETTERS: Final = {b"flags": b"OSMPxbtRBdcuAUreTIiEN", b"capa": b"r"}
 
 @final
 class ClientFilter:
-    """Filters by lower-case name, such as `user` or `not-db`, each with the values that it accepts."""
+    """The parsed filters: each lower-case name, such as `user` or `not-db`, with the values that it accepts."""
 
     def __init__(self, caller: Caller, skip_me: bool) -> None:
         self.caller: Caller = caller

@@ -106,7 +106,7 @@ class Transfer:
         self.moved: list[bytes] = [b"DEL"]
         self.refusal: bytes | None = None  # the first error that the target sent
         self.back_lengths: i64 = LONG
-        self.rejects_fence: bool = False  # Redis 8 closes the connection after a fence
+        self.rejects_fence: bool = False  # Redis 8 closes the connection when it gets the fence request
 
     def run(self) -> None:
         """Send every key and read every reply; raises TargetLost, and CommandError before any key was sent."""
@@ -175,8 +175,10 @@ class Transfer:
         self.writing = True
 
     def repeat_in_other_format(self) -> None:
-        """Resend rejected keys in the other format. Redis and Valkey reject each other's encoding of field TTLs,
-        and we do not know which of the two the target is."""
+        """Resend rejected keys in the other format.
+
+        Redis and Valkey reject each other's encoding of field TTLs, and it is not known which the target is.
+        """
         self.writing = True
         self.sent_keys = []
         for key in self.to_repeat:

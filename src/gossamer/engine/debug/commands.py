@@ -109,7 +109,7 @@ def debug_aof_flush_sleep(client: Caller, argv: list[bytes]) -> None:
 
 def debug_config_rewrite(client: Caller, argv: list[bytes]) -> None:
     config = client.engine.config
-    reason = "Bad address"  # what Redis reports for a missing file
+    reason = "Bad address"  # what Redis reports without a configuration file
     if config.config_file:
         try:
             rewrite(config, True)
@@ -426,7 +426,7 @@ class Subcommand:
         self.handler = function
         self.fewest = fewest
         self.most = most
-        # maximum for releases where compat.has(extended) is false
+        # The maximum argv length for releases where compat.has(extended) is false.
         self.max_if_not_extended = max_if_not_extended
         self.extended = extended
 

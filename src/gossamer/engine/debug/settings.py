@@ -7,7 +7,7 @@ from mypy_extensions import i64
 
 @final
 class DebugSettings:
-    """The defaults give normal behavior."""
+    """The switches that DEBUG sets. The defaults give normal behavior."""
 
     def __init__(self) -> None:
         self.active_expire: bool = True  # SET-ACTIVE-EXPIRE

@@ -64,7 +64,7 @@ class CommandTable:
             self.found = None
 
     def requested(self) -> list[Command]:
-        """The commands and subcommands that were ever found, in the table's order. No other has statistics."""
+        """The commands and subcommands that were ever looked up, in table order. Only these have statistics."""
         found = self.found
         if found is None:
             found = []

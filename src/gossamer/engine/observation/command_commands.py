@@ -186,7 +186,7 @@ def write_names(reply: ReplyWriter, names: tuple[str, ...]) -> None:
 
 
 def write_command(reply: ReplyWriter, entry: Command) -> None:
-    """The ten elements that describe a command."""
+    """Write the ten elements that describe a command."""
     reply.array(10)
     reply.bulk(entry.full_name)
     reply.integer(entry.arity)
@@ -208,7 +208,7 @@ def write_command(reply: ReplyWriter, entry: Command) -> None:
 
 
 def write_key_spec(reply: ReplyWriter, spec: KeySpec) -> None:
-    """A key specification: flags, where the search begins, how the keys are found."""
+    """Write a key specification: its flags, where the search begins, and how the keys are found."""
     reply.map(4 if spec.notes else 3)
     if spec.notes:
         reply.bulk(b"notes")

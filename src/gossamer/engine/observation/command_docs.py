@@ -55,7 +55,7 @@ DOCS: Final = CommandDocs()
 
 
 def write_docs(reply: ReplyWriter, full_name: bytes, subcommands: list[bytes], compat: Compat) -> None:
-    """The map that documents a command; `subcommands` are full names."""
+    """Write the map that documents a command; `subcommands` are full names."""
     record = DOCS.record(full_name, compat)
     history = [entry for entry in record.get("history") or [] if compat.includes(entry[0])]
     arguments = known_arguments(record.get("arguments") or [], compat)

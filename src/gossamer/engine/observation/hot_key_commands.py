@@ -1,4 +1,4 @@
-"""HOTKEYS (Redis 8.6): starts, stops and reports a session of hot_keys.py."""
+"""HOTKEYS (Redis 8.6): starts, stops and reports a tracking session (hot_keys.py)."""
 
 from typing import Final
 
@@ -151,7 +151,7 @@ def write_rows(reply: ReplyWriter, rows: list[tuple[bytes, int]]) -> None:
 
 
 def write_slots(reply: ReplyWriter, slots: list[int]) -> None:
-    """Sorted slots as ranges; a single slot is a range of one element."""
+    """Write sorted slots as ranges; a single slot is a range of one element."""
     ranges: list[list[int]] = []
     for slot in slots:
         if ranges and ranges[-1][-1] == slot - 1:

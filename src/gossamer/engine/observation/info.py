@@ -166,7 +166,7 @@ class EngineInfo:
         info_fields[b"paused_timeout_milliseconds"] = left_ms
 
     def add_memory(self, info_fields: InfoFields) -> None:
-        """Add the limit, and the number and memory of scripts and functions."""
+        """Add `maxmemory`, and the number and memory of scripts and functions."""
         engine = self.engine
         state, scripts, functions = engine.state, engine.scripts, engine.functions
         maxmemory = engine.config.settings.maxmemory
@@ -447,7 +447,7 @@ def module_sections(engine: Engine, words: list[bytes]) -> list[bytes]:
     """The sections of modules. A field belongs to the section named by its first word."""
     wants_all = b"modules" in words or b"everything" in words
     modules = engine.keyspace.modules
-    fields: dict[str, int | str] = {  # the tools need these two even before search is imported
+    fields: dict[str, int | str] = {  # the tools read these two even before search is imported
         "search_number_of_indexes": 0,
         "search_aux_types": len(modules.aux()) + len(modules.opaque_aux),
     }

@@ -44,7 +44,9 @@ def write_fixed(out: BytesWriter, value: float, places: i64) -> None:
     scaled = value * float(unit)
     if 0.0 <= scaled < 1e13:
         units: i64 = truncated(scaled + 0.5)
-        if -0.49 < scaled - float(units) < 0.49:  # near a tie, the product's own rounding could decide
+        if (
+            -0.49 < scaled - float(units) < 0.49
+        ):  # near a tie, rounding errors in `scaled` could change the last digit
             write_decimal(out, units // unit)
             out.append(46)
             write_padded(out, units % unit, places)
@@ -78,7 +80,7 @@ def human_bytes(amount: int) -> bytes:
 
 @final
 class Slot:
-    """One field's value."""
+    """Holds the value of one INFO field."""
 
     def __init__(self, name: bytes) -> None:
         self.name: bytes = name
@@ -105,7 +107,8 @@ class InfoFields:
         self.sections: i64 = INFO_ALL
         self.generation: i64 = 0
         self.slots: dict[bytes, Slot] = {}
-        self.recent: list[Slot] = []  # by the address of the name, which is nearly always a literal
+        # A cache of `slots`, indexed by the address of the name, which is nearly always a literal.
+        self.recent: list[Slot] = []
         self.layouts: dict[bytes, list[Line]] = {}  # by section, for `compat`
         self.compat: Compat | None = None
         self.declared: i64 = INFO_ALL  # the sections of the running source

@@ -36,10 +36,10 @@ class KeySizes:
         self.is_scanning: bool = False
         self.db_index: int = 0
         self.cursor: i64 = 0
-        self.counts: vec[i64] = vec[i64]()  # of the current database: by type, then by bit length
-        self.lines: list[bytes] = []  # of the databases that are done
+        self.counts: vec[i64] = vec[i64]()  # counts of the current database, by type and then by bit length
+        self.lines: list[bytes] = []  # output lines of the databases scanned so far
         self.result: bytes = b""
-        self.version: tuple[i64, i64, i64] = (-1, -1, -1)  # of the data set, when the last scan began
+        self.version: tuple[i64, i64, i64] = (-1, -1, -1)  # the data set's version when the last scan began
 
     def text(self) -> bytes:
         size: i64 = self.keyspace.size()

@@ -16,7 +16,7 @@ COUNT_TOO_SMALL: Final = b"ERR count should be greater than or equal to -1"
 
 
 def write_entries(client: Caller, log: CommandLog, count: i64) -> None:
-    """The newest entries, all of them for -1."""
+    """Reply with the newest `count` entries, or all of them for -1."""
     entries = log.entries(count)
     reply = client.reply
     reply.array(len(entries))

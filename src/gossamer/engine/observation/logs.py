@@ -24,7 +24,8 @@ class Logs:
         self.slow: CommandLog = CommandLog(10_000)  # microseconds
         self.large_requests: CommandLog = CommandLog(1 << 20)  # bytes
         self.large_replies: CommandLog = CommandLog(1 << 20)  # bytes
-        self.slow_totals: dict[bytes, tuple[int, int, int]] = {}  # by command: entries, total and longest us
+        # By command: number of entries, total and longest duration in us.
+        self.slow_totals: dict[bytes, tuple[int, int, int]] = {}
         self.hot_keys: HotKeys | None = None
         self.latency: LatencyMonitor = LatencyMonitor()
         self.measures_commands: bool = True  # latency-tracking
@@ -47,8 +48,7 @@ class Logs:
     def record_in(
         self, log: CommandLog, client: Client, command: Command, argv: list[bytes], cost: i64
     ) -> None:
-        """Log a command if it reaches the threshold. Since Redis 7.2, a script's commands are attributed to its
-        caller."""
+        """Log a command if it reaches the threshold. Since Redis 7.2, a script's commands name its caller."""
         if command.flags & SKIP_SLOWLOG == 0 and client.block_keys is None:
             if log.threshold >= 0 and cost >= log.threshold:
                 if log is self.slow and log.max_len > 0:

@@ -38,7 +38,7 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
     before = [row for row in before if row[0] not in ROW_MARKS or engine.limits.compat.has(ROW_MARKS[row[0]])]
     leading = len(before)
     if has_hashtables:
-        # Tables never rehash here; the look-up table overhead is the bucket lists.
+        # Tables never rehash here. The overhead of the look-up tables is the size of their bucket lists.
         buckets = 8 * sum([database.bucket_count() for database in databases])
         before += [(b"overhead.db.hashtable.lut", buckets), (b"overhead.db.hashtable.rehashing", 0)]
         behind.insert(1, (b"db.dict.rehashing.count", 0))

@@ -70,7 +70,7 @@ def record_latency(command: Command, elapsed_us: i64) -> None:
 
 
 def measured_commands(commands: list[Command]) -> list[Command]:
-    """Those that have a histogram."""
+    """The commands that have a latency histogram."""
     return [command for command in commands if len(command.histogram) > 0]
 
 
@@ -98,8 +98,10 @@ def percentile_us(command: Command, calls: i64, percentile: float) -> i64:
 
 
 def bound_us(power: i64) -> i64:
-    """Upper bound in microseconds of a power-of-two bucket, as in Redis's histograms (unit 1.024 us, two
-    significant digits)."""
+    """Upper bound in microseconds of a power-of-two bucket.
+
+    It matches Redis's histograms, which have a unit of 1.024 us and two significant digits.
+    """
     return (power * 1024 + power * 1024 // 128 - 1) // 1000
 
 
@@ -163,7 +165,7 @@ class Statistics:
         self.longest_cycle_us: i64 = 0
         self.most_commands_in_cycle: i64 = 0
         self.commands_before_cycle: i64 = 0
-        self.nested_us: i64 = 0  # commands inside transactions and scripts, counted twice
+        self.nested_us: i64 = 0  # time of commands inside transactions and scripts, which is counted twice
         self.timers_us: i64 = 0
         self.aof_us: i64 = 0
         self.input_bytes: i64 = 0

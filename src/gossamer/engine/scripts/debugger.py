@@ -134,8 +134,10 @@ class ScriptDebugger(LuaDebugger):
     # -- stops --------------------------------------------------------------------------------------------
 
     def on_line(self, line: i64, is_count: bool) -> tuple[bytes, bytes] | None:
-        """Hook called before each line, or periodically within a long one. Returns None to continue, or a request
-        for Lua."""
+        """Hook called before each line, or periodically within a long one.
+
+        Returns None to continue, or a request for lua/debugger.lua.
+        """
         self.current_line = line
         is_breakpoint: bool = self.stops_by_script or line in self.breakpoints
         reason = b"step over"
@@ -260,17 +262,17 @@ class ScriptDebugger(LuaDebugger):
         return True
 
     def record_call(self, argv: list[bytes]) -> None:
-        """The script is about to run a command."""
+        """Show a command that the script is about to run, while stepping."""
         if self.stops_next:
             self.log_line((b"<command> " if self.is_valkey else b"<redis> ") + b" ".join(argv))
 
     def record_refusal(self, reply: bytes) -> None:
-        """A command called by the script was rejected."""
+        """Show the error of a rejected command, while stepping."""
         if self.stops_next:
             self.log_line(b"<error> " + reply[1:-2].removeprefix(b"ERR "))
 
     def record_reply(self, reply: bytes) -> None:
-        """A command called by the script has replied."""
+        """Show the reply of a command, while stepping."""
         if self.stops_next:
             if reply[:1] == b"-":
                 self.log_line(b"<error> " + reply[:-2])

@@ -50,7 +50,7 @@ class Function:
 
 @final
 class Library:
-    """The code that was loaded under a name."""
+    """A function library: its name, its code and the functions that it registers."""
 
     def __init__(self, name: bytes, code: bytes) -> None:
         self.name: bytes = name
@@ -89,7 +89,7 @@ def load_error(text: bytes, compat: Compat) -> bytes:
 
 
 def is_name(name: bytes) -> bool:
-    """Letters, digits and underscores, at least one."""
+    """Whether a name is not empty and has only letters, digits and underscores."""
     if not name:
         return False
     for code in name:

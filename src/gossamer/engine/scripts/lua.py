@@ -25,7 +25,8 @@ MEMORY_MAX_BYTES: Final = 1 << 30  # per runtime: a script that exceeds it fails
 RESERVE_BYTES: Final = 64 << 20  # above that limit, for values pushed by the host
 LARGE_BYTES: Final = 1 << 20  # a larger reply is pushed only after a memory check
 FIRST_WORD: Final = 3  # index of the first key or argument in EVAL and FCALL
-WORDS_MAX: Final = 4000  # more keys and arguments are passed in a table: Lua's C stack holds 8000
+# Beyond this many, keys and arguments are passed in a table: Lua's C stack holds 8000 values.
+WORDS_MAX: Final = 4000
 NO_ROOM: Final = b"-ERR not enough memory\r\n"
 COLLECTIONS_MAX: Final = 12
 RUN_SCRIPT: Final = 1  # entry points, as lua_bridge.c numbers them
@@ -57,7 +58,7 @@ def lua_constants(compat: Compat) -> bytes:
 
 
 def version_number(version: bytes) -> bytes:
-    """7.0.15 -> 0x07000f in decimal."""
+    """A version as Redis encodes it in one number, in decimal: 7.0.15 becomes 0x07000f."""
     major, minor, patch = (int(part) for part in version.split(b"."))
     return b"%d" % (major << 16 | minor << 8 | patch)
 
@@ -176,15 +177,15 @@ class LuaDebugger:
         raise NotImplementedError
 
     def record_call(self, argv: list[bytes]) -> None:
-        """The script is about to run a command."""
+        """Called before the script runs a command."""
         raise NotImplementedError
 
     def record_refusal(self, reply: bytes) -> None:
-        """A command called by the script was rejected."""
+        """Called when a command of the script is rejected."""
         raise NotImplementedError
 
     def record_reply(self, reply: bytes) -> None:
-        """A command called by the script has replied."""
+        """Called with the reply to a command of the script."""
         raise NotImplementedError
 
 

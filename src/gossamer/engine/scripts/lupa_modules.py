@@ -12,7 +12,7 @@ OWN_SYMBOLS_FIRST: Final = 8  # RTLD_DEEPBIND (glibc)
 
 
 def load_lupa(name: str) -> Any:
-    """The module of one Lua: "luajit21", "lua51"."""
+    """Import one of lupa's Lua runtimes: "luajit21" or "lua51"."""
     full_name = "lupa." + name
     if full_name in sys.modules or sys.platform != "linux":
         return import_module(full_name)

@@ -293,7 +293,7 @@ class Scripts:
         return checker
 
     def memory_bytes(self) -> int:
-        """The memory of the Lua runtime and of the syntax checker's."""
+        """The memory of the Lua runtime and of the syntax checker."""
         parser = self.parser
         parsing: int = 0 if parser is None else parser.memory_bytes()
         return (
@@ -561,8 +561,10 @@ class Scripts:
     # -- slow scripts -------------------------------------------------------------------------------------
 
     def tick(self) -> i64:
-        """Called while a script runs: serve other clients if it is slow. Returns 0, or the ABORT_ERRORS index that
-        aborts it."""
+        """Called periodically while a script runs; serves other clients if the script is slow.
+
+        Returns 0, or the index in ABORT_ERRORS of the error that aborts the script.
+        """
         running = self.running
         if running is None:
             if self.load_until_us and self.loop_state.clock.now_us() > self.load_until_us:

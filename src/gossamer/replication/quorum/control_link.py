@@ -1,6 +1,6 @@
 """A replica's side of the control connection: keeps a Channel open, and acts on the statuses that arrive.
 
-Decides nothing that safety depends on.
+The protocol's safety does not depend on this module.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class ControlLink:
         return self.machine.ticks - self.groupless_at_tick < RECENT_TICKS
 
     def silence_ms(self) -> i64:
-        """For how long the primary has sent nothing, not even an error."""
+        """Milliseconds since the primary last sent anything, even an error."""
         if self.machine.state != FOLLOWER:
             return 0
         return (self.machine.ticks - self.received_at_tick) * TICK_MS
@@ -109,8 +109,9 @@ class ControlLink:
         self.watch_replication_link()
 
     def watch_replication_link(self) -> None:
-        """Reconnect a stuck link: after a partition TCP can take minutes to resume, while a new connection works at
-        once.
+        """Reconnect a stuck replication link.
+
+        After a partition TCP can take minutes to resume, while a new connection works at once.
         """
         link = self.link
         upstream = self.machine.upstream
@@ -127,7 +128,7 @@ class ControlLink:
             self.link_stuck_ticks = 0
             link.abort_link("the primary has newer writes, and none arrive")
 
-    # -- what the primary sends ---------------------------------------------------------------------------
+    # -- messages from the primary ------------------------------------------------------------------------
 
     def receive(self) -> None:
         """Handle the lines that have arrived."""
@@ -148,7 +149,7 @@ class ControlLink:
                 self.read_status(decode_status(line[len(STATUS_PREFIX) :]))
                 return
         except MalformedMessage:
-            pass  # reported below, like any other line that is no status
+            pass  # reported below, like any other line that is not a status
         self.close()
         if line.startswith(b"-LOADING"):
             return
@@ -173,7 +174,7 @@ class ControlLink:
             self.groupless_at_tick = -RECENT_TICKS
         refusal = refusal_to_replace(mine, status.position, status.origin)
         is_foreign: bool = refusal != "" and mine.group != status.position.group
-        # A candidate that is behind fetches from this node: that is no error.
+        # A candidate that is behind fetches from this node, which is not an error.
         self.record_error(refusal if is_foreign and status.state != CANDIDATE else "")
         machine.on_status(status)
         link = self.link

@@ -1,4 +1,4 @@
-"""The interface of `durability quorum` to the rest of replication. This base class is a server without it."""
+"""The hooks through which replication calls `durability quorum`. The defaults describe a server without it."""
 
 from typing import Final
 
@@ -18,20 +18,20 @@ class QuorumHooks:
         return False
 
     def before_follow(self) -> None:
-        """This server is about to follow another one."""
+        """Called before this server starts to follow another one."""
 
     def after_follow(self) -> None:
-        """The link has the new primary's address."""
+        """Called once the link has the new primary's address."""
 
     def on_promoted(self) -> None:
-        """This server no longer follows a primary. It writes only after `Role.start_writing()`."""
+        """Called when this server stops following a primary. It writes only after `Role.start_writing()`."""
 
     def introduction(self) -> list[bytes]:
         """The request by which a replica states its position before PSYNC."""
         return []
 
     def refusal_to_supply(self, replica: Replica) -> str:
-        """Why that replica gets neither a snapshot nor the stream now; empty if it does."""
+        """Why the replica may not receive a snapshot or the stream now; empty if it may."""
         return ""
 
     def visible_offset(self) -> i64:
@@ -39,14 +39,14 @@ class QuorumHooks:
         return EVERYTHING
 
     def on_marker(self, text: bytes) -> None:
-        """A PING with an argument was applied from the stream."""
+        """Called with the argument of a PING that was applied from the stream."""
 
     def snapshot_fields(self) -> list[tuple[bytes, bytes]]:
         return []
 
     def on_snapshot_loaded(self, fields: dict[bytes, bytes]) -> None:
-        """A primary's snapshot has replaced the data set."""
+        """Called after a primary's snapshot has replaced the data set."""
 
     def restore_data(self) -> bool:
-        """A full sync failed after the flush. True if the data set was loaded from the AOF again."""
+        """Reload the AOF after a full sync failed and left the data set flushed. Returns whether it was reloaded."""
         return False

@@ -1,6 +1,6 @@
 """The log of a quorum member: the replication stream in memory, and the AOF on the disk.
 
-Owns where the log ends in both places, and how a membership entry looks in the stream: `PING "QUORUM <membership>"`,
+Tracks the end of the log in memory and on disk, and writes membership entries as `PING "QUORUM <membership>"`,
 which Redis and Valkey replicas run without any effect.
 """
 
@@ -71,7 +71,7 @@ class Log:
     def durable_position(self) -> LogPosition | None:
         """Where the log on the disk ends; None if that is not known now.
 
-        After a full sync the old files count until the first rewrite is complete.
+        After a full sync the old files remain the durable log until the first rewrite is complete.
         """
         aof = self.persistence.aof
         membership = self.written_membership

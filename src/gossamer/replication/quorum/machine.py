@@ -38,9 +38,11 @@ MEMBERS_MAX: Final = 9
 PROMISE_US: Final = 500_000  # for this long after a leader's Status, a vote for another node does not count
 LEASE_US: Final = 400_000  # the leader's read lease: shorter, because clocks differ in rate
 TIMEOUT_TICKS: Final = 30  # how long to wait for a report, or for the commit offset to advance
-GRACE_TICKS: Final = 10  # a candidate with enough votes waits this long for a member that may have more
-REPEAT_TICKS: Final = 5
-VACANT: Final = b"vacant"  # begins the ID of a member that is being replaced; no node has such an ID
+# A candidate with enough votes waits this long for a member that may have more writes.
+GRACE_TICKS: Final = 10
+REPEAT_TICKS: Final = 5  # the interval of `repeat_entry`
+# Prefix of the placeholder ID of a member that is being replaced; no node has such an ID.
+VACANT: Final = b"vacant"
 FOREVER_US: Final = i64(0x3FFFFFFFFFFFFFFF)
 
 
@@ -75,7 +77,7 @@ class QuorumBackend:
         raise NotImplementedError
 
     def has_left(self, member: Member) -> bool:
-        """Whether the cluster has forgotten that member, or has it in another shard."""
+        """Whether the cluster has forgotten the member, or has moved it to another shard."""
         return False
 
     def append(self, membership: Membership | None) -> None:
@@ -83,11 +85,11 @@ class QuorumBackend:
         raise NotImplementedError
 
     def start_writing(self) -> None:
-        """This node appends to the log from now on, under a new replication ID."""
+        """Start appending to the log, under a new replication ID."""
         raise NotImplementedError
 
     def stop_writing(self) -> None:
-        """This node no longer appends to the log."""
+        """Stop appending to the log."""
         raise NotImplementedError
 
     def fetch(self, source: Member | None) -> None:
@@ -104,10 +106,10 @@ class QuorumBackend:
         raise NotImplementedError
 
     def service_changed(self) -> None:
-        """`Quorum.state` or `Quorum.is_serving` has changed."""
+        """Called when `Quorum.state` or `Quorum.is_serving` has changed."""
 
     def notice(self, text: str) -> None:
-        """A line for the log."""
+        """Write a line to the server log."""
 
 
 @final
@@ -145,7 +147,7 @@ class Quorum:
         self.lease_holder: bytes = b""
         self.promised_until_us: i64 = 0
         # As a candidate
-        self.is_asking: bool = False
+        self.is_asking: bool = False  # it is requesting votes in its current term
         self.was_promoted: bool = False  # it became a primary by a failover, not by a restart
         self.grace_ticks: i64 = 0
         self.source: Member | None = None  # the member from which it fetches writes
@@ -197,9 +199,10 @@ class Quorum:
         return proposal if proposal is not None and proposal.term == self.vote.term else None
 
     def renew_identity(self) -> None:
-        """R2: a node without its log is a new node. Under its old ID it would vote as if it had acknowledged nothing.
+        """Take a new member ID. R2: under its old ID, a node without its log would vote as if it had acknowledged
+        nothing.
 
-        If saving fails, the next `store` saves it, and nothing counts before that.
+        If saving fails, the next `store` saves the ID; the node neither votes nor acknowledges before that.
         """
         self.vote = Vote(self.backend.new_id(), 0, b"", 0)
         self.backend.save(self.vote)
@@ -239,7 +242,7 @@ class Quorum:
         self.advance()
 
     def disable(self) -> None:
-        """`durability` was switched off. A primary ends the group for all who follow it."""
+        """Switch the protocol off. A primary also ends the group for its replicas."""
         self.stop_fetching()
         if self.state == CANDIDATE:
             self.backend.start_writing()
@@ -250,13 +253,13 @@ class Quorum:
         self.broadcast()
 
     def become_follower(self) -> None:
-        """This server is about to be made a replica, or the replica of another server."""
+        """Become a follower, before this server is made a replica or is pointed to another primary."""
         self.stop_fetching()
         self.enter(FOLLOWER)
         self.broadcast()
 
     def become_primary(self, had_no_group: bool) -> None:
-        """This node was promoted. `had_no_group`: until a moment ago, its primary was serving without a group."""
+        """Handle a promotion. `had_no_group`: until a moment ago, the former primary was serving without a group."""
         self.was_promoted = not had_no_group or self.membership is not None
         if self.was_promoted:
             self.enter(CANDIDATE)
@@ -267,7 +270,7 @@ class Quorum:
         self.advance()
 
     def leave(self) -> None:
-        """The cluster has reset this node, or moved it to another shard."""
+        """Leave the group, because the cluster has reset this node or moved it to another shard."""
         self.stop_fetching()
         if self.state == LEADER:
             self.step_down()
@@ -293,7 +296,7 @@ class Quorum:
         self.membership = membership
 
     def synced(self, position: LogPosition) -> None:
-        """The log is on the disk up to here. R4: nothing else is ever acknowledged."""
+        """Record that the log is on disk up to `position`, and acknowledge it. R4: unsynced data never is."""
         vote = self.vote
         if position.term > vote.log_term:
             voted_for = vote.voted_for if vote.term >= position.term else b""
@@ -427,7 +430,7 @@ class Quorum:
             self.backend.send_status(member_id, self.status())
 
     def on_acknowledgement(self, member_id: bytes, term: i64, offset: i64) -> None:
-        """The short form of a report in which only `acknowledged` has changed."""
+        """Handle an acknowledgement: the short form of a report in which only `acknowledged` has changed."""
         peer = self.peers.get(member_id)
         if peer is not None and term == peer.report.term:
             peer.report.acknowledged = offset
@@ -507,7 +510,7 @@ class Quorum:
     def is_chosen(self, proposal: Membership, reports: list[Report]) -> bool:
         """R13: whether three nodes have accepted this node's proposal, and at most two of its members have not.
 
-        The former include a majority of the members, who thereby elect this node.
+        The acceptors include a majority of the members, and so also elect this node.
         """
         acceptors: list[bytes] = []
         for report in reports:
@@ -520,7 +523,7 @@ class Quorum:
         return len(acceptors) >= MEMBERS_MIN and members >= needed
 
     def may_adopt(self, grouped: list[Report]) -> bool:
-        """Whether the group's log may replace this data set, which must not be the only copy of other data.
+        """Whether the group's log may replace this data set. It must not overwrite the only copy of unrelated data.
 
         This also applies to a promoted replica: it may have left the group when `durability quorum` was switched off,
         and received writes since.
@@ -570,8 +573,8 @@ class Quorum:
             or self.count_votes([*attached, self.report()] if own else attached) < membership.majority()
         ):
             return
-        # Waiting is not needed for safety. It spares members that are ahead a full resync, and keeps the writes
-        # of a node whose AOF was cut by hand.
+        # Waiting is not needed for safety. It avoids a full resync of members that are ahead, and keeps the writes of a
+        # node whose AOF was cut by hand.
         is_incomplete: bool = not self.was_promoted and i64(len(attached)) + own < i64(
             len(membership.members)
         )
@@ -587,9 +590,7 @@ class Quorum:
             self.broadcast()
 
     def is_promised_elsewhere(self, report: Report) -> bool:
-        """Whether the report's sender cannot vote for this node in the current term, or has a log of this or a later
-        term.
-        """
+        """Whether the sender cannot vote for this node in the current term, or has a log of this term or later."""
         term: i64 = self.vote.term
         if report.position.term >= term:
             return True
@@ -660,7 +661,7 @@ class Quorum:
     # -- as a leader --------------------------------------------------------------------------------------
 
     def lead(self, membership: Membership) -> None:
-        """A term begins with an entry of its own. Committing it commits the inherited log (R5)."""
+        """Become the leader, and append the term's first entry. Committing it commits the inherited log (R5)."""
         if self.state != PENDING:
             self.backend.start_writing()
         self.enter(LEADER)
@@ -697,7 +698,7 @@ class Quorum:
         return True
 
     def count(self) -> None:
-        """R9: an offset is committed, and a lease is held, when a majority of the present members has confirmed it."""
+        """Advance the commit offset and the lease to what a majority of the current members has confirmed (R9)."""
         membership = self.membership
         assert membership is not None
         offsets: list[int] = []
@@ -748,7 +749,7 @@ class Quorum:
             self.backend.service_changed()
 
     def may_change_members(self) -> bool:
-        """R10: one member at a time, after the last change is committed. Then any two majorities in use overlap."""
+        """Whether the last membership change is committed. R10: with one change at a time, majorities overlap."""
         return self.state == LEADER and self.committed >= self.membership_offset
 
     def change_members(self) -> None:
@@ -865,7 +866,7 @@ class Quorum:
 def refusal_to_replace(old: LogPosition, new: LogPosition, origin: LogPosition) -> str:
     """Why the log at `old` must not be continued or replaced by that at `new`; empty if it may.
 
-    R11: a member's position never falls. Else it would give up writes that it has acknowledged.
+    R11: a member's position never falls. Otherwise it would give up writes that it has acknowledged.
     """
     if not old.group:
         return ""

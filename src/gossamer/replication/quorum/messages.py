@@ -19,7 +19,7 @@ from gossamer.replication.position import NO_OFFSET, offset_of
 
 # The states of a node.
 OFF: Final = 0  # `durability` is not `quorum`
-PENDING: Final = 1  # switched on at a running primary, which serves as before until its replicas have it too
+PENDING: Final = 1  # enabled on a running primary, which serves as before until its replicas enable it too
 FOLLOWER: Final = 2
 CANDIDATE: Final = 3  # a primary that has not been elected
 LEADER: Final = 4
@@ -58,7 +58,7 @@ class Words:
 
 
 def as_word(text: bytes) -> bytes:
-    """An address or a name, without the bytes that would divide a message or a field of INFO."""
+    """Make an address or a name safe for a message or an INFO field, by replacing separators with `?`."""
     return bytes([code if 32 < code < 127 and code not in (44, 61) else 63 for code in text[:300]])
 
 
@@ -67,7 +67,7 @@ class LogPosition:
     """The end of a node's log: the term of its last membership entry, and its replication offset."""
 
     def __init__(self, group: bytes, term: i64, offset: i64) -> None:
-        self.group: bytes = group  # empty: the node belongs to none, and both numbers are 0
+        self.group: bytes = group  # empty if the node has no group; both numbers are then 0
         self.term: i64 = term
         self.offset: i64 = offset
 
@@ -114,7 +114,7 @@ def read_member(words: Words) -> Member:
 
 @final
 class Membership:
-    """Who belongs to a group, from this entry of the log on. Every term begins with one."""
+    """A log entry that lists the members of a group from that point on. Every term begins with one."""
 
     def __init__(self, group: bytes, term: i64, members: list[Member], origin: LogPosition) -> None:
         self.group: bytes = group
@@ -161,7 +161,7 @@ def with_proposal(text: bytes, proposal: Membership | None) -> bytes:
 
 
 def read_proposal(words: Words) -> Membership | None:
-    """The proposal for a new group with which a message may end."""
+    """Read the optional proposal for a new group at the end of a message."""
     return read_membership(words) if words.has_more() and words.text() == PROPOSAL else None
 
 
@@ -171,10 +171,10 @@ class Vote:
 
     def __init__(self, member_id: bytes, term: i64, voted_for: bytes, log_term: i64) -> None:
         self.member_id: bytes = member_id
-        self.term: i64 = term  # the node acknowledges nothing of an older one
+        self.term: i64 = term  # the node acknowledges nothing of an older term
         self.voted_for: bytes = voted_for
-        self.log_term: i64 = log_term  # a log that ends before this term is not the one that was acknowledged
-        self.proposal: Membership | None = None  # the last one that it accepted, until it has a log
+        self.log_term: i64 = log_term  # the last term that its log had on disk; an older log has lost writes
+        self.proposal: Membership | None = None  # the last accepted proposal, kept until it has a log
 
     def encode(self) -> bytes:
         text = b"%b %d %b %d" % (self.member_id, self.term, self.voted_for or b"-", self.log_term)
@@ -204,7 +204,7 @@ class Report:
         self.voted_for: bytes = b""
         self.acknowledged: i64 = 0  # the offset on its disk, if its log there ends in `term`
         self.stamp_us: i64 = 0  # timestamp in the last Status from the leader of `term`
-        self.lease_holder: bytes = b""  # who may still serve reads because of this node
+        self.lease_holder: bytes = b""  # the leader whose read lease this node still honors
         self.is_intact: bool = False  # its data set is exactly its log, so others can copy it
         self.is_linked: bool = False  # it receives the replication stream
         self.names_primary: bool = False  # the primary is a member, as far as this node knows

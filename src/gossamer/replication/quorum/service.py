@@ -1,7 +1,7 @@
 """`durability quorum` in a server: connects the state machine to the role, the log, connections and clients.
 
-Decides nothing that safety depends on. Messages are queued as they arrive and given to the machine at the end of a
-loop iteration, never inside a command.
+The protocol's safety does not depend on this module. Messages are queued as they arrive and given to the machine at the
+end of a loop iteration, never inside a command.
 """
 
 from __future__ import annotations
@@ -98,8 +98,8 @@ class QuorumService(QuorumHooks):
         self.control: ControlLink = ControlLink(self.machine, role, environment)
         self.is_started: bool = False  # the data set was loaded
         self.has_timer: bool = False
-        self.waiting_ticks: i64 = 0  # since data commands began to wait for an election
-        self.is_congested: bool = False
+        self.waiting_ticks: i64 = 0  # ticks since data commands began to wait for an election
+        self.is_congested: bool = False  # more than UNCOMMITTED_MAX_BYTES are uncommitted
         # A cluster node replaces these.
         self.has_left: Callable[[Member], bool] = never_left
         self.may_adopt_from: Callable[[Report], bool] = any_replica
@@ -127,7 +127,7 @@ class QuorumService(QuorumHooks):
             raise ConfigError(NEEDS_AOF)
 
     def begin(self) -> None:
-        """The data set is loaded, and the server has its role. Raises LoadingFailed."""
+        """Start the protocol, once the data set is loaded and the server has its role. Raises LoadingFailed."""
         self.is_started = True
         self.engine.config.saved_durability = self.engine.config.settings.durability
         fields = self.persistence.loaded_position
@@ -230,23 +230,23 @@ class QuorumService(QuorumHooks):
         self.link.set_server_flags()
 
     def leave(self) -> None:
-        """The cluster resets this node, or moves it to another shard. A leader ends the group for its replicas too."""
+        """Leave the group on a cluster reset or a move to another shard. A leader ends it for its replicas too."""
         if self.has_group():
             self.events.notice("Leaving the quorum group")
             if self.machine.state == LEADER:
                 self.log.append(None)
             self.machine.leave()
         else:
-            self.machine.forget_group()  # a proposal that it has accepted
+            self.machine.forget_group()  # drops an accepted proposal, if any
 
     def close(self) -> None:
-        """The server ends."""
+        """Close the control connection at shutdown."""
         self.control.close()
 
     def batch_header(self, size: i64, is_new_file: bool) -> bytes:
         return self.log.header(self.machine.membership, size, is_new_file)
 
-    # -- what replication asks ----------------------------------------------------------------------------
+    # -- hooks called by replication ----------------------------------------------------------------------
 
     def has_group(self) -> bool:
         return self.machine.membership is not None
@@ -332,7 +332,7 @@ class QuorumService(QuorumHooks):
         self.control.receive()
 
     def after_sync(self) -> None:
-        """The AOF was written: acknowledge it, and send the replies that are committed."""
+        """After an AOF write: acknowledge what is durable, and send the replies that are committed."""
         machine = self.machine
         if machine.state == OFF:
             return
@@ -399,7 +399,7 @@ class QuorumService(QuorumHooks):
         self.update_admission()
 
     def update_admission(self) -> None:
-        """Data commands run, wait for an election or for the replicas to catch up, or are refused."""
+        """Decide whether data commands run, are refused, or wait (for an election or for replicas to catch up)."""
         machine = self.machine
         engine = self.engine
         hold = engine.reply_hold

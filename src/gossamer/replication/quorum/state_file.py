@@ -18,13 +18,13 @@ def file_name(config: Config) -> str:
 
 
 def save_vote(disk: Disk, name: str, vote: Vote) -> None:
-    """Raises OSError."""
+    """Replace the state file with this vote and its checksum. Raises OSError."""
     text = vote.encode()
     replace_file(disk, name, f"temp-{name}", b"%b\n%016x\n" % (text, crc64(text, 0)))
 
 
 def load_vote(disk: Disk, name: str) -> Vote | None:
-    """None if there is no file. Raises OSError and MalformedMessage."""
+    """Read the state file; None if there is none. Raises OSError and MalformedMessage."""
     file = disk.open(name)
     if file is None:
         return None
