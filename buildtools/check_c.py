@@ -17,7 +17,7 @@ FLAGS = ["-Wall", "-Werror", "-O2", "-fPIC", "-fkeep-inline-functions"]
 
 
 def check(source: Path, *flags: str) -> None:
-    """Other projects' headers are system headers, for which the compiler reports no warnings."""
+    """Compile one file. Other projects' headers are passed as system headers, so that they raise no warnings."""
     paths = sysconfig.get_paths()
     headers = (paths["include"], paths["platinclude"], include_dir(), os.path.join(include_dir(), "strings"))
     includes = [word for directory in headers for word in ("-isystem", directory)]

@@ -1,4 +1,4 @@
-"""What mypyc gets to read: the compiled modules, and the declarations of the interpreted modules that they import.
+"""Collects mypyc's input: the compiled modules, and the declarations of the interpreted modules that they import.
 
 mypyc runs on a copy of these files alone, so an edit that leaves them unchanged cannot change its output.
 """

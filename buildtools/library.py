@@ -26,16 +26,17 @@ from buildtools.units import make_units
 CACHE = ROOT / "build" / "compiled" / f"{sys.implementation.cache_tag}-{platform.machine()}"
 
 QUICK = os.environ.get("GOSSAMER_COMPILE") == "quick"
-# Everything sits in one library: calls between modules need no indirection that lets others replace them.
-# Calls into CPython go there without a jump in between. Warnings are for buildtools/check_c.py.
+# All modules are in one library, so symbols are hidden and calls between modules are direct.
+# Calls into CPython bypass the PLT. Warnings are off here; buildtools/check_c.py checks them.
 COMMON_FLAGS = ["-g0", "-w", "-fvisibility=hidden", "-fno-plt", "-fno-lto"]
-# What the time of a build buys: with -O2 and no inlining across modules, of which a command crosses ten, GET, SET and
-# INCR take about 3 % more instructions, LPUSH and ZADD under 1 %, LRANGE 16 %. The rest, which is larger, takes -Og.
+# FAST_MODULES get -O3 and link-time optimization, as a command crosses ten modules. With -O2 and no inlining across
+# modules, GET, SET and INCR need about 3 % more instructions, LPUSH and ZADD under 1 %, LRANGE 16 %. The other modules,
+# which are most of the code, get -Og.
 FAST_FLAGS = ["-O0"] if QUICK else ["-O3"]
 LINK_TIME_FLAGS = [] if QUICK else [f"-flto={CORES}"]
 OTHER_FLAGS = ["-O0"] if QUICK else ["-Og"]
 BRIDGE_FLAGS = ["-O0"] if QUICK else ["-O2"]
-# GCC can finish link-time optimization in an object file, which stays valid while only other modules change.
+# GCC can write the result of link-time optimization to an object file, which is reused until a fast module changes.
 PARTIAL_LINK_FLAGS = ["-r", "-nostdlib", "-flinker-output=nolto-rel"]
 
 
@@ -113,7 +114,7 @@ class CompiledModules:
                 else:
                     other_units.append(unit)
             optimized = pool.submit(self.optimize_together, fast_jobs)
-            # The largest first, so that no core waits for the other's last one.
+            # The largest first, so that the cores finish at about the same time.
             other_jobs = [
                 pool.submit(self.compile, unit.name, unit.text, [*OTHER_FLAGS, *includes], headers)
                 for unit in sorted(other_units, key=lambda unit: -len(unit.text))
@@ -130,7 +131,7 @@ class CompiledModules:
                 job.result()
 
     def compile(self, name: str, text: str, flags: list[str], headers: str = "") -> Path:
-        """`headers` must change whenever a file does that the text includes, other than Python's and the system's."""
+        """Compile C text, with caching. `headers` is a digest of its includes, other than Python's and the system's."""
         source = self.object_dir / f"{name}.c"
         target = source.with_suffix(".o")
         flags = [*self.python_flags, *COMMON_FLAGS, *flags, *self.added_flags]
@@ -144,7 +145,7 @@ class CompiledModules:
         return target
 
     def optimize_together(self, jobs: list[Future[Path]]) -> list[Path]:
-        """Link-time optimization of the fast units. Where it cannot be done apart, the final link does it."""
+        """Link-time optimization of the fast units. If it cannot be a separate step, the final link does it."""
         objects = [job.result() for job in jobs]
         flags = [*self.link_time_flags, *PARTIAL_LINK_FLAGS, *self.added_flags]
         if not self.link_time_flags or compiler_error(flags, compiler_command()):
@@ -156,9 +157,9 @@ class CompiledModules:
         return [target]
 
     def build_loaders(self, package: str, loaders: dict[str, str]) -> None:
-        """The module that Python finds for `package.stem` only has to offer PyInit_stem: a package shares one file."""
+        """Build one loader for a package and copy it for each module, whose file only has to export its PyInit_NAME."""
         members = [module for module in loaders if module.rpartition(".")[0] == package]
-        # Each file also defines the function of a package's __init__, which none of them is.
+        # Each loader's C file also defines PyInit___init__. It is unused, and renamed so that the names do not clash.
         text = "".join(
             f"#define PyInit___init__ PyInit___init___{module.rpartition('.')[2]}\n"
             f"{read_all([Path(loaders[module])])}#undef PyInit___init__\n"
@@ -172,7 +173,7 @@ class CompiledModules:
         source, *headers = bridge_sources()
         flags = [*BRIDGE_FLAGS, f"-I{source.parent}"]
         target = self.compile(source.stem, read_all([source]), flags, digest(read_all(headers)))
-        # Where the C library is old, its timers stand in a library of their own.
+        # With an old C library, the timer functions are in librt.
         self.link([target], LUA_BRIDGE, ["-Wl,--no-as-needed", "-lrt"] if sys.platform == "linux" else [])
 
     def output_path(self, module: str) -> Path:
@@ -191,7 +192,7 @@ def read_all(paths: list[Path]) -> str:
 
 
 def report_progress(jobs: list[Future[Path]]) -> None:
-    """Returns when all are done, and prints every ten seconds how many are."""
+    """Wait for all jobs, printing the progress every ten seconds."""
     printed = time.monotonic()
     for done, _ in enumerate(as_completed(jobs), 1):
         if time.monotonic() - printed > 10:

@@ -1,4 +1,4 @@
-"""Rewrites mypyc's C so that it compiles faster and does the same.
+"""Rewrites mypyc's C so that it compiles faster, without changing its behavior.
 
 Half of that C is not the body of a function: it initializes modules, adapts calls from Python, and reports errors.
 Text that matches no pattern here stays as it is, so a new mypyc can make the build slower but not wrong.
@@ -138,7 +138,7 @@ def remove_literal_comments(source: str) -> str:
 
 
 def shorten_imports(source: str) -> str:
-    """One call in place of forty lines for each import. The source must have no comments on literals."""
+    """Replace the forty lines of each import by one call. Apply remove_literal_comments() first."""
     pieces = IMPORT_START.split(source)
     for index, piece in enumerate(pieces):
         if match := IMPORT_PATTERN.match(piece + "\n"):
@@ -147,7 +147,7 @@ def shorten_imports(source: str) -> str:
 
 
 def shorten_tracebacks(source: str) -> str:
-    """Every check for an error passes the module's file name and globals. Pass them in one place."""
+    """Replace the traceback call of each error check by a helper that supplies the module's file name and globals."""
     first = TRACEBACK.search(source)
     if first is None:
         return source
@@ -170,12 +170,12 @@ def names_looked_up(source: str) -> set[str]:
 
 
 def mark_initializers(source: str) -> str:
-    """A module's top level is its longest function, and runs once."""
+    """Turn optimization off for a module's top level, which is its longest function and runs only once."""
     return INITIALIZER.sub("\nRUNS_ONCE ", source)
 
 
 def mark_wrappers(source: str, looked_up: Set[str]) -> str:
-    """Marks the accessors and wrappers that only interpreted code calls, which would not notice -O3.
+    """Lower the optimization of accessors and wrappers that only interpreted code calls: -O3 would gain nothing.
 
     Compiled code calls a function's Python wrapper when it has the function as a value, as with every command.
     """

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from buildtools import rewriting
 
-# Each compiler run reads Python's headers first, so modules share runs; and within a run calls are inlined.
+# Several modules share a unit, because each compiler run must parse Python's headers and can inline calls within it.
 UNIT_BYTES = 2_000_000
 
 HEADERS = ("__native_{group}.h", "__native_internal_{group}.h")
@@ -39,7 +39,7 @@ class Declarations:
     """mypyc's headers, split by the name that each part declares."""
 
     def __init__(self, header: str) -> None:
-        # In their order. A part without a name, such as an #include, goes into every unit.
+        # In header order. A part without a name, such as an #include, goes into every unit.
         self.parts: list[tuple[str | None, str]] = []
         self.by_name: dict[str, str] = {}
         end = 0
@@ -65,12 +65,12 @@ NOT_IDENTIFIER = bytes(byte if chr(byte).isalnum() or byte == ord("_") else ord(
 
 
 def identifiers(source: str) -> set[str]:
-    """A regular expression would take ten times as long."""
+    """All identifiers in C source. A regular expression would take ten times as long."""
     return {word.decode("latin-1") for word in set(source.encode().translate(NOT_IDENTIFIER).split())}
 
 
 def renumber_literals(source: str, table: str) -> tuple[str, list[str]]:
-    """The source with its literals in `table`, and for each entry of that its index in mypyc's table."""
+    """Make the source use its own literal table, `table`. Also returns each entry's index in mypyc's table."""
     indexes: dict[str, int] = {}
     source = LITERAL.sub(lambda use: f"{table}[{indexes.setdefault(use[1], len(indexes))}]", source)
     return f"extern PyObject *{table}[];\n{source}", list(indexes)
@@ -92,7 +92,7 @@ def fill_literal_tables(source: str, tables: dict[str, list[str]]) -> str:
 
 
 def group_by_size(sources: dict[str, str]) -> Iterator[list[str]]:
-    """Runs of neighbouring modules. One ends with its top-level package, so growth moves no other package's."""
+    """Group modules into units of about UNIT_BYTES. No unit spans top-level packages, so growth regroups only one."""
     group: list[str] = []
     size = 0
     for module in sorted(sources):

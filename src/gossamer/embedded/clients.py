@@ -1,6 +1,6 @@
 """`gossamer.open()` and `gossamer.open_async()`: redis-py clients on durable data in a directory.
 
-Each new connection first makes sure that a server runs. So a client outlives a crash of the server.
+Each new connection starts a server if none is running, so a client survives a server crash.
 """
 
 from __future__ import annotations

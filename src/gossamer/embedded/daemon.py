@@ -32,6 +32,8 @@ RESTART = Path(HERE.path_of("restart"))
 
 
 class EmbeddedHost(Host):
+    """The Host of an embedded server: watches the disk space, and stops the server when no opener is left."""
+
     persistence: Persistence
     space: DiskSpace
 

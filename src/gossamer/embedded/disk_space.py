@@ -54,6 +54,7 @@ class DiskSpace:
             self.reserve.unlink()
 
     def refusal(self, client: Client, argv: list[bytes], flags: int) -> bytes | None:
+        """The error reply for a write that would not fit on the disk, or None."""
         free = free_bytes()
         if free is None or not self.persistence.aof.is_open():
             return None

@@ -17,6 +17,7 @@ PACKAGE_FILE = os.path.realpath(gossamer.__file__)
 
 
 def identity() -> tuple[int, int] | None:
+    """The inode and modification time of the installed package's `__init__.py`; None if it is gone."""
     try:
         status = os.stat(PACKAGE_FILE)
     except OSError:
@@ -46,7 +47,7 @@ def python_program() -> str:
 def module_path() -> str:
     """The PYTHONPATH of a server: the standard library, installed packages, and only then the application's files.
 
-    Links are resolved, so that the server stays with its release when a deployment switches one.
+    Symbolic links are resolved, so that the server keeps its release when a deployment repoints a link.
     """
     library = os.path.realpath(os.path.dirname(os.__file__))
     own = os.path.dirname(os.path.dirname(PACKAGE_FILE))

@@ -84,7 +84,7 @@ class AuxCodec:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ModuleState(ModuleHooks):
-    """What a module keeps for one server beside the keys."""
+    """A module's per-server state outside the keys, such as search indexes."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         super().__init__()

@@ -18,7 +18,7 @@ def write_unsigned(writer: FieldWriter, *numbers: int) -> None:
 
 
 class RoundTripCodec(Codec):
-    """Copies through the stored format, which has one version."""
+    """A codec that copies a value by encoding and decoding it. Its format must have only one version."""
 
     def copy(self, content: Any) -> Any:
         output = Output()

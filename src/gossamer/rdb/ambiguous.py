@@ -1,7 +1,8 @@
 """Finds and rewrites ambiguous listpack entries (`datatypes/back_lengths.py`) in values that are not decoded.
 
-For every type but the stream, writers choose an encoding without such entries. A stream must be written in the
-back-length form (LONG or SHORT) of the server that will read it.
+An entry is ambiguous if it has one of the three sizes whose back-length is encoded differently between releases. For
+every type but the stream, writers choose an encoding without such entries. A stream must be written in the back-length
+form (LONG or SHORT) of the server that will read it.
 """
 
 from typing import Final
@@ -70,7 +71,7 @@ def has_nodes(value_type: i64) -> bool:
 
 
 def form_of_file(version: int, aux: dict[bytes, bytes]) -> i64:
-    """The form of the server that wrote a file, which is also the one most likely to load it."""
+    """The back-length form of the release that wrote a file; that release is the most likely to load it."""
     if VERSION_WITH_ARRAYS <= version < VERSION_VALKEY:
         return SHORT if version <= VERSION_WITH_TEMPLATES else LONG
     if version > VERSION_VALKEY:
@@ -105,7 +106,7 @@ def _first_listpack(value_type: i64, value: bytes) -> bytes:
 
 
 def form_of_value(value_type: i64, value: bytes) -> i64:
-    """The form of a value's ambiguous entries; UNKNOWN if it has none, or is damaged."""
+    """The back-length form of a value's ambiguous entries; UNKNOWN if it has none, or is damaged."""
     if len(value) < LEAST_STORED_BYTES or not (is_one_listpack(value_type) or has_nodes(value_type)):
         return UNKNOWN
     try:
@@ -133,7 +134,7 @@ def stored_string(source: Input) -> bytes:
 
 
 def copy_nodes(source: Input, value_type: i64, key: bytes, output: Output) -> None:
-    """Copy a list or a stream node by node, for a reader of `output.back_lengths`. Raises UnsupportedError."""
+    """Copy a list or a stream node by node, in the form `output.back_lengths`. Raises UnsupportedError."""
     nodes = source.count(2)
     output.length(nodes)
     while nodes > 0:

@@ -4,8 +4,8 @@ A hash has 64 bits, is built from Python's keyed SipHash, and is valid within on
 differs even between replicas: the times at which stream entries were delivered and consumers were seen, the
 idempotency ids of streams, and the cached cardinality of a HyperLogLog.
 
-Elements without an order are added up. Ordered ones are chained: each step is a bijection of the state and of the
-element's hash, so one changed element changes the result unless its own hash collides.
+The hashes of unordered elements are summed. Ordered ones are chained. Each step of the chain is a bijection, so
+changing one element changes the result unless the old and new element have the same hash.
 """
 
 from typing import Final, final
@@ -62,16 +62,16 @@ def chained_words(state: i64, words: list[bytes]) -> i64:
 
 @final
 class ContentHasher(ElementVisitor):
-    """The hashes of the value that it visited last."""
+    """Hashes each value that it visits. The attributes hold the hashes of the latest one."""
 
     def __init__(self) -> None:
         self.kind: i64 = 0
-        self.content: i64 = 0  # of the elements that have no expiry time; 0 if all elements have one
+        self.content: i64 = 0  # hash of the elements that never expire; 0 if there are none
         self.fields: dict[int, int] = {}  # hash of an expiring field with its value -> its expiry time
-        self.counters: i64 = 0  # of a stream's counters; 0 if its encoding has none
-        self.consumers: i64 = 0  # of a stream's consumer names
+        self.counters: i64 = 0  # hash of a stream's counters; 0 if its encoding has none
+        self.consumers: i64 = 0  # hash of a stream's consumer names
         self.has_counters: bool = False
-        self.entries_added: i64 = 0  # of a stream; the one counter that every encoding implies
+        self.entries_added: i64 = 0  # the only stream counter that is known in every encoding
 
     def begin(self, key: bytes, kind: i64, attributes: KeyAttributes) -> None:
         self.kind = kind
@@ -94,7 +94,7 @@ class ContentHasher(ElementVisitor):
         self.content = chained_words(self.content, words)
 
     def add(self, item: i64, expire_at_ms: i64) -> None:
-        """Add the hash of an element that has no position."""
+        """Add the hash of an element of an unordered type."""
         if expire_at_ms != 0:
             self.fields[item] = expire_at_ms
         else:
@@ -212,7 +212,7 @@ class EntryHasher:
         self.reader: ElementReader = ElementReader(self.hashes)
         self.attributes: KeyAttributes = KeyAttributes()
         self.source: Input = Input(b"")
-        self.key: bytes = b""  # of the last entry, for an error message
+        self.key: bytes = b""  # the last entry's key, for an error message
 
     def hash_entry(self, entry: Entry) -> ContentHasher:
         """The hashes of an entry's value, valid until the next call. Raises CorruptError."""

@@ -44,7 +44,7 @@ EXAMPLES_MAX: Final = 10
 
 @final
 class Losses:
-    """What a target cannot hold: how many keys of each kind, and the first of them."""
+    """Data that a target cannot hold: for each kind of loss, the number of keys and a few examples."""
 
     def __init__(self) -> None:
         self.counts: dict[str, int] = {}
@@ -144,7 +144,7 @@ def _begin_key(writer: Writer, key: bytes, value: bytes, attributes: KeyAttribut
 def downgraded(
     key: bytes, value: bytes | Value, type_byte: i64, version: int, now_ms: i64, losses: Losses
 ) -> bytes | Value | None:
-    """What `version` can hold of a value, None for nothing; the rest goes into `losses`. May change `value`."""
+    """The part of a value that `version` can hold, or None. Records the rest in `losses`; may modify `value`."""
     if isinstance(value, bytes):
         return value
     if isinstance(value, ForeignValue):
@@ -168,7 +168,7 @@ def can_hold(value_type: i64, version: int, is_valkey_file: bool) -> bool:
 def payload_for(
     entry: Entry, is_valkey_file: bool, version: int, now_ms: i64, losses: Losses
 ) -> bytes | None:
-    """A RESTORE payload for a server that reads `version`; None where it can hold nothing of the key."""
+    """A RESTORE payload for a server that reads `version`; None if no part of the value fits that version."""
     if can_hold(entry.value_type, version, is_valkey_file):
         return entry.payload()
     value = Decoder(Limits(), is_valkey_file).read(Input(entry.value), entry.value_type)

@@ -1,11 +1,12 @@
-"""The name and digest of each key as a record, partitioned by key hash, and the join of two sides' partitions.
+"""Compares a source with a target: writes a record for each key, partitions by key hash, and joins the partitions.
 
 Owns the record. Must not know where partitions are kept: `sink(partition, records)` receives them.
 
     size u32 | hash of the name i64 | expiry i64 | part u32 | key length u32 | database u32 | key | digest
     digest:  kind u8 | content i64 | [counters i64 | consumers i64 | (field i64 | expiry i64) ... in field order]
 
-Names are compared in full. Equal values have equal digest bytes, except streams with and without counters.
+`part` is the index of the shard or file that the key came from. Key names are compared in full, not by hash. Equal
+values have equal digests, unless only one of two streams is in an encoding that stores its counters.
 """
 
 from collections.abc import Callable
@@ -21,7 +22,7 @@ from gossamer.rdb.entries import Entry
 
 PARTITION_BITS: Final = 8
 PARTITIONS: Final = 256
-LEVELS: Final = 4  # how many times the upper half of a hash can choose a partition
+LEVELS: Final = 4  # levels of partitioning; each uses 8 of the upper 32 bits of the hash
 FLUSH_BYTES: Final = 15 << 10
 _HASH: Final = 4
 _EXPIRY: Final = 12
@@ -40,7 +41,7 @@ Mismatch = tuple[int, bytes, DigestFields | None, DigestFields | None, int]
 
 @final
 class Partitioner:
-    """Distributes records. A partition of one level is split again by a partitioner of the next."""
+    """Distributes records over partitions by key hash. A Partitioner of the next `level` splits one further."""
 
     def __init__(self, sink: Callable[[int, bytes], object], level: i64) -> None:
         self.sink: Callable[[int, bytes], object] = sink
@@ -49,7 +50,7 @@ class Partitioner:
         self.hasher: EntryHasher = EntryHasher()
 
     def add_entries(self, entries: list[Entry], part: i64) -> None:
-        """Raises CorruptError for a damaged value; `hasher.key` is its key."""
+        """Add a record for each entry. Raises CorruptError for a damaged value, whose key is then in `hasher.key`."""
         for entry in entries:
             hashes = self.hasher.hash_entry(entry)
             key = entry.key
@@ -173,7 +174,7 @@ class Join:
         return -1
 
     def sample_shifts(self, samples: list[list[int]], limit: i64) -> None:
-        """For each source part, add how much later the target's keys expire, until it has `limit` samples."""
+        """Sample how much later keys expire in the target than in the source: up to `limit` for each source part."""
         theirs: i64 = 0
         while theirs < len(self.target):
             their_ms = read_i64_le(self.target, theirs + _EXPIRY)
@@ -188,7 +189,7 @@ class Join:
     def mismatches(self, shifts_ms: list[int], tolerance_ms: i64) -> list[Mismatch]:
         """The keys that are not known to be equal. A negative tolerance ignores the expiry times of keys.
 
-        Expiry times match if they are the same, or within the tolerance after the shift of the source's part.
+        Expiry times match if they are the same, or if they differ by `shifts_ms[part]` within the tolerance.
         """
         source = self.source
         target = self.target

@@ -18,7 +18,7 @@ def _begin_key(output: Output, key: bytes, type_byte: i64, expiry: int, now_ms: 
 def copy_strings(
     output: Output, keys: list[bytes], values: list[object], expiries: list[object], now_ms: i64
 ) -> list[bytes]:
-    """Write the keys that MGET found, and return the others. Times are as for `copy_dumps`."""
+    """Write the keys that MGET found, and return the others. Expiries are as in `copy_dumps`."""
     others: list[bytes] = []
     index: i64 = 0
     for key in keys:

@@ -1,4 +1,4 @@
-"""The elements of each value, one after the other in file order.
+"""Streams the elements of each value to a visitor, in file order.
 
 Decodes every RDB form into calls of an ElementVisitor. For a value that is not packed, only one element is in memory at
 a time; a stream is built whole.
@@ -63,7 +63,7 @@ class ElementVisitor:
     """Receives each value: `begin`, then its elements through the method for its type, then `end`."""
 
     def begin(self, key: bytes, kind: i64, attributes: KeyAttributes) -> None:
-        """A key; `kind` is one of measure.py's KIND_."""
+        """A new key begins. `kind` is one of the KIND_ constants of measure.py."""
 
     def string(self, value: bytes) -> None:
         """All of a string."""

@@ -1,4 +1,4 @@
-"""Keys with their values as bytes, never decoded: for code that only moves them.
+"""Reads keys with their values still RDB-encoded (entries), for code that only moves them.
 
 Must not know where the entries go.
 
@@ -90,7 +90,7 @@ class _Collector(RawValueHandler):
 
 @final
 class _Head(Visitor):
-    """Keeps what the file holds beside the keys."""
+    """Collects everything in the file except keys: auxiliary fields, functions and module data."""
 
     def __init__(self, collector: _Collector) -> None:
         self.collector: _Collector = collector
@@ -113,7 +113,7 @@ class _Head(Visitor):
 
 @final
 class EntryReader:
-    """The entries of one file, in batches. Damage raises CorruptError; a wrong checksum only at the end."""
+    """Reads a file's entries in batches. Damage raises CorruptError; a wrong checksum is found only at the end."""
 
     def __init__(
         self, read: Callable[[int], bytes], verify_checksum: bool = True, gatherer: ValueJoiner | None = None

@@ -55,7 +55,7 @@ def batches_of(entries: list[Entry], limit_keys: i64, limit_bytes: i64) -> list[
 
 @final
 class KeySelection:
-    """The keys of one database, or with -1 of all, that match one of the glob patterns; without patterns, all.
+    """Selects the keys of database `db_index` (-1: any) that match one of the glob patterns (none: every key).
 
     It never covers `excluded_key`, nor a key that begins with `excluded_prefix`.
     """
@@ -99,7 +99,7 @@ def split_by_slots(entries: list[Entry], marks: bytes) -> tuple[list[Entry], lis
 
 
 def entries_by_node(entries: list[Entry], nodes: list[int], count: i64) -> list[list[Entry]]:
-    """The entries of each of `count` nodes. `nodes` has the number of each slot's node."""
+    """The entries of each of `count` nodes. `nodes` maps each slot to the index of its node."""
     groups: list[list[Entry]] = [[] for _ in range(count)]
     for entry in entries:
         groups[nodes[key_slot(entry.key)]].append(entry)

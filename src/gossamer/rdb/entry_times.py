@@ -83,7 +83,7 @@ def _field_times(entry: Entry, after_ms: i64) -> _FieldTimes:
 
 
 def _may_have_expired_fields(entry: Entry, at_ms: i64) -> bool:
-    """Whether a value must be decoded to find that out. Redis's hashes begin with a lower bound of their times."""
+    """Whether a field may have expired by `at_ms`, without decoding. Redis's hashes begin with a lower bound."""
     value_type = entry.value_type
     if (value_type == TYPE_HASH_METADATA or value_type == TYPE_HASH_LISTPACK_EX) and len(entry.value) >= 8:
         return read_i64_le(entry.value, 0) <= at_ms
@@ -113,7 +113,7 @@ def has_field_expiring_after(entry: Entry, at_ms: i64) -> bool:
 
 
 def with_fields_expiring(entries: list[Entry], after_ms: i64, until_ms: i64) -> list[Entry]:
-    """The entries that have a field which expires in that period."""
+    """The entries with a field that expires after `after_ms` and no later than `until_ms`."""
     return [
         entry
         for entry in entries
@@ -135,7 +135,7 @@ def persist(entries: list[Entry]) -> None:
 
 
 def shifted(entries: list[Entry], shift_ms: i64, at_ms: i64) -> list[Entry]:
-    """Move the expiry times of keys. Returns the entries that have not expired by `at_ms` after that."""
+    """Add `shift_ms` to the expiry times of keys, and return the entries that are still live at `at_ms`."""
     kept: list[Entry] = []
     for entry in entries:
         if entry.expire_at_ms >= 0:

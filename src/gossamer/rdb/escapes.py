@@ -8,7 +8,7 @@ from typing import Final
 from mypy_extensions import i64
 
 ESCAPES: Final = ("raw", "print", "utf8", "base64")
-PIECE_BYTES: Final = 3 << 18  # large values are encoded in such pieces; a multiple of 3, for base64
+PIECE_BYTES: Final = 3 << 18  # large values are encoded in pieces of this size; a multiple of 3, for base64
 _NOT_PLAIN: Final = re.compile(rb"[^ -~]")
 _SHORT_BYTES: Final = 64
 # Tables for str.translate(), by code point.

@@ -49,10 +49,10 @@ HEADER_BYTES: Final = 9
 
 # Versions: Redis 6.2 writes 9, 7.0 writes 10, 7.2 and Valkey 8 write 11, Redis 7.4 and 8.0 write 12,
 # 8.6 writes 13 and 8.8 writes 14. Valkey 9 writes 80, which is 11 plus its own form of expiring fields.
-# Redis 8.10 writes 15, 8.12 writes 17 and Valkey 9.2 writes 81. The server reads those, and only the tools write them.
+# Redis 8.10 writes 15, 8.12 writes 17 and Valkey 9.2 writes 81. The server reads these; only the tools write them.
 VERSION_FIRST: Final = 1
 VERSION_WITH_CHECKSUM: Final = 5
-VERSION_WITH_AUX: Final = 7  # and with every other opcode below EXPIRE_TIME_MS
+VERSION_WITH_AUX: Final = 7  # no earlier version has any opcode below EXPIRE_TIME_MS
 VERSION_OLDEST_WRITTEN: Final = 9
 VERSION_DEFAULT: Final = 10
 VERSION_WITH_LISTPACKS: Final = 10  # also function libraries, and the deletion and read counters of streams
@@ -71,10 +71,8 @@ VERSION_VALKEY_LAST_READ: Final = 81
 
 # Opcodes: bytes that can appear in place of a type byte.
 OPCODE_NO_EVICTION: Final = 241  # REDIS only: the next key is never evicted
-OPCODE_HASH_TEMPLATE: Final = 242  # REDIS; in files of VALKEY a command inside a snapshot for a replica
-OPCODE_SLOT_IMPORT: Final = (
-    243  # VALKEY: a slot range that is being imported; in files of REDIS a module's key metadata
-)
+OPCODE_HASH_TEMPLATE: Final = 242  # REDIS: a hash template; VALKEY: a command in a replica's snapshot
+OPCODE_SLOT_IMPORT: Final = 243  # VALKEY: a slot range that is being imported; REDIS: a module's key metadata
 OPCODE_SLOT_INFO: Final = 244
 OPCODE_FUNCTION: Final = 245
 OPCODE_FUNCTION_PRE_GA: Final = 246
@@ -165,12 +163,12 @@ def begins_snapshot(head: bytes) -> bool:
 
 
 def type_of_byte(byte: int, is_valkey: bool) -> int:
-    """The TYPE_ that a byte stands for. The byte of a type is its lowest eight bits."""
+    """The TYPE_ constant for a type byte in a file. The byte is the constant's lowest eight bits."""
     return TYPE_PATH_HASH if is_valkey and byte == TYPE_PATH_HASH & 0xFF else byte
 
 
 def includes(version: int, other: int) -> bool:
-    """Whether a reader of `version` knows everything of `other`. Redis and Valkey forked after version 11."""
+    """Whether RDB `version` has every feature of version `other`. Redis and Valkey diverged after version 11."""
     if version >= VERSION_VALKEY:
         return VERSION_VALKEY <= other <= version or other <= VERSION_WITH_SET_LISTPACK
     return other <= version

@@ -42,7 +42,7 @@ def dump_functions(codes: list[bytes], version: int) -> bytes:
 
 
 def restore_functions(payload: bytes) -> list[bytes]:
-    """The code of the libraries in a payload whose footer is right; raises CorruptError."""
+    """The code of the libraries in a payload whose footer has been verified. Raises CorruptError."""
     source = Input(payload[: len(payload) - PAYLOAD_FOOTER_BYTES], None, -1, True)
     codes: list[bytes] = []
     while not source.at_end():

@@ -149,7 +149,7 @@ def _read_metadata(source: Input, table: PackedTable, is_relative: bool) -> None
 
 
 def _read_triples(source: Input, table: PackedTable) -> None:
-    """Take apart a listpack of field, value, time."""
+    """Read a listpack of (field, value, expiry time) triples into the table."""
     offset = source.offset()
     packed = source.listpack()
     if checked_count(packed, offset) % 3:
@@ -167,7 +167,7 @@ def _read_triples(source: Input, table: PackedTable) -> None:
 
 
 def _add(source: Input, table: PackedTable, field: bytes, text: bytes, expire_ms: i64) -> None:
-    """Put in a field that expires at that time; 0: never."""
+    """Insert a field that expires at `expire_ms` (0: never)."""
     if expire_ms < 0:
         raise source.fail(_BAD_TIME)
     if table.find(field):

@@ -67,7 +67,7 @@ class Input:
         self.templates: dict[int, list[bytes]] = {}  # the field names of each hash template so far
 
     def restart(self, data: bytes) -> None:
-        """Reuse an input without a stream for other bytes."""
+        """Start again on new bytes. Only for an input that has no `read` function."""
         self.data = data
         self.position = 0
         self.end = len(data)
@@ -92,9 +92,9 @@ class Input:
         self.warnings.setdefault(reason, int(self.offset()))
 
     def has_duplicates(self, lp: bytes, stride: i64, is_converted: bool) -> bool:
-        """Whether elements 0, `stride`, 2 `stride` ... of a listpack repeat; False where this is not checked.
+        """Whether there are duplicates among every `stride`-th element of a listpack.
 
-        As in the real servers, it is always checked where the value is converted from one form to another.
+        As in the real servers, this is checked only with `deep` or if the value changes its encoding.
         """
         if not self.deep and not is_converted:
             return False
@@ -111,7 +111,7 @@ class Input:
         return self.data[self.position : self.position + len(prefix)] == prefix
 
     def hand_over(self) -> "Input":
-        """A new input with all that remains. This one starts again at offset 0, with an unknown size."""
+        """Move the unread bytes to a new Input and return it. This one restarts at offset 0, with an unknown size."""
         rest = Input(b"")
         rest.continue_with(self)
         self.continue_with(Input(b"", self.read))
@@ -292,7 +292,7 @@ class Input:
         return value
 
     def credible(self, count: i64) -> i64:
-        """How many of `count` items to allocate in advance: no more than bytes have been buffered."""
+        """How many of `count` items to allocate in advance: at most one for each buffered byte."""
         return min(count, self.end - self.position)
 
     def unsigned(self) -> int:
@@ -320,7 +320,7 @@ class Input:
         return self.data[position : position + size]
 
     def listpack(self) -> bytes:
-        """A string that is a listpack, with its back-lengths as they are in memory. It is not checked yet."""
+        """A string that is a listpack, with its back-lengths converted to the in-memory form. Not validated."""
         return in_form(self.string(), LONG)
 
     def _special_string(self, form: i64) -> bytes:
@@ -396,7 +396,7 @@ class Input:
         return len(text)
 
     def _unpacked_bytes(self, packed: i64) -> i64:
-        """The stated length of a compressed string; CorruptError where LZF cannot reach it."""
+        """The stated length of a compressed string; CorruptError if LZF cannot expand that much."""
         size = self.length()
         if size > packed * LZF_MAX_RATIO or packed > self.remaining():
             raise self.fail("LZF length out of proportion")

@@ -35,7 +35,7 @@ def _mask_of(second: i64) -> i64:
 
 @final
 class KeyFingerprints:
-    """`write_page(data)` returns the number with which `read_page` finds that page again."""
+    """The set of key names seen so far. `write_page(data)` returns a page number, which `read_page` accepts."""
 
     def __init__(self, write_page: Callable[[bytes], int], read_page: Callable[[int], bytes]) -> None:
         self.write_page: Callable[[bytes], int] = write_page

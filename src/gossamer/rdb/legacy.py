@@ -1,8 +1,8 @@
-"""The packed forms that Redis wrote before listpacks: ziplist (to 6.2), and zipmap (to 2.4), which is only read.
+"""The packed forms that Redis wrote before listpacks: ziplist (to 6.2; read and written), zipmap (to 2.4; read).
 
-Both are taken apart into plain elements; nothing here knows of values or files beyond an offset for errors.
+Both are decoded into plain elements. The `offset` arguments only locate errors in the file.
 
-A ziplist, all numbers little-endian but the lengths of 14 and 32 bits:
+A ziplist, in which numbers are little-endian except for string lengths of 14 and 32 bits:
 
     total bytes u32 | offset of the last entry u32 | count u16 (65535: unknown) | entry ... | FF
     entry: length of the entry before it | encoding | data

@@ -105,7 +105,7 @@ def write_single_node(output: Output, packed: bytes) -> None:
 
 
 def _divided(packed: bytes) -> list[QuicklistNode]:
-    """Each ambiguous element of a listpack as a plain node, and what is between them as listpacks."""
+    """Split a listpack into a plain node for each ambiguous element, and listpack nodes for the runs between."""
     parts: list[QuicklistNode] = []
     run: list[bytes] = []
     for element in listpack.entries(packed):

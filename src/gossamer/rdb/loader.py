@@ -1,4 +1,4 @@
-"""From a file to a keyspace: what is kept, what is dropped, what is refused.
+"""Loads the keys of an RDB file into a keyspace, deciding which are kept, dropped or refused.
 
 Owns the rules for keys that expired, are duplicates, are empty or belong to a module, and for databases out
 of range. Knows a keyspace only as a LoadTarget.
@@ -37,7 +37,7 @@ class LoadTarget:
     ) -> None:
         """Store a key, with -1 for an expiry, idle time or frequency that is not stated.
 
-        It may be stored as late as in `complete`. A key that exists already raises CorruptError at `offset`.
+        Storing may be deferred until `complete`. A key that exists already raises CorruptError at `offset`.
         """
         raise NotImplementedError
 
@@ -85,7 +85,7 @@ class Loader(Visitor):
         allows_loss: bool = False,
     ) -> None:
         self.allows_loss: bool = allows_loss
-        self.losses: dict[str, tuple[int, bytes]] = {}  # how many keys of each kind, and the first
+        self.losses: dict[str, tuple[int, bytes]] = {}  # by kind of loss: key count and first key
         self.has_modules: bool = has_modules
         self.target: LoadTarget = target
         self.databases: i64 = databases

@@ -1,6 +1,6 @@
 """The type, encoding and memory of each key, found without building its value.
 
-Owns the pass over each type. Must not know the caller: each key goes to a `KeyStatsVisitor`. The sizes are those
+Owns how each type is scanned. Must not know the caller: each key goes to a `KeyStatsVisitor`. The sizes are those
 of a server that has loaded the file with the default limits of packed values (`memory.py`), so a hash that is
 stored as a table in the file counts as packed where the server would pack it.
 """
@@ -115,7 +115,7 @@ class KeyStats:
         self.elements: i64 = 0  # for a string: its length
         self.largest: i64 = 0  # the longest element, 0 where that was not looked for
         self.memory_bytes: i64 = 0  # what MEMORY USAGE reports
-        self.unseen_bytes: i64 = 0  # what the key takes beyond that
+        self.unseen_bytes: i64 = 0  # further memory of the key, which MEMORY USAGE leaves out
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -98,10 +98,10 @@ def hashtable_bytes(count: i64, texts_bytes: i64) -> i64:
 
 
 def spare_slots(count: i64, first_large: i64) -> i64:
-    """The slots that the dictionary of a short hash has beyond `table_slots`.
+    """The extra dictionary slots, beyond `table_slots`, of a hash that a large element forced out of its listpack.
 
-    The hash was packed up to its first large element. Then a dictionary was made for the elements that were
-    left. Where that is too small, it grows while it is filled, and the old table stays beside the new one.
+    Redis loads it as a listpack up to element `first_large`, then sizes a dictionary for the remaining elements. If
+    that is too small it starts to rehash, and the old table stays allocated beside the new one.
     """
     left = count - first_large - 1
     slots = table_slots(left if left > first_large + 1 else first_large + 1)

@@ -27,7 +27,7 @@ _LAST_DAY: Final = 2932896  # of the year 9999
 
 
 def write_time(writer: BytesWriter, unix_ms: i64) -> None:
-    """Append a time as Python's isoformat has it, in UTC; a time beyond the year 9999 as its number."""
+    """Append a time in UTC, formatted like `isoformat()`. A time beyond the year 9999 is written as a number."""
     if unix_ms < 0 or unix_ms // _DAY_MS > _LAST_DAY:
         write_decimal(writer, unix_ms)
         return

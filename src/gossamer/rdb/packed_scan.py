@@ -16,9 +16,7 @@ LONGEST_INTEGER: Final = 20
 
 
 def element_bytes(size: i64, number_bytes: i64) -> i64:
-    """What a string takes in a listpack; `number_bytes` is its width in the file where it is encoded as an
-    integer.
-    """
+    """The size of a string as a listpack entry. `number_bytes`: its width in the file as an integer, else 0."""
     if number_bytes > 0:
         return number_bytes + 2 if size > 2 else i64(2)
     return size + (2 if size < 64 else (4 if size < 4096 else i64(8)))
@@ -60,7 +58,7 @@ class PackedScan:
             raise source.fail("listpack is shorter than its header")
         self.count = i64(head[4]) | (i64(head[5]) << 8)
         if self.count == 0xFFFF:
-            self.count = self.size // 12  # more than the head can state: a guess
+            self.count = self.size // 12  # too many for the header's count field: estimate
 
     def of_listpack(self, source: Input, packed: bytes) -> None:
         """Measure the whole listpack."""

@@ -67,7 +67,7 @@ def dump(
 
 
 def newest_version(limits: Limits) -> int:
-    """The newest version that is tried: any with `rdb-version-check relaxed`."""
+    """The newest payload version that is accepted. `rdb-version-check relaxed` removes the limit."""
     return 0xFFFF if limits.rdb_version_check else VERSION_LAST_READ
 
 
@@ -88,7 +88,7 @@ def is_valid(payload: bytes, max_version: int = VERSION_LAST_READ, checks_sum: b
 
 
 def is_accepted(payload: bytes, limits: Limits, is_replayed: bool) -> bool:
-    """is_valid() by a server's settings. A checksum of zero means that the writer computed none."""
+    """Like is_valid(), but following a server's settings. A checksum of zero means that the writer computed none."""
     footer_at: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
     if footer_at < 0 or (limits.compat.refuses_rdb_version_zero and load(payload, footer_at, 2) == 0):
         return False

@@ -153,7 +153,7 @@ class Reader:
         self.attributes: KeyAttributes = KeyAttributes()
         self.raw_handler: RawValueHandler | None = raw_handler
         self.frame: Frame | None = (
-            None  # of a compressed file; until its end, offsets count decompressed bytes
+            None  # set for a compressed file; offsets count decompressed bytes until it ends
         )
 
     def read_all(self) -> None:

@@ -44,7 +44,7 @@ class DuplicateFilter:
         self.search: i64 = 0
 
     def has_duplicates(self, lp: bytes, stride: i64) -> bool:
-        """Whether two of the elements 0, `stride`, 2 `stride` ... are equal as text."""
+        """Whether there are duplicates, compared as text, among every `stride`-th element."""
         self.search += 1
         search = self.search
         marks = self.marks
@@ -129,7 +129,7 @@ def _compare_all(lp: bytes, stride: i64) -> bool:
 def _short_decimal(lp: bytes, start: i64, stop: i64) -> float:
     """The value of up to 15 digits with a decimal point; _NOT_SHORT for any other text.
 
-    Both the digits and the power of ten are exact doubles then, so their quotient is the nearest one.
+    The digits and the power of ten are both exact as doubles, so their quotient is correctly rounded.
     """
     is_negative = start < stop and lp[start] == 45
     if is_negative:
@@ -157,7 +157,7 @@ def _short_decimal(lp: bytes, start: i64, stop: i64) -> float:
 
 
 def zset_order(lp: bytes) -> i64:
-    """Whether the (member, score) pairs of a listpack with an even count are in their order."""
+    """Check that a listpack's (member, score) pairs are sorted. Returns ORDERED, UNORDERED or NOT_A_SCORE."""
     end: i64 = len(lp) - 1
     position: i64 = listpack.HEADER_BYTES
     previous: i64 = -1

@@ -89,7 +89,7 @@ def add_producers(commands: list[list[bytes]], key: bytes, stream: Stream, produ
 def add_consumer(
     commands: list[list[bytes]], key: bytes, group_name: bytes, group: ConsumerGroup, consumer: Consumer
 ) -> None:
-    """The commands that make a consumer and what is pending for it."""
+    """Append the commands that create a consumer and its pending entries."""
     if consumer.pending.count == 0:
         commands.append([b"XGROUP", b"CREATECONSUMER", key, group_name, consumer.name])
         return

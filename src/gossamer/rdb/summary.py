@@ -81,7 +81,7 @@ def prefix_of(key: bytes, classes: bytes) -> bytes:
     size: i64 = len(key)
     position: i64 = 0
     start: i64 = 0  # where the current part begins
-    kept: i64 = 0  # the text before it is in `pieces`
+    kept: i64 = 0  # the key up to this position is already in `pieces`
     digits: i64 = 0
     letters: i64 = 0
     others: i64 = 0

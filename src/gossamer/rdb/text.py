@@ -45,14 +45,14 @@ Write = Callable[[bytes], object]
 
 
 def score_text(score: float) -> bytes:
-    """A score as in rdbtools: with the fewest digits that give the same number; the file may have 17."""
+    """Format a score as rdbtools does, with the fewest digits that round-trip. The file may store 17 digits."""
     if score != 0.0 and -1e15 < score < 1e15 and score == float(int(score)):
         return format_int(i64(int(score)))
     return repr(score).removesuffix(".0").encode()
 
 
 def _is_short_word(data: bytes) -> bool:
-    """Whether data is short, and the same inside a JSON string."""
+    """Whether data is short and needs no escaping in a JSON string."""
     size: i64 = len(data)
     if size > _SHORT_BYTES:
         return False

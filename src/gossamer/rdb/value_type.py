@@ -33,7 +33,9 @@ class ValueType:
     ) -> None:
         self.name: bytes = name  # as TYPE replies
         self.report_name: bytes = name  # as the file tools print it
-        self.report_encoding: bytes = name  # likewise, for types that measure.py has no model of
+        self.report_encoding: bytes = (
+            name  # the encoding that they print if measure.py has no model of the type
+        )
         self.digest_number: int = digest_number
         self.size_command: str = size_command  # asks a live server for the size of a key; may be empty
         self.size_unit: str = size_unit
@@ -62,7 +64,7 @@ class ValueType:
     def downgrade(
         self, value: Value, type_byte: i64, version: int, now_ms: i64, lost: list[str]
     ) -> Value | None:
-        """What `version` can hold of a value that was read as `type_byte`; describes the rest in `lost`."""
+        """The part of a value, read as `type_byte`, that `version` can hold. Describes the rest in `lost`."""
         return value
 
     def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:

@@ -1,8 +1,9 @@
 """Encodes entries as the requests that create them in one server: one request for each key.
 
 A string goes by SET, which costs a server half as much as RESTORE; everything else goes by RESTORE. Both answer
-+OK. Must not know how the requests are sent. Entries that need more than that are left to the caller: large and
-ambiguous values, module values, and those that lose more in the target than the expiry times of fields.
++OK. Must not know how the requests are sent. Some entries are left to the caller: large values, values with ambiguous
+listpack entries (`ambiguous.py`), module values, and values that would lose anything other than field expiry times in
+the target.
 """
 
 from typing import Final, final
@@ -109,12 +110,12 @@ class EncodedBatch:
         self.expired: i64 = 0
         self.lost: dict[
             Entry, str
-        ] = {}  # those of `entries` whose fields will no longer expire, with that message
+        ] = {}  # entries that lose their field expiry times, each with the description of that loss
 
 
 @final
 class RequestEncoder:
-    """Encodes for one server, whose caller records what that server has refused."""
+    """Encodes requests for one server. The caller updates `rejected_versions` and `uses_set` on error replies."""
 
     def __init__(self, replaces: bool) -> None:
         self.replaces: bool = replaces
@@ -124,7 +125,7 @@ class RequestEncoder:
         self.decoder: Decoder = Decoder(Limits())
 
     def encode(self, entries: list[Entry], now_ms: i64) -> EncodedBatch:
-        """Raises DamagedEntry."""
+        """Encode the entries that have not expired by `now_ms`. Raises DamagedEntry."""
         batch = EncodedBatch()
         out = BytesWriter()
         for entry in entries:

@@ -83,7 +83,7 @@ class Writer:
         output.string(value)
 
     def function(self, code: bytes) -> None:
-        """A function library; it is left out in versions that know none."""
+        """A function library; it is left out if the RDB version has no functions."""
         if self.output.version < VERSION_WITH_LISTPACKS:
             return
         write_function(self.output, code)
@@ -145,7 +145,7 @@ class Writer:
         self.raw(value)
 
     def protect_next(self) -> bool:
-        """Protect the next key from eviction; False if the version cannot."""
+        """Protect the next key from eviction; False if the RDB version cannot store that."""
         self.protects_next = includes(int(self.output.version), VERSION_WITH_MEMBER_EXPIRY)
         return self.protects_next
 

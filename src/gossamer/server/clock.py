@@ -11,6 +11,7 @@ from gossamer.base.clock import Clock
 from gossamer.base.intrinsics import truncated
 from gossamer.base.rng import Random64
 
+# A longer gap between two readings may mean that the wall clock was adjusted.
 SUSPECT_US: Final = 20_000
 BOOT_CLOCK: Final[int] = getattr(clock, "CLOCK_BOOTTIME", -1)  # monotonic, including time spent suspended
 TOLERATED_US: Final = 10_000  # the process may be descheduled between reading the two clocks

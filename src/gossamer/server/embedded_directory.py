@@ -4,14 +4,14 @@
     gossamer-embedded/        marks the directory; accessible to the owner only
         settings.conf         defaults for every server here
         socket                where that server listens, once it has loaded the data
-        users.lock            shared: each client process. Exclusive: an embedded server that is stopping
-        spawn.lock            the client process that starts a server or changes the settings
-        start.lock            a server from its start until it listens
-        server.lock           an embedded server, until its process has exited
+        users.lock            held shared by each client process, or exclusively by a stopping embedded server
+        spawn.lock            held by the client process that starts a server or changes the settings
+        start.lock            held by a server from its start until it listens
+        server.lock           held by an embedded server until its process has exited
         server.log
         reserve               disk space that is released for deletions when the disk is full
         restart               empty; asks an embedded server whose installation is gone to stop
-        write-error.REASON    empty, since the disk may be full; why the last embedded server had to exit
+        write-error.REASON    its name tells why the last embedded server had to exit; empty, as the disk may be full
 
 Invariant: only the AOF lock decides who may write. The locks above merely keep processes from starting servers
 needlessly, and from stopping one that is in use.

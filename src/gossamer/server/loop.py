@@ -23,7 +23,7 @@ from gossamer.server.network.poller import READ, Poller
 NEVER_US: Final = 1 << 62
 LATE_US: Final = 500_000  # timers this late mean a stopped process or a slow command
 GATHER_BYTES: Final = 4 << 20  # long strings queued for one system call without copying
-EARLY_FLUSH_BYTES: Final = 1 << 20  # more reply bytes are sent before the iteration ends
+EARLY_FLUSH_BYTES: Final = 1 << 20  # beyond this size, replies are sent before the iteration ends
 GROUP_CLIENTS: Final = 16
 AFTER_BUG_MS: Final = 1000  # delay before rerunning a timer that raised
 
@@ -64,10 +64,12 @@ class Loop:
         self.timers: list[Timer] = []
         self.next_due_us: i64 = NEVER_US  # time of the earliest timer
         self.stopped: bool = False
-        self.woke_us: i64 = 0  # 0: already accounted for
+        self.woke_us: i64 = 0  # when this cycle began; 0 once the statistics have recorded it
         self.gather_bytes: i64 = GATHER_BYTES
         self.reply_watch_bytes: i64 = EARLY_FLUSH_BYTES  # larger replies are checked against the limits
-        self.group: list[ClientEndpoint] = []  # clients read; those from `served` on have yet to run
+        self.group: list[
+            ClientEndpoint
+        ] = []  # clients whose input was read; the first `served` of them have run
         self.served: i64 = 0
         self.group_requests: list[list[bytes]] = []  # requests whose keys are not prefetched yet
 

@@ -209,8 +209,7 @@ def announce(config: Config, log: Log) -> None:
 
 
 def log_start(log: Log, config: Config) -> None:
-    """Log the mode and port: on one line, or one line each with always-show-logo, which the official test suite
-    waits for."""
+    """Log the mode and port. With always-show-logo they get a line each, which Redis's test suite waits for."""
     port = config.settings.port
     if not config.settings.always_show_logo:
         mode = "cluster" if config.settings.cluster_enabled else "standalone"

@@ -122,7 +122,7 @@ class TestClock(Clock):
         self.steps_us += by_us
 
     def start_stepping(self) -> None:
-        """Stop, and let the owner of several servers advance the clock, so that their timers run in order."""
+        """Let the Runtime advance the clock timer by timer, so that the timers of several servers run in order."""
         self.is_stepped = True
         self.stopped_at_us = self.goal_us()
 

@@ -96,7 +96,7 @@ class Options:
         return INTERNAL_USER, rules.rpartition(">")[2]
 
     def allow_replication(self) -> None:
-        """Let servers with these options log in to each other."""
+        """Set `masteruser` and `masterauth`, so that servers with these options can replicate each other."""
         if not (self.has("masterauth") or self.has("primaryauth")):
             user, password = self.login()
             self.directives.update(masteruser=user or None, masterauth=password or None)

@@ -51,7 +51,9 @@ class Session:
         self.is_used = False  # a test may have changed the server since its last reset
         self.others: list[Any] = []  # servers that the current test has created
         self.stopped_clocks: list[Any] = []  # while a debugger is active
-        self.variables: dict[str, str | None] = {}  # the environment's values before we changed them
+        self.variables: dict[
+            str, str | None
+        ] = {}  # the original values of the environment variables that were set
 
     def find(self) -> Server | ExternalServer:
         """The server that all tests share. It starts with the first test that needs it."""

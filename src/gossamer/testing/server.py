@@ -133,7 +133,7 @@ class Server(Startable):
         )
 
     def is_in_quorum(self) -> bool:
-        """Whether the server is a quorum's serving primary, or a member that follows it. True without a quorum."""
+        """Whether the server leads its quorum group or follows the leader. True without `durability quorum`."""
         quorum = self.running().server.replication.quorum
         machine = quorum.machine
         if machine.state != FOLLOWER:
@@ -151,7 +151,7 @@ class Server(Startable):
         if primary is not None:
             self.runtime.external_targets = {(primary[0].decode(), primary[1])}
         if not directory.is_own or any(map(self.options.has, OF_ONE_SERVER)):
-            self.runtime.serve()  # for save points and sockets, while no in-process client is calling
+            self.runtime.serve()  # so that save points and sockets are served while no client is calling
         if self.history is not None:
             self.record()
 
@@ -253,6 +253,7 @@ class Server(Startable):
         return self.instance is not None
 
     def running(self) -> DataInstance:
+        """The server's Instance, which may have been killed. Raises RuntimeError if the server is not started."""
         if self.instance is None:
             raise RuntimeError(NOT_STARTED)
         return self.instance

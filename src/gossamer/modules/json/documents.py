@@ -189,7 +189,7 @@ class Edit:
 
 
 def begin(session: Session, key: bytes, path: Path, kind: i64, otherwise: bytes) -> Edit:
-    """Edit an existing key. With `otherwise`, a legacy path that has no target is an error."""
+    """Edit an existing key. With `otherwise` (such as "not an array"), a legacy path without a target is an error."""
     value = document(session, key, True)
     if value is None:
         raise CommandError(NO_KEY)

@@ -2,7 +2,7 @@
 
 A document is stored as text. When a path first enters one that is longer than LEAF_BYTES, divided() turns its large
 containers into branches, so that the cost of a path does not grow with the document. Small containers stay text.
-Functions that change a node return the node that replaces it; a branch is changed in place. Names are quoted text.
+Functions that change a node return the node that replaces it; a branch is changed in place. Member names are quoted.
 """
 
 from typing import Final, TypeAlias, final
@@ -54,7 +54,7 @@ class Branch:
 
     def __init__(self) -> None:
         self.size: i64 = _BRANCH_BYTES  # resident bytes, with all descendants
-        self.charged: i64 = 0  # the size that its parent has counted
+        self.charged: i64 = 0  # the part of its parent's `size` that is currently counted for this branch
 
     def write(self, out: BytesWriter) -> None:
         raise NotImplementedError
@@ -380,7 +380,7 @@ def members(node: Node) -> tuple[list[bytes], list[Node]]:
     return names, values
 
 
-# -- changing; a new child has been through divided() -----------------------------------------------------
+# -- changing; callers must pass a new child through divided() first --------------------------------------
 
 
 def _as_branch(container: Node) -> Node:

@@ -22,7 +22,7 @@ from gossamer.modules.json.scanning import (
 
 MAX_DEPTH: Final = 127
 
-# What a text needs in order to be canonical. Each includes those before it.
+# The processing that makes a text canonical. Each level includes the lower ones.
 _MINIFY: Final = 0
 _REWRITE: Final = 1
 _ROUND_INTEGERS: Final = 3  # -0, and integers that may exceed 64 bits

@@ -170,6 +170,7 @@ class Selection:
         self.patterns: dict[bytes, Callable[[bytes], object]] = {}
 
     def spend(self, visits: i64) -> None:
+        """Charge the command's work budget. Raises CommandError once it is used up."""
         self.visits_left -= visits
         if self.visits_left < 0:
             raise CommandError(b"ERR JSON path visits too many values")

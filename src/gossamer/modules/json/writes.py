@@ -61,7 +61,7 @@ def _merged(target: Node | None, patch: Node) -> Node:
 @final
 @mypyc_attr(acyclic=True)
 class _Assignment:
-    """A checked write of one value: over the matches of a path or, if there are none, as a new member."""
+    """A validated write of one value. It replaces the matches of a path or, if there are none, adds a new member."""
 
     def __init__(self, edit: Edit, text: bytes, may_add: bool, may_replace: bool) -> None:
         self.edit: Edit = edit

@@ -14,7 +14,7 @@ HASH_64: Final = 4
 NONSCALING: Final = 8
 MAX_COUNT: Final = 1 << 61
 
-# The sizes of the stored format follow from these constants with exactly 15 digits.
+# Keep exactly these 15 digits: the bitmap sizes in the stored format depend on them.
 _LN2: Final = 0.693147180559945
 _LN2_SQUARED: Final = 0.480453013918201
 _BITS: Final = b"\x01\x02\x04\x08\x10\x20\x40\x80"

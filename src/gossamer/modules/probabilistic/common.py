@@ -71,7 +71,7 @@ def reply_number(reply: ReplyWriter, value: Any) -> None:
 
 
 def locate(buffers: Iterable[bytearray], offset: int) -> tuple[bytearray | None, int]:
-    """The buffer and the position in it for an offset into all of them."""
+    """Map an offset into the concatenated buffers to a buffer and a position in it."""
     for data in buffers:
         if 0 <= offset < len(data):
             return data, offset

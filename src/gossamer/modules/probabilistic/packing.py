@@ -1,4 +1,4 @@
-"""Small values of the probabilistic types in their packed form."""
+"""Packs small values of the probabilistic types into flat bytes (see datatypes/module_packing.py)."""
 
 from typing import Final, final
 

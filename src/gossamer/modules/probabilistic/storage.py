@@ -204,7 +204,7 @@ class TopKCodec(RoundTripCodec):
 
 
 class TDigestCodec(RoundTripCodec):
-    """The format has no place for unmerged nodes, so they are sorted in and saved as merged ones."""
+    """The t-digest codec. The format cannot hold unmerged nodes, so they are saved in order among the merged ones."""
 
     def read(self, reader: FieldReader, version: int) -> TDigest:
         compression = reader.double()

@@ -116,7 +116,7 @@ class TDigest:
         self.merged_count = 0
         self.merged_total = 0.0
         self.sorted_nodes = b""
-        self.pending = bytearray()  # doubles
+        self.pending = bytearray()  # observations that are not sorted in yet, as doubles
         self._centroids = b""  # empty until they are asked for
 
     def memory_bytes(self) -> int:

@@ -32,8 +32,9 @@ class TopK:
         self.items: list[bytes | None] = [None] * k
         self.counts: list[int] = [0] * k
         self.positions: dict[bytes, int] | None = {} if k > SMALL_K else None
-        self.listed = 0  # items that are not None
+        self.listed = 0  # how many of `items` are not None
         self.item_bytes = 0
+        # The generator's state: how many random numbers have been drawn.
         self.draws: i64 = 0
 
     def position_of(self, item: bytes) -> int:

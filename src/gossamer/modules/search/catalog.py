@@ -1,4 +1,4 @@
-"""The indexes of one server."""
+"""The search indexes of one server, and their background work: scans, compaction and cleanup."""
 
 from typing import Any, Final, final
 
@@ -14,6 +14,7 @@ from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.schema import VECTOR, Schema, load_part
 
+# Work is counted as in index.py.
 SLICE_WORK: Final = 20_000  # about a millisecond
 COMMAND_WORK: Final = 600_000  # indexing work done inside a command, so that a small index is ready at once
 _RELEASE_SLICE: Final = 4000
@@ -31,7 +32,7 @@ class Catalog(ModuleState):
         self.discarded_bytes: i64 = 0
         self.profiled: list[object] | None = None  # receives the Result of a query within FT.PROFILE
         self.splits_lines: bool = keyspace.state.limits.search_split_lines != 0
-        self.default_scorer: bytes = b""  # empty: that of the emulated release
+        self.default_scorer: bytes = b""  # empty: the default of the emulated release
         self.settings: dict[bytes, int] = {
             b"DEFAULT_DIALECT": 1,
             b"TIMEOUT": 500,
@@ -227,8 +228,8 @@ def find_index(session: Session, name: bytes, unknown: bytes) -> Index:
 def waits_for_index(session: Session, name: bytes, words: list[bytes] | None = None) -> bool:
     """Block the client until the background scan has indexed what it needs. If True, the command must return.
 
-    The command is run again later. `words` are a query and its options. Raises CommandError if they need a new field
-    and the client cannot wait.
+    The command is run again later. `words` are a query and its options. Raises CommandError if they name a field that
+    is still being indexed and the client cannot wait.
     """
     index = catalog_of(session).find(name)
     if index is None or not index.building:
@@ -260,7 +261,7 @@ def still_building(name: bytes) -> CommandError:
 
 
 def open_index(session: Session, name: bytes) -> Index:
-    """An index to query: one that covers every key."""
+    """Look up an index for a query. Raises CommandError if it does not yet cover every key."""
     require_all_slots(session, b"FT.SEARCH or any other query of an index")
     index = find_index(session, name, name + b": no such index")
     if session.db.index != 0:

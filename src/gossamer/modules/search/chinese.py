@@ -1,4 +1,4 @@
-"""Patterns in Chinese. The index knows characters and no word boundaries, so a pattern is a sequence of characters."""
+"""Wildcard and fuzzy terms in Chinese. The index has no word boundaries, so each becomes a sequence of characters."""
 
 from collections.abc import Iterator
 from itertools import combinations

@@ -118,7 +118,7 @@ def _read_field(reader: FieldReader) -> Field:
     field.phonetic = b"dm:en" if bits & _PHONETIC_FIELD else b""
     reader.signed()  # its number among the SORTABLE fields
     if field.kind == TEXT:
-        reader.unsigned()  # and among the TEXT fields
+        reader.unsigned()  # its number among the TEXT fields
         field.weight = reader.double()
         if math.isnan(field.weight):
             raise reader.fail("The weight of a search field is not a number")

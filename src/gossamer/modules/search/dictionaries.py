@@ -33,7 +33,7 @@ def _size(words: set[bytes]) -> int:
 class Dictionaries(ModuleState):
     def __init__(self, keyspace: Keyspace) -> None:
         super().__init__(keyspace)
-        self.by_name: WordLists = {}  # none is empty
+        self.by_name: WordLists = {}  # no dictionary is empty
         self.size = 0
 
     def flushed(self, db_index: int) -> None:

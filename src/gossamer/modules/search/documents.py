@@ -1,7 +1,7 @@
 """The documents of an index, and sets of them.
 
 A document's id is its row in the columns of `Documents`, and is reused. Its stamp is `serial << ID_BITS | id`, and is
-never reused. Postings hold stamps, so appending keeps them sorted; a posting whose stamp is gone from the table is
+never reused. Postings hold stamps, so appending keeps them sorted; a posting whose stamp is no longer in `Documents` is
 dead.
 """
 
@@ -26,6 +26,7 @@ class Hits:
         self.docs: vec[i64] = vec[i64]([0] * capacity)
         self.scores: vec[float] = vec[float]([0.0] * capacity)
         self.count: i64 = 0
+        # Equals `Documents.last_mark` while `Documents.places` holds the positions of these hits.
         self.mark: i64 = -1
 
     def add(self, doc: i64, score: float) -> None:

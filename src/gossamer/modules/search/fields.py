@@ -63,7 +63,7 @@ class FieldIndex:
         )
 
     def prepare(self, matches: list[bytes], from_json: bool) -> ValidatedValue:
-        """Convert a field's values. Raises CommandError for one that keeps its document out of the index."""
+        """Convert a field's values. Raises CommandError if one is invalid; the document is then not indexed."""
         field = self.field
         prepared = ValidatedValue(len(matches) == 0)
         if not matches or (field.noindex and not field.sortable and field.kind != NUMERIC):
@@ -106,7 +106,8 @@ class FieldIndex:
             self.plugin.add(doc, prepared.content)
 
     def add_tags(self, index: InvertedIndex, doc: i64, tags: list[bytes]) -> None:
-        """Index tags. If a tag's terms differ from its lower case, marker terms record what tag_values() lists."""
+        """Index tags. FT.TAGVALS lists tags in lower case. Where the indexed terms differ from that, marker terms
+        (_SHOWN, _HIDDEN) tell tag_values() what to add and what to leave out."""
         writer = DocumentWriter(index, doc)
         shown: list[bytes] = []
         hidden: list[bytes] = []

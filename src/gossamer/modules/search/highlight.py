@@ -56,7 +56,7 @@ class Highlighter:
                 return
 
     def apply(self, index: Index, language: bytes, terms: set[bytes], fields: dict[bytes, bytes]) -> None:
-        """Rewrite the TEXT fields among those of one result."""
+        """Highlight or summarize the TEXT fields of one result, in place."""
         schema = index.schema
         for name in (self.highlighted or []) + (self.summarized or []):
             if name not in schema.by_name:
@@ -139,7 +139,7 @@ def _characters(text: bytes, spans: list[Match]) -> Iterator[Match]:
 
 
 def _chinese_words(text: bytes, spans: list[Match], terms: set[bytes], stopwords: set[bytes]) -> list[Match]:
-    """The characters of a text. Those that form one of the terms are joined as in that term."""
+    """Split a text into characters, but keep together each run that spells one of the query's terms."""
     pieces = [piece for piece in _characters(text, spans) if piece[0] not in stopwords]
     lengths = sorted({term.count(b"\0") + 1 for term in terms} - {1}, reverse=True)
     words: list[Match] = []

@@ -66,7 +66,7 @@ class Index:
             self.scanned = 0
 
     def build(self, db: Database, work: i64) -> None:
-        """Continue the scan of the keys. Those that change meanwhile arrive through update() as well."""
+        """Continue the scan of the keys. Keys that change during the scan are also indexed by update()."""
         self.work = 0
         while self.building and self.work < work:
             keys: list[bytes] = []

@@ -161,7 +161,7 @@ class Lexer:
         return self.value
 
     def run_of(self, allowed: bytes, letters: bool) -> bytes:
-        """Skip blanks after this token, then consume a run of `allowed` characters and, with `letters`, letters."""
+        """Skip blanks after this token, then consume a run of `allowed` characters (and letters, if `letters`)."""
         while self.code(self.end) == ord(" "):
             self.end += 1
         start: i64 = self.end

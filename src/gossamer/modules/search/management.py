@@ -1,6 +1,6 @@
 """The commands that create, change and drop indexes, aliases and synonyms.
 
-The forms that start with `FT._` are what replicas and the AOF get: they succeed if their effect is already there.
+The forms that start with `FT._` are what replicas and the AOF get: they are idempotent.
 """
 
 from gossamer.keyspace.events import NOTIFY_GENERIC

@@ -1,4 +1,4 @@
-"""The operators of a query plan. Each can produce its matches, or narrow those of a more selective one."""
+"""The operators of a query plan. Each can produce its matches, or filter those of a more selective one."""
 
 import math
 from typing import Final, final
@@ -16,12 +16,12 @@ from gossamer.modules.search.scoring import DISMAX, Scorer
 from gossamer.modules.search.vocabulary import Budget
 
 _FEW_CHILDREN: Final = 8
-_SEEK_STEPS: Final = 8  # a search in a list of postings costs as much as reading this many
+_SEEK_STEPS: Final = 8  # a binary search in a posting list costs as much as reading this many postings
 
 
 @final
 class Scope:
-    """The TEXT fields that a term is sought in."""
+    """The TEXT fields in which a term is searched for."""
 
     def __init__(self, fields: list[Field], restricted: bool) -> None:
         self.fields: list[Field] = fields
@@ -122,7 +122,7 @@ class AllDocuments(Operator):
 
 @final
 class GivenDocuments(Operator):
-    """Documents that were found some other way. They add nothing to a score."""
+    """Matches a precomputed set of documents (INKEYS, a shape, a vector range ...). Adds nothing to a score."""
 
     def __init__(self, scorer: Scorer, budget: Budget, kind: bytes, docs: set[int]) -> None:
         super().__init__(scorer, budget, kind, len(docs))
@@ -308,7 +308,8 @@ class Union(Operator):
         super().__init__(scorer, budget, b"UNION", 0)
         self.children = children
         self.label = label
-        # Made by children_for(): the positions of the children that are terms of one index, and of the others.
+        # Filled by group_children(). `by_number` maps the number of a term in `inverted` to its position in `children`;
+        # `others` has the positions of the remaining children.
         self.inverted: InvertedIndex | None = None
         self.by_number: dict[int, int] = {}
         self.others: list[int] = []

@@ -118,7 +118,7 @@ class Parser:
                 return node
 
     def bound_operand(self) -> QueryNode:
-        """What a sign or a field applies to in dialect 2."""
+        """Parse the operand that a `-`, `~` or `@field:` applies to in dialect 2."""
         node = self.operand()
         while self.at_attached():
             node = joined(syntax.AND, node, self.operand())

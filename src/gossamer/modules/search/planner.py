@@ -164,7 +164,7 @@ class Planner:
         return term
 
     def expansions(self, node: QueryNode, scope: Scope) -> list[tuple[bytes, bool]]:
-        """The other terms that a word is sought as, and whether each is a derived one."""
+        """A word's phonetic code, synonym groups and stems, each with whether it is in `InvertedIndex.derived`."""
         word = node.text
         terms: list[tuple[bytes, bool]] = []
         if node.negated:

@@ -5,8 +5,8 @@ details:     last occurrence (27 bits) | fields (16) | frequency (20)
 occurrence:  link (31 bits) | position (25) | field (7)
 
 A document has a record of occurrences. A link is twice the index of the term's previous occurrence. For a term's first
-occurrence, it is twice the term's number plus one. So one pass builds the record, which gives both the positions and
-the terms to remove with the document.
+occurrence, it is twice the term's number plus one. So the record is built in one pass, and gives both the positions of
+each term and the terms to remove when the document is deleted.
 """
 
 from sys import getsizeof
@@ -123,7 +123,7 @@ class InvertedIndex:
         return numbers
 
     def remove(self, doc: i64) -> None:
-        """Forget a document that the table has removed."""
+        """Release the postings of a document that was removed from `Documents`."""
         if self.occurrences(doc):
             for number in self.term_numbers(doc):
                 self.release(self.by_number[number])

@@ -12,7 +12,7 @@ from gossamer.modules.search.replies import flattened, write_tree
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.searching import search
 
-_UNTIMED = 0.0  # clients find the other values by position, so the times of the steps must be there
+_UNTIMED = 0.0  # steps are not timed, but clients read the reply by position and need the field
 
 
 def _with_children(entries: dict[str, Any], children: list[Any], flat: bool) -> Any:

@@ -21,7 +21,7 @@ class Ranking:
         self.texts: list[bytes] = []
         self.descending: bool = descending
         self.newest_first: bool = descending
-        self.heap: vec[i64] = vec[i64]()  # the last in the order is on top
+        self.heap: vec[i64] = vec[i64]()  # the lowest-ranked hit is on top
 
     def precedes(self, a: i64, b: i64) -> bool:
         left = self.numbers[a]
@@ -55,7 +55,8 @@ class Ranking:
     def first(self, count: i64, divisor: Operator | None) -> vec[i64]:
         """The positions of the first `count` hits, in rank order.
 
-        A divisor's distance only lowers a score, so it is computed only for hits that could still rank.
+        Each score is divided by `divisor.distance()`. That can only lower it, so the distance is computed only for hits
+        that could still make the top `count`.
         """
         size: i64 = min(count, self.hits.count)
         heap = vec[i64]([0] * size)

@@ -1,4 +1,4 @@
-"""The definition of an index: all that is saved and replicated of it."""
+"""The definition of an index, which is the only part of it that is saved and replicated."""
 
 from importlib import import_module
 from typing import Any, Final, final

@@ -42,7 +42,7 @@ class Scorer:
         self.is_standard: bool = BM25STD <= kind <= BM25STD_NORM
         self.uses_distance: bool = TFIDF <= kind <= BM25
         average = documents.total_length / float(documents.count) if documents.count else 0.0
-        # BM25 divides a frequency f by f + base + slope * length.
+        # BM25's term frequency factor is f / (f + base + slope * length).
         self.base: float = _K1 * (0.5 + 0.5 * average) if kind == BM25 else _K1 * (1.0 - b)
         self.slope: float = _K1 * b / average if self.is_standard and average > 0.0 else 0.0
 

@@ -1,4 +1,4 @@
-"""FT.SPELLCHECK: for each word of a query that an index lacks, the similar words that it has."""
+"""FT.SPELLCHECK: suggests similar indexed words for each word of a query that is not in the index."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -45,7 +45,7 @@ def _parse(session: Session, args: Arguments, options: QueryOptions) -> tuple[in
 
 
 def _words(planner: Planner, node: QueryNode, scope: Scope) -> Iterator[tuple[bytes, Scope]]:
-    """The plain words of a query, each with the fields that it is sought in."""
+    """The plain words of a query, each with the fields that it applies to."""
     scope = planner.narrowed(scope, node.scope)
     if node.kind == TERM:
         yield node.localized if node.localized in planner.index.text.terms else node.text, scope

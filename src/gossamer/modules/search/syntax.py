@@ -38,7 +38,7 @@ METRES: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 class QueryNode:
     def __init__(self, kind: i64, text: bytes) -> None:
         self.kind: i64 = kind
-        self.text: bytes = text  # a word or pattern; from TAGS on, the name of a field
+        self.text: bytes = text  # a word or pattern; for kinds >= TAGS, the name of a field
         self.localized: bytes = text  # the spelling of a word or pattern in the query's language
         self.children: list[QueryNode] = []
         self.scope: list[bytes] | None = None  # the TEXT fields that it is restricted to

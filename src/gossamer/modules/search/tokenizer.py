@@ -37,7 +37,7 @@ def encoded(text: str) -> bytes:
 
 
 def fold(text: bytes) -> bytes:
-    """The form that is matched, whatever the case and the script. Bytes that are not UTF-8 stay."""
+    """Case-fold a word for matching, in any script. Bytes that are not UTF-8 are kept."""
     at: i64 = 0
     size: i64 = len(text)
     has_capitals = False
@@ -52,7 +52,7 @@ def fold(text: bytes) -> bytes:
 
 
 def lower(text: bytes, language: bytes) -> bytes:
-    """Lower case as it is written, for replies and definitions."""
+    """Lower case without further folding, for replies and index definitions."""
     return text.lower() if text.isascii() else encoded(casing.lowered(characters(text), language))
 
 
@@ -64,13 +64,14 @@ def localize(text: bytes, language: bytes) -> bytes:
 
 
 def spellings(text: bytes, language: bytes) -> list[bytes]:
-    """The one or two forms under which a word is indexed and sought."""
+    """The one or two forms under which a word is indexed and searched for."""
     folded, localized = fold(text), localize(text, language)
     return [folded] if folded == localized else [folded, localized]
 
 
 def unescape(text: bytes, in_document: bool) -> bytes:
-    """Remove the backslashes that escape punctuation; in a document also the others, and control characters."""
+    """Remove the backslashes that escape punctuation. `in_document` also removes other backslashes and control
+    bytes."""
     if not in_document and text.find(b"\\") < 0:
         return text
     out = BytesWriter()
@@ -140,7 +141,7 @@ def stands_alone(letter: str) -> bool:
 
 
 def split_ideographs(words: list[bytes]) -> list[bytes]:
-    """Split out each ideograph. Chinese has no spaces, so characters are indexed, and a word is sought as a phrase."""
+    """Split out each ideograph. Chinese has no spaces, so characters are indexed, and a word is matched as a phrase."""
     pieces: list[str] = []
     for letter in characters(b"\0".join(words)):
         if not stands_alone(letter):

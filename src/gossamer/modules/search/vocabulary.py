@@ -110,7 +110,7 @@ def _next_character(word: bytes, at: i64) -> tuple[i64, i64]:
 
 @final
 class _EditTable:
-    """Rows of edit distances, which are kept for the prefix that a candidate shares with the one before."""
+    """A Levenshtein table that reuses its rows for the prefix that a candidate shares with the previous one."""
 
     def __init__(self, word: bytes, distance: i64) -> None:
         if len(characters(word)) > MAX_FUZZY_CHARACTERS:
@@ -131,7 +131,7 @@ class _EditTable:
             self.cells[column] = column
 
     def compare(self, word: bytes) -> i64:
-        """Compare a candidate: 0 if it matches, else the byte length of a prefix that rules out a match, or -1."""
+        """0 if a candidate matches. Otherwise the byte length of a prefix that rules out any match; -1 if none does."""
         at: i64 = 0
         row: i64 = 0
         while at < len(word):

@@ -86,7 +86,7 @@ class Accumulator:
         self.value = value
 
     def add_edge(self, time: int, samples: bytes, after: i64) -> None:
-        """For TWA, the point at a bucket's edge on the line that leads to the sample at index `after`."""
+        """For TWA, add the value at a bucket's edge, interpolated between the samples `after - 1` and `after`."""
         if self.kind != TWA or not 0 < after < size_of(samples):
             return
         start: int = time_at(samples, after - 1)
@@ -97,7 +97,7 @@ class Accumulator:
             self._extend(time, value)
 
     def add_bucket(self, samples: bytes, first: i64, stop: i64, start: int, end: int) -> None:
-        """Add a part of a run that covers the time from `start` to `end`."""
+        """Add `samples[first:stop]` as the bucket from time `start` to `end`."""
         self.add_edge(start, samples, first)
         for index in range(first, stop):
             self.add(time_at(samples, index), value_at(samples, index))
@@ -173,7 +173,7 @@ class Buckets:
 
 
 def reduce_runs(kind: i64, runs: list[bytes]) -> bytes:
-    """Combine the values that several runs have at the same time."""
+    """Aggregate the values with equal timestamps across several runs (see samples.py)."""
     by_time: dict[int, Accumulator] = {}
     for run in runs:
         for index in range(size_of(run)):

@@ -1,4 +1,4 @@
-"""Chunks of samples, held as they are stored. A chunk's buffer grows with its content, up to its capacity.
+"""Chunks of samples, kept in memory in their RDB encoding. A chunk's buffer grows with its content, up to its capacity.
 
 A compressed chunk uses the Gorilla encoding. Its first sample is in the header. The others are a stream of bits,
 least significant first:
@@ -247,7 +247,7 @@ class Chunk:
 
 
 def pack(samples: bytes, start: i64, stop: i64, compressed: bool, capacity: i64) -> list[Chunk]:
-    """Chunks for a part of a run. What does not fit into one is halved, which leaves room for later insertions."""
+    """Pack samples `start` to `stop` into chunks. A range too large for one is halved, leaving room for insertions."""
     if start == stop:
         return []
     chunk = Chunk(compressed, capacity)

@@ -154,7 +154,7 @@ def after_append(
 def after_change(
     session: Session, key: bytes, series: Series, since: int, until: int, last_time: int
 ) -> None:
-    """Update the buckets of an inserted sample or a deleted span. `last_time`: the series' end before that."""
+    """Update the buckets of an inserted sample or a deleted span. `last_time`: the last timestamp beforehand."""
     for rule in series.rules:
         _refresh(session, key, series, rule, since, until, last_time)
 

@@ -15,6 +15,7 @@ from gossamer.modules.timeseries.series import Series
 MAX_EMPTY_BUCKETS: Final = 1_000_000  # in one reply
 MAX_AGGREGATORS: Final = 16
 _BAD_AGGREGATION: Final = b"ERR TSDB: Couldn't parse AGGREGATION"
+# BUCKETTIMESTAMP: the offset of the reported time within a bucket, in half buckets.
 _HALVES: Final = {b"-": 0, b"start": 0, b"low": 0, b"~": 1, b"mid": 1, b"+": 2, b"end": 2, b"high": 2}
 KEYWORDS: Final = (
     b"LATEST", b"COUNT", b"AGGREGATION", b"ALIGN", b"BUCKETTIMESTAMP", b"EMPTY", b"FILTER_BY_TS", b"FILTER_BY_VALUE",
@@ -177,7 +178,7 @@ class RangeQuery:
         return list(starts)
 
     def run(self, key: bytes, series: Series, position: int = 0) -> list[bytes]:
-        """A run for each aggregator of the key at this position, or one of raw samples."""
+        """Query one series: a run of samples for each aggregator of key number `position`, or else the raw samples."""
         kinds = self.aggregators[position]
         inside = around = self._gather(key, series, bool(kinds) and max(kinds) <= TWA)
         if not kinds:

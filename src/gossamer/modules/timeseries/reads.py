@@ -72,7 +72,7 @@ def nrevrange(session: Session, argv: list[bytes]) -> None:
 
 
 def _read_options(argv: list[bytes]) -> tuple[int, int, int]:
-    """The timeout, the least number of samples (0 without BLOCK) and the greatest."""
+    """Parse the options of TS.READ into timeout, min_count (0 without BLOCK) and max_count."""
     timeout_ms = least = most = 0
     at = 3
     while at < len(argv):

@@ -1,4 +1,4 @@
-"""A time series: its settings, its rules and its chunks, none of which is empty.
+"""A time series: its settings, its compaction rules and its chunks. No chunk is empty.
 
 Retention drops whole chunks, so the first one can hold samples that reads skip.
 """

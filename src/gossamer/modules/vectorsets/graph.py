@@ -1,7 +1,7 @@
 """An HNSW graph with bidirectional links. Redis loads only such graphs, and they let a row be removed at once.
 
 A link or a search result is one integer, a *hit*: `float32 distance bits << 32 | row`. Hits sort by distance.
-A search expands many rows at a time, because a call of numpy costs as much as ten distances.
+A search expands many rows at a time, because one numpy call costs as much as computing ten distances.
 """
 
 from array import array
@@ -66,7 +66,7 @@ class Graph:
         """The nearest `width` hits of a layer, in order; all of them if it has fewer."""
         layer = self.layers[level]
         if len(layer) > max(_SCAN_ROWS, width * _SCAN_ROWS_PER_WIDTH):
-            above = min(level + 2, len(self.layers) - 1)  # two levels up lies every 16th row
+            above = min(level + 2, len(self.layers) - 1)  # that layer has 1/16 of the rows
             if above > level:
                 best = self._walk(layer, probe, self.search(probe, _ENTRIES, above), width)
                 if len(best) == width:
@@ -173,7 +173,7 @@ class Graph:
         return False
 
     def _interpose(self, layer: Layer, row: int, hit: int) -> None:
-        """Give a row more neighbors: replace one link of the hit by two links that pass through the row."""
+        """Give a row more neighbors: replace a link between the hit's row and another by two links through this row."""
         known = {row, *(link & ROW for link in layer[row])}
         links = [link for link in layer[hit & ROW] if link & ROW not in known]
         if links and hit & ROW not in known:

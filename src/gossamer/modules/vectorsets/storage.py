@@ -64,7 +64,7 @@ def _neighbor_ids(reader: FieldReader, numbers: "array[int]") -> list["array[int
 def _link(
     reader: FieldReader, graph: Graph, rows: dict[int, int], neighbors: list[list["array[int]"]]
 ) -> None:
-    """Create the graph's links. Each is made for its lower row, and checked against the higher row's list."""
+    """Create the graph's links. Each is created at the lower-numbered row, and checked against the other row's list."""
     for row, layers in enumerate(neighbors):
         probe = graph.probe_of(row)
         for layer, ids in zip(graph.layers, layers, strict=False):

@@ -18,7 +18,7 @@ QUANTIZATION_NAMES: Final = (b"f32", b"int8", b"bin")
 MAX_DIMENSIONS: Final = 65536
 MAX_PROJECTION_CELLS: Final = 1 << 24
 
-_BLOCK_CELLS: Final = 1 << 16  # converted to float32 at a time, so that they stay in the cache
+_BLOCK_CELLS: Final = 1 << 16  # elements converted to float32 at a time, so that they stay in the CPU cache
 _STEPS: Final = np.float32(127)
 _ONES_IN_BYTE: Final = np.array([byte.bit_count() for byte in range(256)], np.uint8)
 _count_ones: Final = getattr(

@@ -163,7 +163,7 @@ class ServerShardGroup(ShardGroup):
             self.restore_by_ms = self.core.now_ms + self.core.state.settings.node_timeout_ms * GOSSIP_TIMEOUTS
 
     def begin_term(self) -> None:
-        """Restore the slot state from the log. A new leader runs this before its first command."""
+        """Restore the slot state from the quorum log. A new leader runs this before its first command."""
         core = self.core
         state = core.state
         logged = self.logged()

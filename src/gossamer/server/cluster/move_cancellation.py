@@ -1,10 +1,10 @@
 """The source's side of cancelling a key-by-key move under `durability quorum`, as SETSLOT STABLE does.
 
 Keys that stayed on the target would be hidden, and a later move would revive them. So the target first discards its
-copies and closes the slot, which it refuses while it has other keys of it. Like MIGRATE, this blocks the server, so no
-key changes meanwhile.
+copies of keys that the source still has, then closes the slot (ends its importing state). It refuses to close a slot in
+which it has other keys. Like MIGRATE, this blocks the server, so no key changes meanwhile.
 
-Invariant: a slot stays migrating until its target has no key of it, owns it, or is forgotten.
+Invariant: a slot stays migrating until its target has no keys in the slot, owns the slot, or is forgotten.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def cancel_move(router: Router, slot: i64, target: Node) -> None:
     """Close the slot on its target. Raises CommandError if it must stay open."""
     targets = router.engine.backends.migration_targets
     port = b"%d" % target.port
-    targets.forget(target.ip, port)  # a connection of MIGRATE may have another user
+    targets.forget(target.ip, port)  # MIGRATE's cached connection may be logged in as another user
     try:
         connection = targets.connect(target.ip, port, TIMEOUT_MS) if target.ip else None
         if connection is None:
@@ -50,7 +50,7 @@ def cancel_move(router: Router, slot: i64, target: Node) -> None:
 
 
 def close_on_target(router: Router, slot: i64, connection: MigrationTarget) -> bytes:
-    """The target's first error, or else a success. Raises TargetLost and CommandError."""
+    """Ask the target to close the slot; return its first error, or else a success. Raises TargetLost, CommandError."""
     group = router.core.group
     for login in login_requests(router.engine.config):
         reply = call(connection, login)

@@ -4,10 +4,10 @@ Tracks which keys were sent. cluster/migration/jobs.py decides the migration's n
 
 Keys are sent one by one, slot by slot, between commands. Nothing forks, and keys are read only as fast as the
 target accepts them. A write to a key that was already sent is forwarded; a write to a key not yet sent needs
-nothing. If a command touches both kinds, all its keys are resent at the end of the event loop iteration. Linked
-keys, such as those of a compaction rule, are always sent together, because a write to one can change the others. Such a
-link may be gone by the end of the iteration. So if any command was not forwarded, the keys that the iteration wrote
-indirectly (not as key arguments) are resent too.
+nothing. If a command touches both sent and unsent keys, all its keys are resent at the end of the event loop iteration.
+Linked keys, such as those of a compaction rule, are always sent together, because a write to one can change the others.
+Such a link may be gone by the end of the iteration. So if any command was not forwarded, the keys that the iteration
+wrote indirectly (not as key arguments) are resent too.
 
 Invariant: at the end of each iteration, the data sent so far gives the target an exact copy of every sent key.
 """
@@ -130,7 +130,7 @@ class SlotExport(OutgoingHandler):
         self.parser: RequestParser | None = None  # for the target's requests, after the handshake
         self.feed: ExportFeed | None = None
         self.out: BytesWriter = BytesWriter()
-        self.database: int = 0  # the one selected on the connection
+        self.database: int = 0  # the database that is selected on the connection
         self.queued_slots: list[int] = []  # slots not started yet, the next one last
         self.unstarted: set[int] = set()
         self.pending: dict[Place, None] = {}  # unsent keys of the current slot
@@ -269,7 +269,7 @@ class SlotExport(OutgoingHandler):
                 self.pending[int(database.index), key] = None
 
     def send_group(self, first: Place, may_be_there: bool) -> None:
-        """Send a key, and those of its slot that are linked to it directly or through others."""
+        """Send a key, and every key of the same slot that is linked to it, directly or indirectly."""
         index, first_key = first
         linked = self.send_key(first, may_be_there)
         sent = {first_key}
@@ -298,8 +298,8 @@ class SlotExport(OutgoingHandler):
         return value.linked_keys() if isinstance(value, ModuleValue) else []
 
     def send_value(self, key: bytes, value: bytes | Value) -> None:
-        """Send a stream with pending entries as one payload if possible: XCLAIM would drop those of deleted
-        messages."""
+        """Send a value as commands. A stream with pending entries goes by RESTORE if possible, because XCLAIM would
+        drop the pending entries of deleted messages."""
         if (
             isinstance(value, Stream)
             and any([group.pending.count > 0 for group in value.groups.values()])

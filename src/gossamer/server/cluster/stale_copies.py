@@ -77,7 +77,7 @@ class StaleCopies:
 
 @final
 class DiscardRequest(OutgoingHandler):
-    """One slot's exchange with its target: a fence that ends earlier MIGRATE connections, then the keys to discard."""
+    """Sends a slot's target a fence request, which ends earlier MIGRATE connections, and then the keys to discard."""
 
     def __init__(self, owner: StaleCopies, slot: int) -> None:
         self.owner: StaleCopies = owner
@@ -121,7 +121,7 @@ class DiscardRequest(OutgoingHandler):
         if self.has_sent_keys:
             self.finish()
         elif self.router.core.group.has_lease() and not self.router.engine.loop_state.runs_command():
-            self.send_keys()  # the lease shows that the fence precedes that of any later leader
+            self.send_keys()  # we hold the lease, so our fence came before any later leader's
         else:
             self.owner.cancel()
 

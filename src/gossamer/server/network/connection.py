@@ -79,12 +79,12 @@ class Transport:
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
-LONE_MAX_BYTES: Final = 4096  # a longer request runs while it is still in the CPU cache
+LONE_MAX_BYTES: Final = 4096  # a longer request joins no prefetch group: it runs while still in the CPU cache
 FREE_REPLY_BYTES: Final = 16384  # exempt from output limits, like Redis's static reply buffer
 
 
 def is_closed(connection: "Connection") -> bool:
-    """Whether the connection is closed. A function for the same reason as is_blocked()."""
+    """Whether the connection is closed. A function, since mypyc would optimize a repeated inline test away."""
     return connection.closed
 
 

@@ -1,7 +1,7 @@
 """Connections that this process opens: to a primary, to other nodes, to the servers that a Sentinel watches.
 
-Owns the socket, the TLS handshake and unsent output. Must not know the protocol: an OutgoingHandler is notified of
-the connection, of received bytes and of its loss.
+Owns the socket, the TLS handshake and unsent output. Must not know the protocol: an OutgoingHandler is notified when
+the connection opens, receives bytes or is lost.
 
 Invariants: after `connect()`, `on_connected` is called at most once and before any data, and `on_lost` at most once
 and last; after `close()` no callback is called. Name resolution blocks the server, as in Redis.

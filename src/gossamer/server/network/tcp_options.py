@@ -41,7 +41,7 @@ def tune_listener(sock: socket.socket, keepalive_s: int) -> None:
 
 
 def has_inherited(sock: socket.socket, keepalive_s: int) -> bool:
-    """Whether an accepted socket needs no tune(). It does if it connected before its listener was tuned."""
+    """Whether an accepted socket inherited its options. One that connected before the listener was tuned did not."""
     if not (INHERITS and keepalive_s):
         return False
     try:

@@ -23,7 +23,9 @@ IDLE_MS: Final = 100  # between checks of resident memory
 EVICTING_CHECK_US: Final = 2000  # between those checks while keys are being evicted
 EVICTING_US: Final = 1_000_000  # the server counts as full for this long after an eviction
 FULL_FACTOR: Final = 3  # a full server defragments this many times faster
-FULL_MOVED_SHARE: Final = 20  # a full server moves 1/20 of its data per pass; that part is held twice
+FULL_MOVED_SHARE: Final = (
+    20  # a full server moves only 1/20 of its data per pass, as moving needs a second copy
+)
 FULL_ATTEMPTS: Final = 4  # passes without gain before a full server stops: concurrent writes can hide a gain
 
 
@@ -70,7 +72,7 @@ class Allocator:
         self.trimmed_excess: i64 = 0  # excess after the last trim
         self.next_attempt_us: i64 = 0  # next attempt to reduce the excess, unless evicting
         self.pass_excess: i64 = 0  # excess when the running pass began
-        self.pass_used: i64 = 0  # `used_memory` then; 0 once it has fallen far below
+        self.pass_used: i64 = 0  # `used_memory` when the pass began; 0 once usage has fallen by a quarter
         self.pass_us: i64 = 0  # duration of the running pass
         self.poor_passes: i64 = 0  # consecutive passes that gained little
         self.slice_ended_us: i64 = 0

@@ -28,7 +28,7 @@ class ChildProgress:
         self.clock: Clock = clock
         self.shared: mmap.mmap = mmap.mmap(-1, FIELDS.size)
         self.runs: bool = False
-        self.keys: i64 = 0  # total when the child started
+        self.keys: i64 = 0  # the number of keys when the child started
 
     def begin(self, keys: i64) -> None:
         """A child is about to start writing `keys` keys."""

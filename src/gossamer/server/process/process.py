@@ -146,8 +146,8 @@ def notify_supervisor(supervisor: str, message: str) -> bool:
 class Signals(Endpoint):
     """Delivers SIGTERM and SIGINT as event loop events, so that they never interrupt a command.
 
-    Python's handlers do not run during compiled code, but the interpreter always writes to the wakeup pipe. After a
-    request to stop, a SIGINT ends the process immediately.
+    Python's handlers do not run during compiled code, but the interpreter always writes to the wakeup pipe. Once a
+    shutdown has been requested, a SIGINT ends the process immediately.
     """
 
     def __init__(self, on_stop: Callable[[str], None]) -> None:

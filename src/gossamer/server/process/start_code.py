@@ -24,7 +24,7 @@ def release_start_code() -> None:
     advise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
     for line in lines:
         fields = line.split(maxsplit=5)
-        # Code is mapped for execution and never written, unlike the data beside it.
+        # Only code mappings: they are never written, so their pages can be read from the file again.
         if len(fields) == 6 and fields[1] == "r-xp" and fields[5].startswith("/"):
             start, end = (int(address, 16) for address in fields[0].split("-"))
             advise(start, end - start, MADV_DONTNEED)

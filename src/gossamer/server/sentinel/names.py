@@ -1,6 +1,7 @@
 """Host name resolution for a Sentinel, in threads, so that an unreachable DNS server does not block it.
 
-DNS may fail along with the machines. A Sentinel blocked on DNS would enter TILT mode just when it is needed.
+DNS may fail in the same outage as the monitored servers. A Sentinel blocked on DNS would enter TILT mode just when it
+is needed.
 
 Owns: the cache and its refresh. Invariants: the first request for a name waits for the result. Later requests get
 the cached result immediately, and start a refresh if it is older than FRESH_S. A failed look-up keeps the cached

@@ -6,7 +6,7 @@ Must not know why a script runs.
     exit 0: done        exit 1, or killed by a signal: retried, at most 10 times, doubling the delay each time
     any other exit: an error, not retried               longer than 60 s: killed and retried
 
-Invariants: at most QUEUE_MAX jobs, of which RUNNING_MAX run; nothing here waits for a child. When the queue is
+Invariants: at most QUEUE_MAX jobs, of which at most RUNNING_MAX run; nothing here waits for a child. When the queue is
 full, the oldest waiting job is dropped.
 """
 

@@ -15,6 +15,7 @@ from gossamer.testing.server import Server
 
 POOL_MAX = 2
 KEPT_BYTES_MAX = 1 << 20  # a larger data set is simply dropped with its server
+# ACL categories whose commands leave nothing behind once the server is emptied.
 HARMLESS = frozenset(("read", "write", "transaction", "pubsub", "connection"))
 LASTING = frozenset(("admin", "scripting"))  # ACL categories whose effects remain after a server is emptied
 LASTING_NAMES = (b"migrate", b"client|tracking", b"client|no-touch")

@@ -33,6 +33,7 @@ class TestHost(Host):
 
     def __init__(self, ports: Ports, has_printed: dict[str, Any], as_json: bool, output: IO[str]) -> None:
         self.ports = ports
+        # What ready() prints: the server's URL, port, pid and paths.
         self.has_printed = has_printed
         self.as_json = as_json
         self.output = output

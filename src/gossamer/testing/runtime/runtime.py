@@ -253,8 +253,10 @@ class Runtime:
         self.external_ports: set[int] | None = None  # ports open to other processes; None: all
         self.ports = Ports()
         self.lock = threading.RLock()
+        # Notified when data arrives at a client's socket.
         self.arrived = threading.Condition(self.lock)
         self.waiting = 0  # threads that wait for `arrived`
+        # The OS poller for real sockets; created with the first one.
         self.kernel: Kernel | None = None
         self.thread: threading.Lock | None = None  # held while the thread for real sockets runs
         self.wakeup: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`

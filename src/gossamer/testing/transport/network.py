@@ -169,7 +169,7 @@ class MemoryListener(MemorySocket):
 
 
 class Kernel:
-    """The OS poller for the real sockets of all servers, and each socket's owner. Created for the first one."""
+    """The OS poller for the real sockets of all servers, and the server that owns each socket."""
 
     def __init__(self) -> None:
         self.poller = new_poller()

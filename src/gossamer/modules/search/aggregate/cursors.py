@@ -96,7 +96,7 @@ class Cursors(ModuleState):
         return number
 
     def collect(self) -> int:
-        """Close the cursors that were idle for too long or lost their index, and count them."""
+        """Close the cursors that were idle for too long or whose index was dropped; return how many."""
         now_ms = self.keyspace.state.now_ms
         stale = [
             number

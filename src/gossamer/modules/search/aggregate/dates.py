@@ -33,6 +33,8 @@ def _first_day(year: int, month: int) -> int:
 
 
 class Moment:
+    """A Unix time, broken down into its UTC calendar fields."""
+
     def __init__(self, seconds: int) -> None:
         self.seconds = seconds
         days = seconds // DAY

@@ -1,7 +1,7 @@
 """The expression language of APPLY, FILTER and FT.CREATE's FILTER.
 
-An expression compiles to functions that each evaluate one node for many rows. `&&`, `||` and `case` pass only the
-undecided rows on, so `exists(@a) && @a > 1` never reads a missing `a`.
+An expression compiles to functions that each evaluate one node for many rows. `&&`, `||` and `case` evaluate an operand
+only for the rows that need it, so `exists(@a) && @a > 1` never reads a missing `a`.
 """
 
 import re

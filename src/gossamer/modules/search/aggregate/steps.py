@@ -48,7 +48,7 @@ class Evaluate:
 
 @dataclass
 class SortAndLimit:
-    """SORTBY and LIMIT. Between two GROUPBY steps they are one step, at the place of the first."""
+    """SORTBY and LIMIT. Unless a GROUPBY separates them, they run as one step, at the position of the earlier one."""
 
     keys: list[tuple[bytes, bool]] = field(default_factory=list)  # property, descending
     offset: int = 0

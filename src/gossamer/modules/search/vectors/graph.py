@@ -19,7 +19,7 @@ from gossamer.modules.search.vectors.table import Hits, Table, ranked
 
 faiss: Final[Any] = importlib.import_module("faiss")
 
-ROWS_PER_WIDTH: Final = 24  # a scan covers this many rows in the time that one more unit of width costs
+ROWS_PER_WIDTH: Final = 24  # raising efSearch (the width) by 1 costs as much as scanning this many rows
 RANGE_WIDTH: Final = 64
 BUFFER_ROWS: Final = 512
 POP_WINDOW: Final = 4096

@@ -7,7 +7,7 @@ from typing import Final
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import NotANumber, parse_double, parse_int64
 
-# RDB files depend on the order within these three tables.
+# RDB files depend on the order of the entries in the next three tables.
 ELEMENT_BYTES: Final = {b"FLOAT32": 4, b"FLOAT64": 8, b"BFLOAT16": 2, b"FLOAT16": 2, b"INT8": 1, b"UINT8": 1}
 METRICS: Final = (b"L2", b"IP", b"COSINE")
 TUNING: Final = {

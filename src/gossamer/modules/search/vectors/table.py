@@ -15,7 +15,7 @@ Hits: TypeAlias = tuple[list[int], list[float]]  # documents and their distances
 
 GROWTH_BYTES: Final = 4 << 20
 BLOCK_BYTES: Final = 192 << 10  # gathered rows stay in the CPU's cache until they are used
-SORTED_WHOLE: Final = 256  # up to here one sort is cheaper than selecting first
+SORTED_WHOLE: Final = 256  # up to this many rows, a full sort is cheaper than selecting the nearest first
 SET_BYTES: Final = 300
 SET_ITEM_BYTES: Final = 70
 
@@ -84,7 +84,7 @@ class Table:
             self.more_count += 1
 
     def release(self, row: int) -> int:
-        """Take a row from its document, and return the document."""
+        """Detach a row from its document, and return the document."""
         doc = int(self.owners[row])
         self.owners[row] = -1
         self.live -= 1
