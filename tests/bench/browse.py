@@ -12,7 +12,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.machine import machine_description
+from bench.machine import machine_description, two_cores
 from support.browse import Browse, Tab
 from support.browser import Browser
 from support.servers import ServerProcess
@@ -63,7 +63,7 @@ def main():
     parser.add_argument("--keys", type=int, default=5_000_000, help="the hash has a fifth as many fields")
     parser.add_argument("--server", default="redis-server-8.8")
     parser.add_argument(
-        "--scan-seconds", type=float, default=145, help="stop waiting for the scan after this"
+        "--scan-seconds", type=float, default=240, help="stop waiting for the scan after this"
     )
     arguments = parser.parse_args()
     settings = (
@@ -94,6 +94,11 @@ def main():
         tempfile.TemporaryDirectory() as store,
     ):
         fill(server, arguments.keys, store)
+        # SLOWLOG measures wall time, so the server gets a core on which the browser cannot preempt it.
+        server_core, other_core = two_cores()
+        for thread in Path(f"/proc/{server.process.pid}/task").iterdir():
+            os.sched_setaffinity(int(thread.name), {server_core})
+        os.sched_setaffinity(0, {other_core})
         with Browse(f"127.0.0.1:{server.port}", "--backup", store) as page, Browser() as browser:
             tab = Tab(browser)
             tab.open(page, "channels")  # the browser's own start is not measured
@@ -104,7 +109,7 @@ def main():
             started_s = time.monotonic()
             measure(VIEWS)
             page("keys/stop", id=page("keys", pattern="*user:4242*")["scan"]["id"])
-            browser.open("about:blank")  # on two cores, drawing would preempt the server within its commands
+            browser.open("about:blank")  # drawing would take the scan's share of their core
             quarter = 1
             while (scan := page("keys")["scan"])["state"] == "running":
                 if scan["keys"] >= arguments.keys * quarter / 4 and quarter < 4:

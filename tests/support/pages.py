@@ -57,7 +57,7 @@ def served(*servers: ServerProcess, keys: int = 0, **options: bool | str) -> Ite
         reading = threading.Thread(target=lambda: [None for _ in feed.readings()], daemon=True)
         stack.callback(feed.stop)
         page.start(server, feed, monitor)
-        for start in wanted.faces:
+        for start in wanted.outputs:
             start(feed, monitor)
         reading.start()
         yield Served(server.server_address[1])

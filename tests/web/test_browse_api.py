@@ -302,7 +302,14 @@ def test_a_deletion_removes_only_the_previewed_keys(server, api):
 
 
 @pytest.mark.parametrize(
-    "line", ["FLUSHALL", "EVAL 'return 1' 0", "SCAN 0 COUNT 99999999", "SRANDMEMBER s -99999999"]
+    "line",
+    [
+        "FLUSHALL",
+        "FUNCTION RESTORE payload FLUSH",
+        "EVAL 'return 1' 0",
+        "SCAN 0 COUNT 99999999",
+        "SRANDMEMBER s -99999999",
+    ],
 )
 def test_a_dangerous_command_needs_a_confirmation(api, line):
     refused("428", api.command, line)

@@ -414,15 +414,15 @@ class Search:
 
 def georadius(session: Session, argv: list[bytes]) -> None:
     """GEORADIUS key longitude latitude radius unit [WITHCOORD] ... [STORE key | STOREDIST key]"""
-    radius_around_place(session, argv, True)
+    radius_around_point(session, argv, True)
 
 
 def georadius_ro(session: Session, argv: list[bytes]) -> None:
     """GEORADIUS_RO key longitude latitude radius unit [WITHCOORD] ..."""
-    radius_around_place(session, argv, False)
+    radius_around_point(session, argv, False)
 
 
-def radius_around_place(session: Session, argv: list[bytes], may_store: bool) -> None:
+def radius_around_point(session: Session, argv: list[bytes], may_store: bool) -> None:
     search = Search(session, _RADIUS, may_store, session.db.lookup_zset(argv[1], False))
     search.set_center(argv[2], argv[3])
     search.set_radius(argv[4], argv[5])

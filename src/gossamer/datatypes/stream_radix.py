@@ -19,32 +19,32 @@ def radix_nodes(ids: list[bytes]) -> i64:
     if not ids:
         return 1
     total: i64 = len(ids)
-    partings: list[int] = []  # the depths of the branch points on the path to the last id
+    branch_points: list[int] = []  # the depths of the branch points on the path to the last id
     previous = ids[0]
     for stream_id in ids[1:]:
         shared: int = 0
         while previous[shared] == stream_id[shared]:
             shared += 1
-        total += pop_branch_points(partings, shared)
+        total += pop_branch_points(branch_points, shared)
         previous = stream_id
-    return total + pop_branch_points(partings, -1)
+    return total + pop_branch_points(branch_points, -1)
 
 
-def pop_branch_points(partings: list[int], shared: int) -> i64:
+def pop_branch_points(branch_points: list[int], shared: int) -> i64:
     """Pop the branch points deeper than `shared`, the prefix length shared with the next id (-1: none follows); returns
     the number of nodes that this adds.
     """
     found: i64 = 0
     depth: int = ID_BYTES
-    while partings and partings[len(partings) - 1] > shared:
-        parting = partings.pop()
+    while branch_points and branch_points[len(branch_points) - 1] > shared:
+        parting = branch_points.pop()
         if depth - parting > 1:
             found += 1
         depth = parting
     if shared < 0:
         return found + (1 if depth > 0 else 0)
-    if not partings or partings[len(partings) - 1] < shared:
-        partings.append(shared)
+    if not branch_points or branch_points[len(branch_points) - 1] < shared:
+        branch_points.append(shared)
         found += 1
     if depth - shared > 1:
         found += 1

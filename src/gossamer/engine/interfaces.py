@@ -204,9 +204,6 @@ class ClusterRouting:
     def close_link_on_drop(self, on: bool) -> None:
         """DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: close the link as well."""
 
-    def on_key_count(self, slot: i64) -> None:
-        """A slot gained its first key or lost its last one."""
-
 
 # ------------------------------------------------------------------------------------------------------------
 

@@ -109,7 +109,7 @@ class Page(Site):
         with self.open() as server:
             self.announce(server)
             options.speed = options.speed or 1.0
-            options.faces.append(lambda feed, monitor: self.start(server, feed, monitor))
+            options.outputs.append(lambda feed, monitor: self.start(server, feed, monitor))
             if not is_daemon:
                 return run_lines(options)
             return self.run_in_background(options)
@@ -129,7 +129,7 @@ class Page(Site):
             nothing = os.open(os.devnull, os.O_RDWR)
             for stream in (0, 1, 2):
                 os.dup2(nothing, stream)
-            for start in options.faces:
+            for start in options.outputs:
                 start(feed, monitor)
             for _ in feed.readings():
                 pass

@@ -43,7 +43,7 @@ class Workload:
         self.clients: list[Client] = [node.engine.new_client() for _ in range(scene.clients)]
         for client in self.clients:
             node.engine.execute(client, [b"SELECT", b"%d" % database])
-        simulator.count("scenes")
+        simulator.count("scenarios")
         self.next_step()
 
     def next_step(self) -> None:

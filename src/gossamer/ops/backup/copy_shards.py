@@ -41,7 +41,7 @@ from gossamer.rdb.entry_batches import split_by_slots
 from gossamer.resp.write_stream import Unit
 
 ITERATION_S: Final = 0.1
-SURVEY_S: Final = 1.0
+DISCOVERY_PERIOD_S: Final = 1.0
 RESTARTS_MAX: Final = 10
 CATCHING_UP: Final = "catching up"
 SHOWN_BACKLOG_BYTES: Final = 1 << 20
@@ -240,8 +240,8 @@ class SourceShards:
         offsets, moved_s = [-1], time.monotonic()
         while True:
             goals = {copy: goals.get(copy, goal) for copy, goal in self.start_shard_threads().items()}
-            survey_s = time.monotonic() + SURVEY_S
-            while time.monotonic() < survey_s:
+            discovery_s = time.monotonic() + DISCOVERY_PERIOD_S
+            while time.monotonic() < discovery_s:
                 if all(copy.done_offset >= offset for copy, (_, offset) in goals.items()):
                     moved = [copy.update(shard) for copy, (shard, _) in goals.items()]
                     if self.restarts and any(moved):  # a moved slot may be in two snapshots, or none
@@ -338,7 +338,7 @@ class SourceShards:
             if not isinstance(problem, Gap | Unreachable | SnapshotRefused) or is_forbidden(problem):
                 raise problem
             self.reporter.print_line(f"{problem}; copying this shard again")
-            time.sleep(SURVEY_S)
+            time.sleep(DISCOVERY_PERIOD_S)
 
     def close(self) -> None:
         for copy in self.shards:

@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.ops.backup.applier import Applier
 from gossamer.ops.backup.copy_marker import CopyMarker
-from gossamer.ops.backup.copy_shards import ITERATION_S, SURVEY_S, Reporter, SourceShards
+from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, Reporter, SourceShards
 from gossamer.ops.backup.live_comparison import LiveComparer
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore import BackupRestoreOptions
@@ -151,7 +151,7 @@ class LiveCopy:
         while not switch.is_set() and not self.stop.wait(ITERATION_S):
             if self.applier.stale or time.monotonic() > due_s:
                 self.mirror.synchronize()
-                due_s = time.monotonic() + SURVEY_S
+                due_s = time.monotonic() + DISCOVERY_PERIOD_S
         self.mirror.synchronize()
         if switch.is_set():
             return self.switch()

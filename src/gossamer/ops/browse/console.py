@@ -50,6 +50,7 @@ READ_ONLY_FAMILIES: Final = names("client cluster commandlog config latency memo
 CLIENT_READS: Final = names("help id info list getname")
 SCRIPTS: Final = names("eval evalsha fcall eval_ro evalsha_ro fcall_ro")
 DESTRUCTIVE: Final = names("flushall flushdb sflush swapdb trimslots ft.dropindex ft.drop")
+DESTRUCTIVE_SUBCOMMANDS: Final = ((b"function", b"flush"), (b"function", b"restore"), (b"script", b"flush"))
 ON_ALL_PRIMARIES: Final = names(
     "client commandlog config dbsize flushall flushdb function info latency memory ping pubsub role script slowlog time"
 )
@@ -99,7 +100,7 @@ def check_allowed(words: Sequence[bytes], is_writable: bool, confirmed: bool) ->
         if not is_read(words) or command == b"touch":
             raise BrowseError(f"This page is read-only, and {name} is not a command that only reads.")
     elif not confirmed:
-        if command in DESTRUCTIVE or lowered[:2] in ([b"function", b"flush"], [b"script", b"flush"]):
+        if command in DESTRUCTIVE or tuple(lowered[:2]) in DESTRUCTIVE_SUBCOMMANDS:
             raise NeedsConfirmation(f"{name} removes or replaces data in bulk, and cannot be undone.")
         if command in SCRIPTS:
             raise NeedsConfirmation("The server serves no other client while a script runs.")

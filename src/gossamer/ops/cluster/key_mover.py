@@ -100,7 +100,9 @@ class KeyMover:
                 del small[: len(group)]
                 found = zip(group, source.keys_in_slots(group), strict=True)
                 batches = {slot: keys for (slot, _), keys in found if keys}
-                words = migrate_words(self.place(), database, options.timeout_ms, options.access, False)
+                words = migrate_words(
+                    self.target_address(), database, options.timeout_ms, options.access, False
+                )
                 source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
                 started_s = time.monotonic()
                 replies = source.connection.call_each([[*words, "KEYS", *keys] for keys in batches.values()])
@@ -112,7 +114,7 @@ class KeyMover:
                         raise Refused(source.address, reply)
         return moved
 
-    def place(self) -> Address:
+    def target_address(self) -> Address:
         """The target's address as the source knows it."""
         known = self.source.known
         return next((n.address for n in known if n.node_id == self.target.node_id), self.target.address)
@@ -128,13 +130,15 @@ class KeyMover:
     def migrate(self, keys: Sequence[bytes], replaces: bool) -> bool:
         """MIGRATE. False if some keys stay because the target has them, or cannot read their format."""
         source, options = self.source, self.session.options
-        place = self.place()
+        target_address = self.target_address()
         source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
         deadline_s = time.monotonic() + min(options.timeout_ms / 1000, RETRY_FOR_S)
         may_renew = True
         while True:
             sent = current(options.access.password)
-            words = migrate_words(place, source.database, options.timeout_ms, options.access, replaces)
+            words = migrate_words(
+                target_address, source.database, options.timeout_ms, options.access, replaces
+            )
             try:
                 if self.forms_differ:
                     return self.migrate_unambiguous(words, keys)
@@ -276,10 +280,10 @@ def call_here(connection: Connection, command: str, key: bytes) -> object:
 
 
 def migrate_words(
-    place: Address, database: int, timeout_ms: int, access: Access, replaces: bool
+    target_address: Address, database: int, timeout_ms: int, access: Access, replaces: bool
 ) -> list[Word]:
     """The arguments of a MIGRATE, without the keys."""
-    words: list[Word] = ["MIGRATE", place.host, place.port, "", database, timeout_ms]
+    words: list[Word] = ["MIGRATE", target_address.host, target_address.port, "", database, timeout_ms]
     if replaces:
         words.append("REPLACE")
     if access.user:

@@ -56,7 +56,7 @@ class StatOptions:
     speed: float = 0.0  # 0: as fast as possible
     keys_per_second: int = 0  # examined to find the biggest and hottest keys; 0: none
     access: Access = Access()  # from the options alone, for switching to another target
-    faces: list[Callable[[Feed, Monitor | None], None]] = field(
+    outputs: list[Callable[[Feed, Monitor | None], None]] = field(
         default_factory=list
     )  # functions that start other outputs, such as the web page, before the first sample
 
@@ -74,7 +74,7 @@ def open_feed(options: StatOptions, stack: ExitStack) -> tuple[Feed, Monitor | N
         stack.callback(recorder.close)
     feed = Feed(live(monitor, options.interval_s, stopped, recorder), stopped)
     if options.keys_per_second:
-        options.faces.append(lambda feed, monitor: look_for_keys(feed, monitor, options.keys_per_second))
+        options.outputs.append(lambda feed, monitor: look_for_keys(feed, monitor, options.keys_per_second))
     return feed, monitor
 
 
@@ -105,7 +105,7 @@ def run(options: StatOptions) -> int:
     with ExitStack() as stack:
         feed, monitor = open_feed(options, stack)
         stack.callback(feed.stop)
-        for start in options.faces:
+        for start in options.outputs:
             start(feed, monitor)
         printer = LinePrinter(sys.stdout, options)
         table = None

@@ -262,7 +262,7 @@ class StatScreen(App[None]):
         self.stack.callback(self.feed.stop)
         if self.monitor is not None:
             self.monitor.asks_commands = True
-        for start in self.options.faces:
+        for start in self.options.outputs:
             start(self.feed, self.monitor)
 
     def show_reading(self, reading: Reading) -> None:
@@ -479,7 +479,7 @@ class StatScreen(App[None]):
         former, self.stack = self.stack, ExitStack()
         try:
             self.options = replace(
-                self.options, targets=[parse_target(f"@{name}", self.options.access)], faces=[]
+                self.options, targets=[parse_target(f"@{name}", self.options.access)], outputs=[]
             )
             self.start_feed()
         except (TargetError, Unreachable, Refused, SeveralPrimaries, RecordingError) as error:
