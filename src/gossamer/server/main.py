@@ -211,12 +211,12 @@ def announce(config: Config, log: Log) -> None:
 def log_start(log: Log, config: Config) -> None:
     """Log the mode and port. With always-show-logo they get a line each, which Redis's test suite waits for."""
     port = config.settings.port
+    mode = "cluster" if config.settings.cluster_enabled else "standalone"
     if not config.settings.always_show_logo:
-        mode = "cluster" if config.settings.cluster_enabled else "standalone"
         log.notice(f"Running mode={mode}, port={port}.")
         return
     log.notice(f"Gossamer {__version__}, Redis in typed Python")
-    log.notice("Running in standalone mode")
+    log.notice(f"Running in {mode} mode")
     log.notice(f"Port: {port}")
     log.notice(f"PID: {os.getpid()}")
 

@@ -87,12 +87,10 @@ def write_pages(
     output: Path, results: Sequence[Result], servers: Sequence[str], clock: str, how: str
 ) -> None:
     slow = sorted((r for r in results if r.ratio(clock) < LEAST_ROW), key=lambda r: r.ratio(clock))
-    short = [how, "", *summary(results, clock)]
-    if slow:
-        short += ["", f"<details><summary>The rows under {LEAST_ROW}</summary>", ""]
-        short += [*table(slow, servers, clock), "", "</details>"]
-    report.replace_section(output, "commands", short)
+    report.replace_section(output, "commands", [how, "", *summary(results, clock)])
     long = [how]
+    if slow:
+        long += ["", f"## Rows under {LEAST_ROW}", "", *table(slow, servers, clock)]
     for group in GROUPS:
         if part := sorted((r for r in results if r.case.group == group), key=lambda r: r.case.title):
             long += ["", f"## {group}", "", *table(part, servers, clock)]

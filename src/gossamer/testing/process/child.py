@@ -31,10 +31,10 @@ class TestHost(Host):
 
     __test__ = False
 
-    def __init__(self, ports: Ports, has_printed: dict[str, Any], as_json: bool, output: IO[str]) -> None:
+    def __init__(self, ports: Ports, details: dict[str, Any], as_json: bool, output: IO[str]) -> None:
         self.ports = ports
         # What ready() prints: the server's URL, port, pid and paths.
-        self.has_printed = has_printed
+        self.details = details
         self.as_json = as_json
         self.output = output
         self.parent_id = os.getppid()
@@ -50,7 +50,7 @@ class TestHost(Host):
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
         print(
-            json.dumps(self.has_printed) if self.as_json else self.has_printed["url"],
+            json.dumps(self.details) if self.as_json else self.details["url"],
             file=self.output,
             flush=True,
         )
@@ -77,7 +77,7 @@ def run_test_server(words: list[str]) -> int:
     port = int(value_of(kind, words) or 0) or ports.reserve_port()
     directory = Directory(value_of("--dir", words))
     log_file = directory.path_of(value_of("--logfile", words) or LOG_FILE)
-    has_printed = {
+    details = {
         "url": f"{'redis' if kind == '--port' else 'rediss'}://127.0.0.1:{port}/0",
         "host": "127.0.0.1",
         "port": port,
@@ -88,7 +88,7 @@ def run_test_server(words: list[str]) -> int:
     defaults = ["--bind", "127.0.0.1", "--save", "", "--dir", directory.path, "--logfile", log_file]
     try:
         status = run(
-            [*defaults, *words, kind, str(port)], host=TestHost(ports, has_printed, as_json, sys.stdout)
+            [*defaults, *words, kind, str(port)], host=TestHost(ports, details, as_json, sys.stdout)
         )
         if status and os.path.exists(log_file):
             print(Path(log_file).read_text(encoding="utf-8", errors="replace"), end="", file=sys.stderr)
