@@ -155,7 +155,7 @@ def test_clients_that_still_listen_are_named(project: pytest.Pytester) -> None:
     """)
     result = run(project)
     result.assert_outcomes(passed=1, warnings=1)
-    result.stdout.fnmatch_lines(["*test_news is over, and these are not:*", "*name=reader*sub=1*"])
+    result.stdout.fnmatch_lines(["*test_news has ended with busy clients:*", "*name=reader*sub=1*"])
 
 
 def test_variables_are_set_before_settings_are_imported(project: pytest.Pytester) -> None:

@@ -121,7 +121,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         dest="gossamer_seed",
         type=int,
         metavar="N",
-        help="repeat the chance of a run that failed",
+        help="use this seed, to repeat the random choices of an earlier run",
     )
     parser.addini(
         "gossamer_env", "environment variables that are to hold the server's URL", type="args", default=[]
@@ -204,7 +204,7 @@ def redis_server(request: pytest.FixtureRequest) -> Iterator[Server | ExternalSe
     if left_over:
         lines = "\n".join(left_over)
         warnings.warn(
-            LeftOverClients(f"{request.node.nodeid} is over, and these are not:\n{lines}"), stacklevel=1
+            LeftOverClients(f"{request.node.nodeid} has ended with busy clients:\n{lines}"), stacklevel=1
         )
 
 
