@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from gossamer.cli import backup
-from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, access_of, target_of
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, access_of, target_of
 from gossamer.cli.options import Arguments, Option, UsageError, flag
 from gossamer.cli.restore import WRITE_COMMANDS, point_in_time
 from gossamer.cli.runner import event_on
@@ -169,7 +169,7 @@ OPTIONS: Final = (
     flag(
         "--allow-actions",
         help="allow changes: edit, rename, delete, restore, writes in the console, failovers",
-        needs=f"{WRITE_COMMANDS} @write watch multi exec publish {failover.COMMANDS}",
+        needs=f"{WRITE_COMMANDS} @write watch multi exec publish {failover.COMMANDS} {FIND_SENTINELS}",
     ),
     Option(
         "--backup",

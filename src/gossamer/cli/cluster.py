@@ -17,7 +17,7 @@ from typing import Final
 from gossamer.cli import cluster_options as option
 from gossamer.cli.backup import SCAN_COMMANDS
 from gossamer.cli.cluster_syntax import WRONG_NUMBER, Line, run_cluster
-from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS
 from gossamer.cli.options import YES, Arguments, Option
 from gossamer.cli.restore import WRITE_COMMANDS
 from gossamer.cli.session import JSON, WAIT, Job, run_session
@@ -347,7 +347,7 @@ SUBCOMMANDS: Final = (
         import_keys,
         [*option.IMPORT, option.REPLACE, option.TIMEOUT],
         "10.0.0.1:7000 --from 10.0.0.9:6379 --copy",
-        needs=f"{CHANGES} {SCAN_COMMANDS} {WRITE_COMMANDS} watch multi exec",
+        needs=f"{CHANGES} {SCAN_COMMANDS} {WRITE_COMMANDS} watch multi exec {FIND_SENTINELS}",
     ),
     declare(
         "backup HOST:PORT DIRECTORY",

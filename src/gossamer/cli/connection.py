@@ -14,6 +14,7 @@ from gossamer.ops.common.targets import Access, Target, Tls, parse_target, passw
 TARGET_HELP: Final = "HOST:PORT, redis://..., sentinel://HOST:PORT/NAME, or @NAME from the targets file"
 DEFAULT_TARGET: Final = "127.0.0.1:6379"
 DISCOVERY: Final = "info cluster|nodes"  # the commands that find all servers of a system
+FIND_SENTINELS: Final = "pubsub|numsub subscribe &__sentinel__:hello"  # to notice their failovers
 
 
 def text_option(flags: str, metavar: str, help: str, dest: str = "", not_with: str = "") -> Option:

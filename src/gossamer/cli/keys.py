@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, TARGET_HELP, target_of
 from gossamer.cli.options import YES, Arguments, Option, UsageError, flag
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
@@ -75,7 +75,7 @@ SUBCOMMANDS: Final = (
         [*OPTIONS, WAIT, YES],
         Writes.SERVERS,
         ["gossamer keys delete @orders 'session:*' --dry-run"],
-        needs=f"{SCANS} unlink",
+        needs=f"{SCANS} {FIND_SENTINELS} unlink",
         usage=USAGE,
         details=DETAILS,
     ),
@@ -99,7 +99,7 @@ SUBCOMMANDS: Final = (
         ],
         Writes.SERVERS,
         ["gossamer keys expire @orders 'cache:*' --in 7d"],
-        needs=f"{SCANS} pttl pexpire",
+        needs=f"{SCANS} {FIND_SENTINELS} pttl pexpire",
         usage=f"{USAGE} --in DURATION",
         details=DETAILS,
     ),

@@ -15,7 +15,7 @@ from gossamer.cli.backup import (
     failures,
     key_of,
 )
-from gossamer.cli.connection import access_of, target_of
+from gossamer.cli.connection import FIND_SENTINELS, access_of, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.runner import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
@@ -156,7 +156,7 @@ SUBCOMMANDS: Final = (
             "gossamer restore /var/backups/redis 10.0.0.1:6379",
             "gossamer restore s3://backups/orders @staging --to '2026-11-22 07:00:00' --keys 'cart:*'",
         ],
-        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {WRITE_COMMANDS} get",
+        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} mget {WRITE_COMMANDS} get {FIND_SENTINELS}",
         failures=failures,
     ),
 )

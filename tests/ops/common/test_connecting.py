@@ -1,13 +1,16 @@
 """Every tool connects in the same way: TLS names and Sentinel logins."""
 
 import shutil
+import socket
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from gossamer.cli.main import main
 from gossamer.ops.admin.system_nodes import open_system
-from gossamer.ops.common.targets import Tls, parse_target
+from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.targets import Access, Address, Tls, parse_target
 from gossamer.ops.common.tls import has_public_ca, tls_context
 from support.certificates import make_certificates, openssl
 from support.clusters import ClusterOfProcesses
@@ -62,6 +65,19 @@ def test_the_name_is_checked_unless_the_ca_is_private(tls, monkeypatch):
     assert "not valid for 127.0.0.1" in run_tool(by_address)[2]
     assert run_tool([*by_address, "--sni", "localhost"])[0] == 0
     assert not tls_context(Tls(ca)).verify_flags & ssl.VERIFY_X509_STRICT
+
+
+@pytest.mark.parametrize("answer", [None, b"", b"-ERR unknown command\r\n"])
+def test_a_server_without_tls_gets_an_error_that_names_tls(answer):
+    def serve():
+        with listener.accept()[0] as client:
+            while client.recv(1 << 16) and answer != b"":
+                client.sendall(answer or b"")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        pool.submit(serve)
+        with pytest.raises(Unreachable, match="during the TLS handshake; the server may not use TLS"):
+            Connection(Address(*listener.getsockname()), Access(tls=Tls(verifies=False)), 0.5)
 
 
 def test_sentinels_may_have_no_password_or_their_own(tmp_path, capfd):

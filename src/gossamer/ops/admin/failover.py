@@ -32,22 +32,22 @@ from gossamer.ops.cluster.takeover import hand_over, rejected_writes
 from gossamer.ops.cluster.view import Member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
 from gossamer.ops.common.discovery import (
+    HELLO_CHANNEL,
     DiscoveredNode,
     Shard,
     address_in,
     as_list,
     divergence_in,
+    next_hello,
     replicas_in,
 )
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.targets import Address, Target
 
-HELLO_CHANNEL: Final = "__sentinel__:hello"
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
     f"cluster|info config|get subscribe &{HELLO_CHANNEL}"
 )
-HELLO_WITHIN_S: Final = 6.0  # Sentinels publish a hello message every 2 s
 RETRY_S: Final = 1.0
 ATTEMPTS: Final = 5
 CATCH_UP_S: Final = 10.0
@@ -365,19 +365,16 @@ def sentinel_of(session: ClusterSession, target: Target, primary: InspectedServe
         if " name=sentinel-" not in text_of(primary.call("CLIENT", "LIST")):
             return None
         with session.connect(primary.node.address, target.access) as listener:
-            listener.call("SUBSCRIBE", HELLO_CHANNEL)
-            if not listener.has_bytes(HELLO_WITHIN_S):
-                return None
-            message = listener.receive()
+            hello = next_hello(listener)
     except Refused as error:
         session.print_line(
             f"*** Cannot tell whether Sentinels monitor it; if so, use a sentinel:// target: {error}"
         )
         return None
-    assert isinstance(message, list)
-    host, port, _, _, name = text_of(message[2]).split(",")[:5]
-    session.print_line(f"*** Sentinels watch {primary} as {name}; using {host}:{port}.")
-    return replace(target, seeds=(Address(host, int(port)),), sentinel_name=name)
+    if hello is None:
+        return None
+    session.print_line(f"*** Sentinels watch {primary} as {hello.name}; using {hello.sentinel}.")
+    return replace(target, seeds=(hello.sentinel,), sentinel_name=hello.name)
 
 
 def misses_replicas(session: ClusterSession, target: Target, place: Address) -> bool:

@@ -8,14 +8,16 @@ request, so that slots do not matter.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
-from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, open_system
+from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.common.client import Refused, Reply, databases_in
 from gossamer.ops.common.targets import Target
+from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.shell.key_sampling import key_text, scan
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -45,7 +47,18 @@ class Found:
     examples: list[str] = field(default_factory=list)
 
 
+def watch_primaries(session: ClusterSession, target: Target) -> Callable[[], str]:
+    """Wait for a failover that is in progress. Returns a function that describes a later one, if there is any."""
+    check = FailoverCheck(target, find_system(target, session.connect), session.connect)
+    try:
+        return partial(check.failover_since, check.primaries())
+    except FailoverInProgress as error:
+        raise Stop(f"[ERR] Nothing was changed, because {error}.") from None
+
+
 def run_keys(session: ClusterSession, target: Target, job: KeysJob) -> int:
+    writes = job.verb != "count" and not session.options.dry_run
+    failover = watch_primaries(session, target) if writes else lambda: ""
     with open_system(target, session.connect, only_primaries=True) as opened:
         opened.refuse_absent()
         if not opened.servers:
@@ -61,12 +74,12 @@ def run_keys(session: ClusterSession, target: Target, job: KeysJob) -> int:
         report(session, found, job)
         if not target.names_database:
             report_others(session, opened, job, [each for each in used if each not in databases])
-        if job.verb == "count" or not found.keys or session.options.dry_run:
+        if not writes or not found.keys:
             return 0
         what = "Delete them" if job.verb == "delete" else f"Expire them in {job.ttl_ms / 1000:g} s"
         if not session.agreed(f"{what}? (type 'yes' to accept): "):
             return 1
-        return change(session, opened, job, databases)
+        return change(session, opened, job, databases, failover)
 
 
 def report_others(
@@ -149,7 +162,13 @@ def apply(server: InspectedServer, job: KeysJob, keys: list[bytes]) -> list[Repl
     ]
 
 
-def change(session: ClusterSession, opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> int:
+def change(
+    session: ClusterSession,
+    opened: OpenSystem,
+    job: KeysJob,
+    databases: Sequence[int],
+    failover: Callable[[], str],
+) -> int:
     """Change each key. Returns 1 if a server refused some, else 0."""
     seen, done, refused = 0, 0, dict[str, int]()
     reported_s = time.monotonic()
@@ -165,6 +184,8 @@ def change(session: ClusterSession, opened: OpenSystem, job: KeysJob, databases:
             if time.monotonic() - reported_s > REPORT_EVERY_S:
                 reported_s = time.monotonic()
                 session.print_error(f"{done} keys so far")
+    if reason := failover():
+        raise Stop(f"[ERR] The changes may have been lost, because {reason}. Run the command again.")
     word = "deleted" if job.verb == "delete" else "will expire"
     session.print_line(f"[OK] {done} keys {word}.")
     if job.verb == "expire" and not job.extends and (sooner := seen - done - sum(refused.values())):

@@ -163,6 +163,12 @@ class Applier:
         self.forwarder.nodes = self.target.number_owners() if is_cluster else []
         self.addresses = self.target.numbered if is_cluster else self.target.owners
 
+    def refresh_target(self) -> None:
+        """Go on with the target's current primaries: a replaced one may still accept writes."""
+        with self.lock:
+            self.target.refresh()
+            self.adopt_owners()
+
     def send(self) -> None:
         for batch in self.forwarder.pop_batches():
             pipeline = self.target.send(self.addresses[batch.node], batch.db_index, batch.data(), batch.count)

@@ -73,6 +73,7 @@ class CopyMarker:
                 else:
                     self.call("SET", self.value())
             raise
+        self.router.refresh()  # a replaced primary may have accepted the heartbeats
         self.call("DEL")
 
     @contextmanager

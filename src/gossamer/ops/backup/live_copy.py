@@ -23,6 +23,7 @@ from gossamer.ops.backup.source_guard import SourceGuard, recorded
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import (
@@ -34,6 +35,7 @@ from gossamer.ops.data.dataset import (
     loss_lines,
 )
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
+from gossamer.ops.data.failover_check import FailoverInProgress
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.sides import live_side
@@ -71,6 +73,8 @@ class LiveCopy:
                 return resources.enter_context(SystemRouter(target, self.connect))
 
             self.reading, self.writing = router(self.source), router(self.target)
+            if not self.options.dry_run:
+                self.writing.settle()
             self.info_snapshot = InfoSnapshot(self.writing)
             marker = CopyMarker(router(self.target), max(self.scope.in_target().db, 0), self.source)
             is_restart = marker.finds_interrupted_copy()
@@ -161,6 +165,7 @@ class LiveCopy:
 
     def switch(self) -> str:
         """Compare, pause the source's writes, and compare what changed. A failure lifts the pause."""
+        self.wait_for_failovers()
         self.print_line(f"comparing {self.source} with {self.target}")
         self.applier.pop_touched()
         self.applier.has_new_libraries = True
@@ -170,16 +175,11 @@ class LiveCopy:
             on_failure.callback(self.unpause)
             repaired: set[Name] = set()
             for attempt in range(SWITCH_ROUNDS):
-                paused = InfoSnapshot(self.reading).processes()  # a restart ends a pause
+                paused = InfoSnapshot(self.reading)  # a restart ends a pause
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
                 self.mirror.synchronize()
                 touched = self.applier.pop_touched()
-                if (
-                    attempt
-                    and not touched
-                    and not self.applier.needs_repair
-                    and paused >= InfoSnapshot(self.reading).processes()
-                ):
+                if attempt and not touched and not self.applier.needs_repair and self.keeps_primaries(paused):
                     break
                 comparison.suspect((self.scope.target_db(db_index), key) for db_index, key in touched)
                 self.repair(comparison, repaired)
@@ -190,12 +190,41 @@ class LiveCopy:
             )
             if differences and not self.options.allows_loss:
                 raise DataError(f"not safe to switch: {differences}")
+            self.pause_replicas(paused)
             on_failure.pop_all()
         self.print_line(f"compared {comparison.source_keys:,} keys: {differences or 'equal'}")
         return (
             f"{self.target} has every write of {self.source}{' but those listed' if differences else ''}, which is "
             f"paused for {PAUSE_MS // 1000} s: it is safe to switch the clients now"
         )
+
+    def keeps_primaries(self, paused: InfoSnapshot) -> bool:
+        """Whether the paused source nodes and the synchronized target nodes are still the primaries.
+
+        If a failover is in progress, the pause is lifted until it has ended: it also blocks the Sentinels.
+        """
+        try:
+            self.reading.settle(waits=False)
+            self.writing.settle(waits=False)
+        except FailoverInProgress:
+            self.unpause()
+            self.wait_for_failovers()
+            return False
+        source = InfoSnapshot(self.reading)
+        return (
+            paused.processes() >= source.processes()
+            and not source.has_failed_over_since(paused)
+            and not InfoSnapshot(self.writing).has_failed_over_since(self.mirror.info_snapshot)
+        )
+
+    def wait_for_failovers(self) -> None:
+        """Wait until neither side has a failover in progress, and copy what one has dropped."""
+        try:
+            self.reading.settle()
+            self.writing.settle()
+        except FailoverInProgress as error:
+            raise DataError(f"not safe to switch: {error}") from None
+        self.mirror.synchronize()
 
     def repair(self, comparison: Comparison, repaired: set[Name]) -> None:
         """Recheck the keys that may differ, and copy those that do once more.
@@ -206,6 +235,24 @@ class LiveCopy:
         names = {name for name, what in comparison.differing_keys() if what != EXTRA} - repaired
         repaired |= names
         self.applier.mark_stale(map(self.mirror.in_source, names))
+
+    def pause_replicas(self, source: InfoSnapshot) -> None:
+        """Keep Sentinels from ending the pause: it blocks their PUBLISH, so they consider the primary down.
+
+        This comes last, because a paused replica no longer passes on the replication stream.
+        """
+        if not self.reading.failover_check.sentinels or any(
+            quorum_in(fields).state for fields in source.nodes.values()
+        ):
+            return
+        for node in self.reading.system.shards[0].replicas:
+            try:
+                if node.is_connected:
+                    self.reading.link(node.address).call("CLIENT", "PAUSE", PAUSE_MS, "WRITE")
+            except (Unreachable, Refused) as error:
+                self.print_line(
+                    f"warning: the pause ends early if the Sentinels promote this replica: {error}"
+                )
 
     def unpause(self) -> None:
         for address in self.reading.addresses if not self.source.read_only else ():

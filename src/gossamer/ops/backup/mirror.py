@@ -67,7 +67,9 @@ class Mirror:
     def check_target(self) -> None:
         self.writing.refresh()
         before, self.info_snapshot = self.info_snapshot, InfoSnapshot(self.writing)
-        self.applier.needs_repair |= not before.processes() <= self.info_snapshot.processes()
+        if self.info_snapshot.has_failed_over_since(before):
+            self.applier.refresh_target()
+            self.applier.needs_repair = self.applier.has_new_libraries = True
         self.applier.has_new_libraries |= before.processes() != self.info_snapshot.processes()
         if evictions := self.info_snapshot.evictions_since(before):
             tally = KeyTally()

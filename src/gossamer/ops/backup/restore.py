@@ -292,6 +292,7 @@ class ServerRestore:
                 carry_libraries(
                     self.router, reader.extras.libraries, self.scope, self.options.replaces, tally
                 )
+                destination.check_failover()
             return tally, destination.has_failed_over
 
     def write_keys(self, reader: DataReader, destination: Destination) -> None:
@@ -361,6 +362,8 @@ def restore(
             return None
         return restore_to_file(parts, destination, options, progress)
     with SystemRouter(destination, connect) as router:
+        if not options.dry_run:
+            router.settle()
         if router.system.kind == "replication" and router.owners[0] not in destination.seeds:
             print_line(f"{destination} is a replica: the keys go to its primary, {router.owners[0]}")
         job = ServerRestore(parts, router, options, progress, print_line)

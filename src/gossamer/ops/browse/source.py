@@ -18,6 +18,7 @@ from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, 
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, now_ms
+from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.data.router import Request, Router, SystemRouter
 from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import with_nodes
@@ -59,6 +60,7 @@ class DataSource:
 
     target: Target
     system: System
+    failover_check: FailoverCheck
 
     def __init__(self, name: str, kind: str, scan_rate: int) -> None:
         self.name = name
@@ -79,6 +81,7 @@ class DataSource:
     def attach(self, target: Target) -> None:
         """Find the servers. Raises Unreachable and Refused."""
         self.target, self.system = target, system_of(target)
+        self.failover_check = FailoverCheck(target, self.system, Connection, system_of)
         with suppress(Unreachable), Connection(self.system.shards[0].primary.address, target.access) as first:
             fields = info_if_allowed(first, "server")
             for product in ("gossamer", "valkey", "redis"):
@@ -105,26 +108,16 @@ class DataSource:
 
     @contextmanager
     def changing(self) -> Iterator[None]:
-        """Check that a change is allowed, and that it went to the current primaries.
-
-        After a Sentinel failover the old primary accepts writes for several seconds, and then discards them.
-        """
+        """Check that a change is allowed, and that it went to the current primaries."""
         self.check_writable()
-        if not (before := self.current_primaries()):
-            raise BrowseError("A failover is in progress, so nothing was written. Try again.")
+        try:
+            before = self.failover_check.primaries(waits=False)
+        except FailoverInProgress as error:
+            raise BrowseError(f"Nothing was written, because {error}. Try again.") from None
+        self.system = self.failover_check.system
         yield
-        if not before <= self.current_primaries():
-            raise BrowseError(
-                "A primary changed meanwhile, so the change may have been lost. Check the data."
-            )
-
-    def current_primaries(self) -> set[Address]:
-        """The primaries, discovered again, except one that Sentinel is replacing."""
-        if self.system.kind != "single" or self.target.sentinel_name:
-            with suppress(Unreachable, Refused):  # the write that follows reports the failure
-                self.rediscover()
-        primaries = [shard.primary for shard in self.system.shards]
-        return {node.address for node in primaries if "failover_in_progress" not in node.flags}
+        if reason := self.failover_check.failover_since(before):
+            raise BrowseError(f"The change may have been lost, because {reason}. Check the data.")
 
     def is_gossamer(self) -> bool:
         return self.server.startswith("Gossamer")
@@ -207,7 +200,7 @@ class SourceRouter(SystemRouter):
 
         access = replace(source.target.access, read_only=False) if trusted else source.target.access
         Router.__init__(self, source.target.seeds[0], access, connect_without_touch)
-        self.source, self.target = source, source.target
+        self.source, self.target, self.failover_check = source, source.target, source.failover_check
         self.adopt(source.system)
 
     def adopt_latest(self) -> None:

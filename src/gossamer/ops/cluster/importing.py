@@ -7,6 +7,7 @@ cluster has received its last value.
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -18,12 +19,13 @@ from gossamer.ops.cluster.search_warnings import warn
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import place
 from gossamer.ops.common.client import Refused, Unreachable, text_of
-from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.discovery import DiscoveredNode, SeveralPrimaries, discover
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import Target, Tls
+from gossamer.ops.common.targets import Address, Target, Tls
 from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import Destination, load_libraries
 from gossamer.ops.data.digest import digest_of
+from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
@@ -48,19 +50,32 @@ def run_import(session: ClusterSession, source: Target) -> int:
         raise Stop(f"[ERR] {source} is read-only, so its keys cannot be moved; use --copy.")
     try:
         source = with_transport(session, source)
+        address, failover = watch_source(session, source)
         with (
             Router(address, source.access, session.connect) as reading,
             SystemRouter(Target(tuple(options.seeds), options.access), session.connect) as writing,
             KeyTable() as copied,
         ):
             scope = Scope((), source.database, 0) if source.names_database else Scope()
-            Import(session, reading, writing, scope, copied).run()
+            Import(session, reading, writing, scope, copied).run(failover)
     except Unreachable as error:
         session.print_error_for(error)
         return 1
-    except (DataError, Refused) as error:
+    except (DataError, Refused, SeveralPrimaries) as error:
         raise Stop(f"[ERR] {error}") from None
     return 0
+
+
+def watch_source(session: ClusterSession, source: Target) -> tuple[Address, Callable[[], str]]:
+    """The server to read, and a function that describes a failover which may undo the deletions there."""
+    deletes = not session.options.copy and not session.options.dry_run
+    if not deletes and not source.sentinel_name:
+        return source.seeds[0], lambda: ""
+    failover_check = FailoverCheck(source, discover(source, session.connect), session.connect)
+    # A server that the user has named would be a replica after the wait.
+    primaries = failover_check.primaries(waits=bool(failover_check.system.sentinels))
+    address = next(iter(primaries)) if failover_check.system.sentinels else source.seeds[0]
+    return address, partial(failover_check.failover_since, primaries)
 
 
 def with_transport(session: ClusterSession, source: Target) -> Target:
@@ -89,18 +104,25 @@ class Import:
         self.copied = copied  # the digest of each key when it was copied
         self.left_out = ""  # why the other databases were not imported
 
-    def run(self) -> None:
+    def run(self, failover: Callable[[], str]) -> None:
         session, options = self.session, self.session.options
         self.plan()
         with closing(Destination(self.writing, self.tally, options.replace)) as destination:
             if options.dry_run:
                 destination.writer = TrialWriter(self.writing, self.tally, options.replace)
             self.copy(destination)
+            if reason := failover():
+                raise DataError(f"in the source, {reason}; no key was deleted, run the import again")
             for batch in () if options.dry_run else destination.stored.batches(BATCH_KEYS):
                 for _, names in groupby(batch, lambda name: name[0]) if not options.copy else ():
                     self.remove(list(names))
                 for _, key in batch:
                     session.print_line(f"Migrating {text_of(key)} to {place(self.writing.owner_of(key))}: OK")
+        if reason := failover():
+            raise DataError(
+                f"in the source, {reason}; the new primary may still have the keys, or newer values: "
+                "import from it again"
+            )
         for line in loss_lines(self.tally.notes):
             session.print_line(f"*** {line}")
         if self.left_out:

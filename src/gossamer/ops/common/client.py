@@ -156,16 +156,22 @@ class Connection:
 
     def open_tls(self, tls: Tls, timeout_s: float) -> socket.socket:
         """Connect with the first name that the server's certificate is valid for."""
-        from gossamer.ops.common.tls import NAME_MISMATCHES, server_names, tls_context
+        from gossamer.ops.common.tls import NAME_MISMATCHES, may_be_plaintext, server_names, tls_context
 
         context = tls_context(tls)
         names = server_names(self.address, tls)
         for name in names:
+            plain = self.open_socket(timeout_s)
             try:
-                sock = context.wrap_socket(self.open_socket(timeout_s), server_hostname=name)
+                sock = context.wrap_socket(plain, server_hostname=name)
             except OSError as error:
                 if self.tunnel is not None:
                     self.tunnel.close()
+                if may_be_plaintext(error):
+                    raise OSError(
+                        f"{reason_of(error)} during the TLS handshake; the server may not use TLS on this port "
+                        "(--cacert and the other TLS options turn TLS on)"
+                    ) from None
                 if getattr(error, "verify_code", 0) not in NAME_MISMATCHES:
                     raise
             else:

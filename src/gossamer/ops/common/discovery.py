@@ -20,12 +20,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, mode_in, pairs, text_of
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.quorum import number, quorum_in
 from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
 
 SLOTS: Final = 16384
 CHAIN_MAX: Final = 8  # replicas of replicas: the search goes up at most this many levels
 NO_HISTORY: Final = "0" * 40
+HELLO_CHANNEL: Final = "__sentinel__:hello"
+HELLO_WITHIN_S: Final = 6.0  # Sentinels publish a hello message every 2 s
 OTHER_SERVER: Final = "an unrelated server answers at this address; check NAT and the announced addresses"
 
 Connect = Callable[[Address, Access], Connection]
@@ -49,6 +51,7 @@ class DiscoveredNode:
     bus_port: int = 0
     # When the node that was asked last got a pong from this one, by the former's clock; 0: never.
     last_received_ms: int = 0
+    run_id: str = ""  # as a Sentinel reports it
 
     def slot_count(self) -> int:
         return sum(last - first + 1 for first, last in self.slots)
@@ -80,6 +83,7 @@ class System:
     quorum_members: list[Address] = field(
         default_factory=list
     )  # a quorum group without Sentinel or Cluster, including members that are down
+    sentinel_epoch: int = 0  # of the last failover that the first Sentinel knows of
 
     def seeds(self) -> list[Address]:
         """The addresses from which the system can be found again."""
@@ -374,7 +378,30 @@ def read_sentinel(connection: Connection, name: str) -> System:
         sentinel_node(connection, pairs(entry), "primary").address
         for entry in as_list(connection.call("SENTINEL", "SENTINELS", name))
     ]
-    return System("sentinel", [Shard(primary, replicas)], [connection.address, *others], name)
+    epoch = number(text_of(found[0].get("config-epoch")))
+    sentinels = [connection.address, *others]
+    return System("sentinel", [Shard(primary, replicas)], sentinels, name, sentinel_epoch=epoch)
+
+
+@dataclass(frozen=True)
+class Hello:
+    """What a Sentinel publishes on the servers that it monitors."""
+
+    sentinel: Address
+    name: str
+    primary: Address
+
+
+def next_hello(connection: Connection) -> Hello | None:
+    """Subscribe the connection, and wait for a Sentinel's message. None if no valid one arrives."""
+    connection.call("SUBSCRIBE", HELLO_CHANNEL)
+    connection.set_timeout(HELLO_WITHIN_S)
+    with suppress(Unreachable):
+        match "".join(map(text_of, as_list(connection.receive())[2:])).split(","):
+            case [host, port, _, _, name, primary_host, primary_port, _]:
+                sentinel, primary = address_in(host, port), address_in(primary_host, primary_port)
+                return Hello(sentinel, name, primary) if sentinel and primary else None
+    return None
 
 
 class SeveralPrimaries(Exception):
@@ -391,7 +418,8 @@ def sentinel_node(connection: Connection, entry: dict[str, object], role: str) -
     address = address_in(entry.get("ip"), entry.get("port"))
     if address is None:
         raise Unreachable(connection.address, "this Sentinel names a server without its address")
-    return DiscoveredNode(address, role, flags=flags, is_connected="disconnected" not in flags)
+    run_id = text_of(entry.get("runid", b""))
+    return DiscoveredNode(address, role, flags=flags, is_connected="disconnected" not in flags, run_id=run_id)
 
 
 def as_list(reply: object) -> list[object]:

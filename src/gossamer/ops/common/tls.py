@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 NAME_MISMATCHES: Final = (62, 64)  # OpenSSL's verification codes for a host name and an IP address
 PUBLIC_BUNDLE_MIN: Final = 50  # CAs; the usual bundles have over a hundred
+NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNEXPECTED_EOF_WHILE_READING")
 # When OpenSSL is loaded, it reads the defaults for new contexts from a file like this.
 DEFAULTS: Final = """\
 openssl_conf = all
@@ -90,6 +91,11 @@ def server_names(address: Address, tls: Tls) -> list[str]:
     if is_ip(address.host) and not is_ip(tls.seed_name):
         names.append(tls.seed_name)
     return list(dict.fromkeys(filter(None, [*names, address.host or "localhost"])))
+
+
+def may_be_plaintext(error: OSError) -> bool:
+    """Whether a handshake failed as it does with a server without TLS, which waits for a newline, answers or closes."""
+    return isinstance(error, TimeoutError | ConnectionError) or getattr(error, "reason", "") in NOT_TLS
 
 
 def is_ip(host: str) -> bool:

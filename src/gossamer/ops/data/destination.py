@@ -26,6 +26,7 @@ from gossamer.ops.data.dataset import (
     loss_lines,
     now_ms,
 )
+from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced, last_promotion
 from gossamer.ops.data.key_set import KeyLog
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of, number_in
@@ -56,11 +57,18 @@ class InfoSnapshot:
         return sum((Counter(counts_by_database(fields)) for fields in self.nodes.values()), Counter())
 
     def processes(self) -> set[str]:
+        return set(self.promotions())
+
+    def promotions(self) -> dict[str, str]:
         return {
-            fields.get("run_id", str(address))
+            fields.get("run_id", str(address)): last_promotion(fields)
             for address, fields in self.nodes.items()
             if fields.get("role") != "slave"
         }
+
+    def has_failed_over_since(self, before: InfoSnapshot) -> bool:
+        """Whether a primary was replaced or restarted, so that it may lack writes."""
+        return is_replaced(before.promotions(), self.promotions())
 
     def evictions_since(self, before: InfoSnapshot) -> str:
         """A sentence about the keys that were evicted meanwhile; empty if there are none."""
@@ -182,10 +190,8 @@ class Destination:
     def reconcile(self) -> None:
         """Record in the tally what the target holds and what it lacks. Raises DataError after evictions."""
         self.writer.flush()
-        self.router.refresh()
-        after = InfoSnapshot(self.router)
+        after = self.check_failover()
         self.tally.held = after.key_count()
-        self.has_failed_over = not self.before.processes() <= after.processes()
         evictions = after.evictions_since(self.before)
         if evictions or self.tally.identical or after.databases() != +self.expected:
             self.progress.begin("checking the target", self.stored.count, "keys")
@@ -197,6 +203,16 @@ class Destination:
             raise DataError("; ".join([f"out of memory: {evictions}", *loss_lines(self.tally.losses)]))
         if evictions:
             self.tally.losses.add("target out of memory", evictions.encode())
+
+    def check_failover(self) -> InfoSnapshot:
+        """Wait for a failover that is in progress, and update `has_failed_over`. Returns the primaries' INFO."""
+        try:
+            self.router.settle()
+        except FailoverInProgress as error:
+            raise DataError(f"{error}; the written keys may be lost, so run the command again") from None
+        after = InfoSnapshot(self.router)
+        self.has_failed_over |= after.has_failed_over_since(self.before)
+        return after
 
     def find_missing(self) -> None:
         for db_index, keys, ends_ms in self.stored.records():

@@ -28,13 +28,14 @@ from gossamer.ops.common.discovery import Connect, System, address_in, discover
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, key_text
+from gossamer.ops.data.failover_check import FAILOVER_WAIT_S, FailoverCheck
 from gossamer.ops.data.shards import check_coverage, data_shards, own_view, with_nodes
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.entry_batches import entries_by_node, keys_by_node
 from gossamer.resp.reply_reader import ErrorReply
 
 REPLY_TIMEOUT_S: Final = 120.0
-WAIT_LIMIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
+WAIT_LIMIT_S: Final = FAILOVER_WAIT_S
 PAUSE_S: Final = 0.2
 DROPS_MAX: Final = 5  # after this many lost connections, the request itself is assumed to be the cause
 TRANSIENT: Final = frozenset((b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"BUSY", b"MASTERDOWN", b"READONLY"))
@@ -222,6 +223,9 @@ class Router:
     def refresh(self) -> None:
         """Discover the nodes again. This base class has only one, so it does nothing."""
 
+    def settle(self, waits: bool = True) -> None:
+        """Refresh once no failover is in progress. Raises FailoverInProgress."""
+
     def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
         """Record a redirection. Returns whether the error is one to follow."""
         return False
@@ -332,6 +336,7 @@ class SystemRouter(Router):
         super().__init__(target.seeds[0], target.access, connect)
         self.target = target
         self.adopt(discover(target, connect))
+        self.failover_check = FailoverCheck(target, self.system, connect)
         for shard in data_shards(self.system) if self.is_cluster() else ():
             own_view(shard.primary, self.access, connect)
 
@@ -352,6 +357,12 @@ class SystemRouter(Router):
         # In the middle of a failover the old map stays; the caller has a deadline, and reports its own error.
         with contextlib.suppress(Unreachable, Refused, DataError):
             self.adopt(discover(with_nodes(self.target, self.system), self.connect))
+            self.failover_check.observe(self.system)
+
+    def settle(self, waits: bool = True) -> None:
+        self.failover_check.primaries(waits)
+        with contextlib.suppress(DataError):
+            self.adopt(self.failover_check.system)
 
     def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
         if error.code() not in (b"MOVED", b"ASK") or not self.is_cluster():

@@ -1,0 +1,204 @@
+"""Finds out whether a failover is replacing, or has replaced, the primaries that a tool writes to.
+
+A replaced primary goes on acknowledging writes until it is demoted, and then discards them. With redis-sentinel that
+takes about ten seconds, and only the leader of the failover knows of it at first. So every Sentinel is asked, also
+if the user named a server. Without a Sentinel that answers, the known replicas are asked whether one was promoted.
+A cluster's nodes report their own failovers, so discovery is enough there.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
+from gossamer.ops.common.discovery import (
+    HELLO_CHANNEL,
+    NO_HISTORY,
+    Connect,
+    DiscoveredNode,
+    SeveralPrimaries,
+    System,
+    as_list,
+    discover,
+    next_hello,
+    read_sentinel,
+    replication_fields,
+)
+from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.server_info import info_of, number_in
+from gossamer.ops.data.shards import with_nodes
+
+FAILOVER_WAIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
+POLL_S: Final = 0.2
+DETACHED_S: Final = 60.0  # a replica that left longer ago than this was detached, not promoted
+RETRY_S: Final = 60.0  # after a refusal
+RESUBSCRIBE_S: Final = 0.3  # at the end of a failover, a Sentinel reconnects to all servers within 0.1 s
+BACKOFF_FACTOR: Final = 20  # a node that timed out is skipped for this multiple of the time that it took
+
+T = TypeVar("T")
+
+
+class FailoverInProgress(DataError):
+    """The primary may discard what is written to it now."""
+
+
+def last_promotion(fields: Mapping[str, str]) -> str:
+    """The replication ID that a server's last promotion ended, from its INFO; empty if there was none."""
+    return fields.get("master_replid2", "").replace(NO_HISTORY, "")
+
+
+def is_replaced(before: Mapping[T, str], after: Mapping[T, str]) -> bool:
+    """Whether a primary is no longer one, or was a replica in between. The values are their `last_promotion`."""
+    return any(name not in after or after[name] not in ("", promotion) for name, promotion in before.items())
+
+
+def has_lost_replicas(fields: Mapping[str, str]) -> bool:
+    return fields.get("connected_slaves") == "0" and fields.get("repl_backlog_active") == "1"
+
+
+def failover_by_sentinels(views: list[System], primary: DiscoveredNode, run_id: str) -> str:
+    """How the Sentinels are replacing this primary; empty if they are not. Outdated Sentinels do not count."""
+
+    def is_ours(node: DiscoveredNode) -> bool:  # behind NAT, the addresses differ
+        return node.address == primary.address or bool(run_id and node.run_id == run_id)
+
+    epoch = max(view.sentinel_epoch for view in views)
+    named = []
+    for view in views:
+        if view.sentinel_epoch == epoch:
+            node = view.shards[0].primary
+            if "failover_in_progress" in node.flags:
+                promoted = [each for each in view.shards[0].replicas if "promoted" in each.flags]
+                if not any(map(is_ours, promoted)):
+                    return f"the Sentinel {view.sentinels[0]} is replacing {primary.address}"
+                node = promoted[0]
+            named.append(node)
+    if any(map(is_ours, named)):
+        return ""
+    return f"the Sentinels have replaced {primary.address} by {named[0].address}"
+
+
+class FailoverCheck:
+    """Call `primaries` before writing, and `failover_since` afterwards. Several threads may share it."""
+
+    wait_limit_s = FAILOVER_WAIT_S
+
+    def __init__(
+        self, target: Target, system: System, connect: Connect, find: Callable[[Target], System] | None = None
+    ) -> None:
+        self.target = target
+        self.connect = connect
+        self.find = find or partial(discover, connect=connect)
+        self.lock = threading.Lock()
+        self.sentinels: list[Address] = []
+        self.sentinel_name = ""
+        self.replicas: dict[Address, float] = {}  # until when the promotion of each counts as a failover
+        self.skipped: dict[Address, float] = {}  # until when each is not asked
+        self.listen_s = 0.0  # when to look for Sentinels again
+        self.awaits_sentinel = True  # only once: most such primaries have none
+        self.observe(system)
+
+    def observe(self, system: System) -> None:
+        """Record a newly discovered topology."""
+        self.system = system
+        if system.sentinels:
+            self.sentinels, self.sentinel_name = system.sentinels, system.sentinel_name
+        until_s = time.monotonic() + DETACHED_S
+        self.replicas = {address: min(each, until_s) for address, each in self.replicas.items()}
+        self.replicas |= {node.address: math.inf for shard in system.shards for node in shard.replicas}
+
+    def primaries(self, waits: bool = True) -> dict[Address, str]:
+        """The current primaries, each with its `last_promotion`. Raises FailoverInProgress if one does not end."""
+        with self.lock:
+            started_s = time.monotonic()
+            self.replicas = {address: each for address, each in self.replicas.items() if each > started_s}
+            while True:
+                with suppress(Unreachable, Refused):  # the tool's own requests report that
+                    self.observe(self.find(with_nodes(self.target, self.system)))
+                if self.system.kind == "cluster":
+                    return {shard.primary.address: "" for shard in self.system.shards if shard.primary.slots}
+                primary = self.system.shards[0].primary
+                fields = self.inspect(primary.address)
+                if not (reason := self.failover_of(primary, fields)):
+                    return {primary.address: last_promotion(fields)}
+                if not waits or time.monotonic() > started_s + self.wait_limit_s:
+                    raise FailoverInProgress(f"a failover is in progress: {reason}")
+                time.sleep(POLL_S)
+
+    def failover_since(self, before: Mapping[Address, str]) -> str:
+        """Why writes to these primaries may be lost; empty if they are still the primaries."""
+        try:
+            return "a failover has replaced a primary" if is_replaced(before, self.primaries(False)) else ""
+        except FailoverInProgress as error:
+            return str(error)
+
+    def inspect(self, primary: Address) -> dict[str, str]:
+        """The primary's INFO, if it is available. Also finds the Sentinels that monitor it."""
+        fields: dict[str, str] = {}
+        with suppress(Unreachable, Refused), self.connect(primary, self.target.access) as connection:
+            fields = info_of(connection)
+            if not self.sentinels and self.awaits_sentinel and has_lost_replicas(fields):
+                self.awaits_sentinel = False
+                time.sleep(RESUBSCRIBE_S)
+                fields = info_of(connection)
+            if not self.sentinels and number_in(fields, "pubsub_channels"):
+                self.find_sentinel(connection)
+        return fields
+
+    def find_sentinel(self, primary: Connection) -> None:
+        if time.monotonic() < self.listen_s:
+            return
+        self.listen_s = time.monotonic() + RETRY_S
+        if not any(as_list(primary.call("PUBSUB", "NUMSUB", HELLO_CHANNEL))[1:]):
+            self.listen_s = 0.0
+        elif hello := next_hello(primary):
+            self.sentinels, self.sentinel_name = [hello.sentinel], hello.name
+            self.replicas.setdefault(hello.primary, math.inf)  # in case the Sentinel refuses our login
+
+    def failover_of(self, primary: DiscoveredNode, fields: dict[str, str]) -> str:
+        """What is replacing the primary that has this INFO; empty if nothing is."""
+        if primary.role == "primary" and fields.get("role") == "slave":
+            return f"{primary.address} has become a replica"
+        if views := self.sentinel_views():
+            return failover_by_sentinels(views, primary, fields.get("run_id", ""))
+        if "master_replid" not in fields or quorum_in(fields).is_serving:
+            return ""
+        for address in sorted(self.replicas.keys() - {primary.address}):
+            theirs = self.ask(address, replication_fields) or {}
+            if theirs.get("role") == "master" and last_promotion(theirs) == fields["master_replid"]:
+                return f"the replica {address} was promoted, and {primary.address} still accepts writes"
+        return ""
+
+    def sentinel_views(self) -> list[System]:
+        """The group as each Sentinel that answers sees it."""
+        views: list[System] = []
+        addresses = list(self.sentinels)
+        for address in addresses:
+            if view := self.ask(address, partial(read_sentinel, name=self.sentinel_name)):
+                if not views:
+                    addresses += [each for each in view.sentinels if each not in addresses]
+                    self.sentinels = view.sentinels
+                views.append(view)
+        return views
+
+    def ask(self, address: Address, read: Callable[[Connection], T]) -> T | None:
+        """None if the node does not answer. Sentinels list dead nodes forever, which must not delay every check."""
+        started_s = time.monotonic()
+        if started_s < self.skipped.get(address, 0.0):
+            return None
+        try:
+            with self.connect(address, self.target.access) as connection:
+                return read(connection)
+        except LoginRefused:
+            self.skipped[address] = started_s + RETRY_S
+        except (Unreachable, Refused, SeveralPrimaries):
+            self.skipped[address] = started_s + (time.monotonic() - started_s) * BACKOFF_FACTOR
+        return None
