@@ -200,6 +200,7 @@ FAST_MODULES: Final = (
     "gossamer.modules.search.vocabulary",
     "gossamer.persistence.aof",
     "gossamer.rdb.content_hashes",
+    "gossamer.rdb.crc64",
     "gossamer.rdb.digest_records",
     "gossamer.rdb.dumped_keys",
     "gossamer.rdb.elements",

@@ -73,6 +73,11 @@ class Input:
         self.end = len(data)
         self.total = self.end
 
+    def stop_at(self, end: i64) -> None:
+        """End an input without a stream before the end of its bytes."""
+        self.end = end
+        self.total = end
+
     def offset(self) -> i64:
         """The offset of the next byte in the whole input."""
         return self.origin + self.position

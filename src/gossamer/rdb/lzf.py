@@ -14,12 +14,12 @@ that equal strings give equal DUMP payloads.
 
 from typing import Final, final
 
-from librt.strings import BytesWriter
+from librt.strings import BytesWriter, read_i32_be
 from librt.vecs import vec
 from mypy_extensions import i32, i64, u8
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.intrinsics import common_length, load, repeat_span, write_number, write_span
+from gossamer.base.intrinsics import common_length, repeat_span, write_number, write_span
 
 _HASH_SLOTS: Final = 65536
 _MAX_LITERAL: Final = 32
@@ -27,6 +27,17 @@ _MAX_DISTANCE: Final = 8192
 _MAX_MATCH: Final = 264
 _MAX_RATIO: Final = 88
 _STAMP_LIMIT: Final = 0x7FFFFFFF
+_INLINE_BYTES: Final = 256  # the capacity of a new BytesWriter
+_FILLER: Final = bytes(16384)
+
+
+def _writer_for(size: i64) -> BytesWriter:
+    """An empty writer that has grown to `size`, or to 16 KiB, in one step instead of by doubling."""
+    writer = BytesWriter()
+    if size > _INLINE_BYTES:
+        write_span(writer, _FILLER, 0, min(size, i64(len(_FILLER))))
+        writer.truncate(0)
+    return writer
 
 
 def decompress(data: bytes, size: i64, offset: i64 = -1) -> bytes:
@@ -34,7 +45,7 @@ def decompress(data: bytes, size: i64, offset: i64 = -1) -> bytes:
     count: i64 = len(data)
     if size < 0 or size > count * _MAX_RATIO:
         raise CorruptError("LZF length out of proportion", int(offset))
-    writer = BytesWriter()
+    writer = _writer_for(size)
     position: i64 = 0
     made: i64 = 0
     while position < count:
@@ -94,81 +105,70 @@ class Compressor:
         base = self.base
         self.base = base + size
         table = self.table
-        writer = BytesWriter()
+        writer = _writer_for(size >> 1)
         position: i64 = 0
-        literal: i64 = 0  # where the current run of literals begins
-        made: i64 = 1  # bytes of output, the current run with its control byte included
         last = size - 2
+        triple: i64 = i64(data[0]) << 8 | i64(data[1])  # the latest bytes, big-endian
+        literal: i64 = 0  # where the current run of literals begins
         while position < last:
-            triple: i64 = load(data, position, 3)
-            slot = _slot_of(triple)
-            reference = i64(table[slot]) - base
-            table[slot] = i32(base + position)
-            distance = position - reference - 1
-            if reference <= 0 or distance >= _MAX_DISTANCE or load(data, reference, 3) != triple:
-                if made >= room:
-                    return None
+            stop = min(literal + _MAX_LITERAL, last)
+            reference: i64 = 0
+            while position < stop:
+                triple = (triple & 0xFFFF) << 8 | i64(data[position + 2])
+                slot = _slot_of(triple)
+                reference = i64(table[slot]) - base
+                table[slot] = i32(base + position)
+                if reference > 0 and position - reference <= _MAX_DISTANCE:
+                    if i64(read_i32_be(data, reference)) >> 8 & 0xFFFFFF == triple:
+                        break
                 position += 1
-                made += 1
-                if position - literal == _MAX_LITERAL:
-                    _write_literals(writer, data, literal, position)
-                    literal = position
-                    made += 1
-                continue
             run = position - literal
-            if made + 4 >= room and made + 4 - (1 if run == 0 else 0) >= room:
-                return None
+            if position == last and run < _MAX_LITERAL:
+                break
             if run > 0:
-                _write_literals(writer, data, literal, position)
-            else:
-                made -= 1
-            length = _match_length(data, reference, position, size)
-            code = length - 2
+                writer.append(u8(run - 1))
+                write_span(writer, data, literal, position)
+            literal = position
+            if i64(len(writer)) + (i64(4) if position < stop else i64(0)) >= room:
+                return None
+            if position == stop:
+                continue
+            distance = position - reference - 1
+            code = 1 + common_length(data, reference + 3, position + 3, _most_matched(size - position) - 3)
             if code < 7:
                 write_number(writer, 2, (distance >> 8) + (code << 5) | (distance & 0xFF) << 8)
-                made += 3
             else:
                 write_number(writer, 3, (distance >> 8) + 224 | (code - 7) << 8 | (distance & 0xFF) << 16)
-                made += 4
-            position += length
+            position += code + 2
             literal = position
-            if position >= last:
-                break
-            # Only the last two positions of the match are added to the hash table.
-            tail: i64 = load(data, position - 2, 4)
-            table[_slot_of(tail & 0xFFFFFF)] = i32(base + position - 2)
-            table[_slot_of(tail >> 8)] = i32(base + position - 1)
-        if made + 3 > room:
+            if position < last:
+                # Only the last two positions of the match are added to the hash table.
+                tail = i64(read_i32_be(data, position - 2))
+                triple = tail & 0xFFFFFF
+                table[_slot_of(tail >> 8 & 0xFFFFFF)] = i32(base + position - 2)
+                table[_slot_of(triple)] = i32(base + position - 1)
+        if i64(len(writer)) + position - literal + 4 > room:
             return None
         while literal < size:
-            stop = literal + _MAX_LITERAL
-            if stop > size:
-                stop = size
-            _write_literals(writer, data, literal, stop)
+            stop = min(literal + _MAX_LITERAL, size)
+            writer.append(u8(stop - literal - 1))
+            write_span(writer, data, literal, stop)
             literal = stop
         return writer.getvalue()
 
 
 def _slot_of(triple: i64) -> i64:
-    """The hash of three bytes, given as a little-endian number."""
-    value: i64 = (triple & 0xFF) << 16 | triple & 0xFF00 | triple >> 16
-    return ((value >> 8) - value * 5) & 0xFFFF
+    """The hash of three bytes, given as a big-endian number."""
+    return ((triple >> 8) - triple * 5) & 0xFFFF
 
 
-def _write_literals(writer: BytesWriter, data: bytes, start: i64, stop: i64) -> None:
-    writer.append(u8(stop - start - 1))
-    write_span(writer, data, start, stop)
-
-
-def _match_length(data: bytes, reference: i64, position: i64, size: i64) -> i64:
-    """How many bytes to repeat, given that three agree.
+def _most_matched(remaining: i64) -> i64:
+    """The greatest length of a match that begins `remaining` bytes before the end of the input; at least 3.
 
     A long match may run to the very end of the input, but a short one (no more than 16 bytes to gain) stops
     two bytes before it: a quirk of liblzf that is kept for identical output.
     """
-    limit = size - position - 2
-    if limit > _MAX_MATCH:
-        limit = _MAX_MATCH
-    if 16 < limit < 19:
-        limit = 19
-    return 3 + common_length(data, reference + 3, position + 3, max(limit - 3, i64(0)))
+    limit = remaining - 2
+    if limit > 16:
+        return max(min(limit, i64(_MAX_MATCH)), i64(19))
+    return max(limit, i64(3))

@@ -8,7 +8,7 @@ bytes remain after the value, or when the value is damaged or empty.
 
 from typing import Final
 
-from librt.strings import read_i16_le, read_i64_le
+from librt.strings import read_i16_le
 from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError, UnsupportedError
@@ -16,7 +16,7 @@ from gossamer.base.intrinsics import load, write_number
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.datatypes.value import Value
-from gossamer.rdb.crc64 import crc64
+from gossamer.rdb.crc64 import signed_crc64
 from gossamer.rdb.crc64 import with_footer as with_footer
 from gossamer.rdb.foreign import ForeignValue
 from gossamer.rdb.format import (
@@ -36,8 +36,6 @@ from gossamer.rdb.values import Decoder, value_type_of, version_for, write_value
 _COMPRESSOR: Final = Compressor()
 
 _NO_CHECKSUM: Final = bytes(8)
-_TWO_TO_63: Final = 1 << 63
-_TWO_TO_64: Final = 1 << 64
 
 
 def default_form(limits: Limits, version: int) -> i64:
@@ -61,8 +59,7 @@ def dump(
     output.byte(value_type_of(value, version))
     write_value(output, value)
     write_number(output.writer, 2, version)
-    checksum = crc64(output.writer.getvalue())
-    output.int64(checksum - _TWO_TO_64 if checksum >= _TWO_TO_63 else checksum)
+    output.int64(signed_crc64(output.writer.getvalue()))
     return output.writer.getvalue()
 
 
@@ -79,12 +76,7 @@ def is_valid(payload: bytes, max_version: int = VERSION_LAST_READ, checks_sum: b
     version = i64(read_i16_le(payload, size - 10)) & 0xFFFF
     if version > max_version and not VERSION_VALKEY <= version <= VERSION_VALKEY_LAST_READ:
         return False
-    stated = int(read_i64_le(payload, size - 8))
-    if not checks_sum:
-        return True
-    if stated < 0:
-        stated += _TWO_TO_64
-    return stated == crc64(payload[: size - 8])
+    return not checks_sum or signed_crc64(payload) == 0
 
 
 def is_accepted(payload: bytes, limits: Limits, is_replayed: bool) -> bool:
@@ -100,7 +92,8 @@ def is_accepted(payload: bytes, limits: Limits, is_replayed: bool) -> bool:
 def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
     """The value of a payload for which `is_valid` holds; CorruptError if it is damaged anyway."""
     size: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
-    source = Input(payload[:size], None, -1, deep)
+    source = Input(payload, None, -1, deep)
+    source.stop_at(size)
     decoder = Decoder(limits, i64(read_i16_le(payload, size)) >= VERSION_VALKEY)
     value_type = type_of_byte(int(source.byte()), decoder.is_valkey)
     value = decoder.read(source, value_type)
