@@ -512,15 +512,17 @@ def validate(lp: bytes, offset: i64 = 0) -> None:
     walked: i64 = 0
     while pos < end:
         walked += 1
-        # Most entries are small integers or short strings: one byte of encoding, one of length behind.
+        # Most entries are integers or short strings: the first byte gives their size, and one byte repeats it.
         byte: i64 = lp[pos]
-        if byte < 0xE0:
+        if byte < 0x80:
+            if lp[pos + 1] == 1:  # so it is not the terminator
+                pos += 2
+                continue
+        elif byte < 0xE0 or 0xF1 <= byte <= 0xF3:
             body: i64 = (byte & 63) + 1
-            if byte < 0x80:
-                body = 1
-            elif byte >= 0xC0:
-                body = 2
-            if pos + body < end and lp[pos + body] == body:
+            if byte >= 0xC0:
+                body = i64(2) if byte < 0xE0 else byte - 0xF1 + 3
+            if pos + body < end and i64(lp[pos + body]) == body:
                 pos += body + 1
                 continue
         pos = _validate_entry(lp, pos, end, offset)

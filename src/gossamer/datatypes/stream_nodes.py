@@ -339,50 +339,52 @@ def difference_of(value: int, base: int) -> i64:
 
 
 # -- foreign nodes ---------------------------------------------------------------------------------------
+# The functions that read an element take a listpack of valid structure, so a position is that of an element or of the
+# terminator. `offset` is where the listpack begins in its file, for errors.
 
 
-@final
-class _NodeChecker:
-    """Reads the elements of one node in turn, each checked to be there and of its kind.
+def _corrupt(reason: str, offset: i64, pos: i64) -> CorruptError:
+    return CorruptError(reason, int(offset + pos) if offset >= 0 else -1)
 
-    `offset` is where the listpack begins in its file, for errors.
-    """
 
-    def __init__(self, node: bytes, offset: i64) -> None:
-        self.node: bytes = node
-        self.offset: i64 = offset
-        self.position: i64 = listpack.HEADER_BYTES
-        self.end: i64 = len(node) - 1
+def _integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
+    """The number that must be at `pos`, and the position after it."""
+    byte: i64 = node[pos]
+    if byte < 0x80:
+        return byte, pos + 2
+    return _wide_integer(node, pos, offset)
 
-    def fail(self, reason: str) -> CorruptError:
-        return CorruptError(reason, int(self.offset + self.position) if self.offset >= 0 else -1)
 
-    def integer(self) -> i64:
-        if self.position >= self.end:
-            raise self.fail("Stream node ends inside an entry")
-        small: i64 = self.node[self.position]
-        if small < 0x80:
-            self.position += 2
-            return small
-        if not listpack.is_integer_at(self.node, self.position):
-            raise self.fail("Stream node has a string where a number belongs")
-        value = listpack.integer_at(self.node, self.position)
-        self.position += listpack.entry_bytes(self.node, self.position)
-        return value
+def _wide_integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
+    if node[pos] == 0xFF:
+        raise _corrupt("Stream node ends inside an entry", offset, pos)
+    if not listpack.is_integer_at(node, pos):
+        raise _corrupt("Stream node has a string where a number belongs", offset, pos)
+    return listpack.integer_at(node, pos), pos + listpack.entry_bytes(node, pos)
 
-    def count(self) -> i64:
-        """A number of elements, which cannot exceed the bytes that remain."""
-        value = self.integer()
-        if value < 0 or value > self.end - self.position:
-            raise self.fail("Stream node states an impossible count")
-        return value
 
-    def skip(self, count: i64) -> None:
-        while count > 0:
-            if self.position >= self.end:
-                raise self.fail("Stream node ends inside an entry")
-            self.position += listpack.entry_bytes(self.node, self.position)
-            count -= 1
+def _count(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
+    """_integer() of a number of elements, which cannot exceed the bytes that remain."""
+    value, pos = _integer(node, pos, offset)
+    if value < 0 or value >= i64(len(node)) - pos:
+        raise _corrupt("Stream node states an impossible count", offset, pos)
+    return value, pos
+
+
+def _skip(node: bytes, pos: i64, count: i64, offset: i64) -> i64:
+    """The position after `count` elements, which must be there."""
+    while count > 0:
+        byte: i64 = node[pos]
+        if byte & 0xC0 == 0x80:
+            pos += (byte & 0x3F) + 2
+        elif 0xF1 <= byte <= 0xF3:
+            pos += byte - 0xF1 + 4
+        elif byte == 0xFF:
+            raise _corrupt("Stream node ends inside an entry", offset, pos)
+        else:
+            pos += listpack.entry_bytes(node, pos)
+        count -= 1
+    return pos
 
 
 @final
@@ -395,61 +397,65 @@ class NodeStats:
         self.last_id: bytes = last_id
 
 
-def _wrapped(value: int) -> int:
-    return value if 0 <= value <= _UNBOXED_MAX else value % _TWO_TO_64
-
-
 def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     """Raise CorruptError unless a node's listpack is valid; both ids are empty in a node without live entries.
 
     The listpack's own structure must have been checked.
     """
-    checker = _NodeChecker(node, offset)
-    if checker.end <= checker.position:
-        raise checker.fail("Stream node is empty")
-    stated_live = checker.count()
-    stated_deleted = checker.count()
-    field_count = checker.count()
-    checker.skip(field_count)
-    if checker.integer() != 0:
-        raise checker.fail("Stream node has no end of its master entry")
+    end: i64 = len(node) - 1
+    pos: i64 = listpack.HEADER_BYTES
+    if end <= pos:
+        raise _corrupt("Stream node is empty", offset, pos)
+    stated_live, pos = _count(node, pos, offset)
+    stated_deleted, pos = _count(node, pos, offset)
+    field_count, pos = _count(node, pos, offset)
+    master_end, pos = _integer(node, _skip(node, pos, field_count, offset), offset)
+    if master_end != 0:
+        raise _corrupt("Stream node has no end of its master entry", offset, pos)
     base_milliseconds = id_milliseconds(node_id)
     base_sequence = id_sequence(node_id)
-    stats = NodeStats(0, b"", b"")
     last_milliseconds = base_milliseconds  # the first live entry may have the node's id
     last_sequence = base_sequence
+    first_id = b""
+    live: i64 = 0
     deleted: i64 = 0
-    while checker.position < checker.end:
-        flags = checker.integer()
+    while pos < end:
+        flags, pos = _integer(node, pos, offset)
         if flags & ~(ENTRY_DELETED | ENTRY_SAME_FIELDS):
-            raise checker.fail("Stream entry has unknown flags")
-        milliseconds = _wrapped(base_milliseconds + int(checker.integer()))
-        sequence = _wrapped(base_sequence + int(checker.integer()))
+            raise _corrupt("Stream entry has unknown flags", offset, pos)
+        milliseconds_step, pos = _integer(node, pos, offset)
+        sequence_step, pos = _integer(node, pos, offset)
         if flags & ENTRY_DELETED:
             deleted += 1
         else:
-            if milliseconds < last_milliseconds or (
-                milliseconds == last_milliseconds and sequence < last_sequence + min(int(stats.live), 1)
+            milliseconds: int = base_milliseconds + int(milliseconds_step)
+            sequence: int = base_sequence + int(sequence_step)
+            if milliseconds < 0 or milliseconds > _UNBOXED_MAX:
+                milliseconds %= _TWO_TO_64
+            if sequence < 0 or sequence > _UNBOXED_MAX:
+                sequence %= _TWO_TO_64
+            if milliseconds <= last_milliseconds and (
+                milliseconds < last_milliseconds
+                or sequence < last_sequence
+                or (sequence == last_sequence and live > 0)
             ):
-                raise checker.fail("Stream entries are out of order")
-            if stats.live == 0:
-                stats.first_id = make_id(milliseconds, sequence)
+                raise _corrupt("Stream entries are out of order", offset, pos)
+            if live == 0:
+                first_id = make_id(milliseconds, sequence)
             last_milliseconds = milliseconds
             last_sequence = sequence
-            stats.live += 1
-        elements: i64 = 3 + field_count
-        if flags & ENTRY_SAME_FIELDS:
-            checker.skip(field_count)
-        else:
-            pairs = checker.count()
-            elements = 4 + 2 * pairs
-            checker.skip(2 * pairs)
-        if checker.integer() != elements:
-            raise checker.fail("Stream entry states a wrong number of elements")
-    if stats.live + deleted == 0:
-        raise checker.fail("Stream node has no entries")
-    if stats.live != stated_live or deleted != stated_deleted:
-        raise checker.fail("Stream node states another count than it has")
-    if stats.live > 0:
-        stats.last_id = make_id(last_milliseconds, last_sequence)
-    return stats
+            live += 1
+        words: i64 = field_count
+        elements: i64 = 3 + words
+        if not flags & ENTRY_SAME_FIELDS:
+            pairs, pos = _count(node, pos, offset)
+            words = 2 * pairs
+            elements = 4 + words
+        stated_elements, pos = _integer(node, _skip(node, pos, words, offset), offset)
+        if stated_elements != elements:
+            raise _corrupt("Stream entry states a wrong number of elements", offset, pos)
+    if live + deleted == 0:
+        raise _corrupt("Stream node has no entries", offset, pos)
+    if live != stated_live or deleted != stated_deleted:
+        raise _corrupt("Stream node states another count than it has", offset, pos)
+    return NodeStats(live, first_id, make_id(last_milliseconds, last_sequence) if live > 0 else b"")
