@@ -37,6 +37,7 @@ from gossamer.datatypes.stream_ids import (
     next_id,
     previous_id,
 )
+from gossamer.datatypes.stream_nodes import NodeCursor
 from gossamer.datatypes.stream_packing import named_group
 from gossamer.datatypes.stream_replies import write_entry, write_id
 from gossamer.datatypes.streams import EntryFinder, Stream, StreamWalk, plus_one
@@ -322,8 +323,10 @@ def serve(session: Session, each: RequestedStream, stream: Stream, options: Read
     if consumer is None:
         consumer = find_consumer(session, each.key, group, options)
     if reads_news:
-        for stream_id in claimable:
-            claim_entry(session, each, consumer, options, stream_id, entries)
+        if claimable:
+            finder = EntryFinder(stream)
+            for stream_id in claimable:
+                claim_entry(session, each, consumer, options, finder, stream_id, entries)
         count = len(claimable)
         if count == 0 or (count != options.count and has_new_entries(session, stream, group.last_id)):
             count += read_new_entries(
@@ -352,28 +355,29 @@ def find_claimable(
     """The ids that CLAIM takes: those released by XNACK, in order of release, then the longest idle."""
     most: i64 = options.count if options.count > 0 else group.pending.count
     found: dict[bytes, None] = {}
+    finder = EntryFinder(stream)
     for released in group.released:
         if len(found) == most:
             break
-        if stream.contains(released):
+        if finder.find(released) is not None:
             found[released] = None
     while len(found) < most:
         idle = group.pop_idle(session.state.now_ms - options.min_idle_ms)
         if idle is None:
             break
-        if stream.contains(idle):
+        if finder.find(idle) is not None:
             found[idle] = None
     return list(found)
 
 
 def write_with_delivery(
-    session: Session, entries: BytesWriter, walk: StreamWalk, idle_ms: i64, deliveries: i64
+    session: Session, entries: BytesWriter, cursor: NodeCursor, idle_ms: i64, deliveries: i64
 ) -> None:
     """Write an entry in the reply format of CLAIM, which adds the idle time and the delivery count."""
     mark: i64 = len(entries)
     if not session.reply.accepts(mark):
         return
-    write_entry(entries, walk.cursor)
+    write_entry(entries, cursor)
     entries[mark + 1] = 52  # "*2" becomes "*4"
     entries.write(b":%d\r\n:%d\r\n" % (idle_ms, deliveries))
 
@@ -383,17 +387,17 @@ def claim_entry(
     each: RequestedStream,
     consumer: Consumer,
     options: ReadOptions,
+    finder: EntryFinder,
     stream_id: bytes,
     entries: BytesWriter,
 ) -> None:
-    stream, group, group_name = each.stream, each.group, options.group_name
-    assert stream is not None and group is not None and group_name is not None
+    group, group_name = each.group, options.group_name
+    assert group is not None and group_name is not None
     entry = group.find_pending(stream_id)
-    assert entry is not None
+    cursor = finder.find(stream_id)
+    assert entry is not None and cursor is not None
     now_ms: i64 = session.state.now_ms
-    walk = StreamWalk(stream, stream_id, stream_id, False)
-    walk.next()
-    write_with_delivery(session, entries, walk, now_ms - entry.delivery_time_ms, entry.delivery_count)
+    write_with_delivery(session, entries, cursor, now_ms - entry.delivery_time_ms, entry.delivery_count)
     entry.delivery_time_ms = now_ms
     entry.delivery_count = next_delivery_count(session, entry)
     group.assign(stream_id, entry, consumer)
@@ -447,7 +451,7 @@ def read_new_entries(
         walk = StreamWalk(stream, start, ID_MAX, False)
         while (most == 0 or len(ids) < most) and walk.next():
             ids.append(walk.cursor.stream_id())
-            write_with_delivery(session, entries, walk, 0, 0)
+            write_with_delivery(session, entries, walk.cursor, 0, 0)
     now_ms: i64 = session.state.now_ms
     group_name = options.group_name
     assert group_name is not None

@@ -15,13 +15,13 @@ Invariants: every pending entry of a group is pending for exactly one consumer, 
 row, or has the number NOBODY and is in `released` (by XNACK); a group never reuses a consumer's number.
 """
 
-from heapq import heapify, heappop, heappush
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import cut, load, same_bytes, write_number, write_span
+from gossamer.base.intrinsics import cut, detached, load, same_bytes, write_number, write_span
+from gossamer.datatypes.delivery_heap import DeliveryHeap
 from gossamer.datatypes.pending_rows import PendingRows, Tally
 from gossamer.datatypes.stream_ids import ID_BYTES
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES
@@ -117,8 +117,8 @@ class ConsumerGroup:
         self.asked_for: list[Consumer] = []  # unpacked consumers, which supersede their packed form
         self.next_number: i64 = 0
         self.released: dict[bytes, None] = _NONE_RELEASED  # ids released by XNACK, oldest first
-        # A heap of (delivery time, id), kept once XREADGROUP CLAIM is used. It may hold outdated items.
-        self.deliveries: list[tuple[int, bytes]] | None = None
+        # Kept once XREADGROUP CLAIM is used. It may hold outdated items.
+        self.deliveries: DeliveryHeap | None = None
 
     def add_consumer(self, name: bytes, seen_time_ms: i64, active_time_ms: i64) -> Consumer:
         """Add a consumer under a name that is free."""
@@ -256,20 +256,33 @@ class ConsumerGroup:
 
     def _record_delivery(self, stream_id: bytes, time_ms: i64) -> None:
         heap = self.deliveries
-        if heap is not None:
-            heappush(heap, (int(time_ms), stream_id))
-            if len(heap) > 2 * self.pending.count + 64:
-                self.deliveries = None  # mostly outdated: it is rebuilt when needed
+        if heap is None:
+            return
+        if heap.count == heap.capacity or heap.count > 2 * self.pending.count + 64:
+            self.deliveries = None  # full or mostly outdated: it is rebuilt when needed
+        else:
+            heap.push(time_ms, stream_id, 0)
+
+    def _new_deliveries(self) -> DeliveryHeap:
+        """A heap with room for as many deliveries again, which amortizes the cost of building it."""
+        heap = DeliveryHeap(2 * self.pending.count + 16)
+        for i in range(i64(len(self.pending.chunks))):
+            chunk = detached(self.pending.chunks[i])
+            at: i64 = 0
+            while at < len(chunk):
+                heap.push(read_i64_le(chunk, at + ID_BYTES), chunk, at)
+                at += GROUP_ROW_BYTES
+        return heap
 
     def pop_idle(self, until_ms: i64) -> bytes | None:
         """The id of the longest-idle owned entry, if it was delivered by `until_ms`. The caller must reassign it."""
         heap = self.deliveries
         if heap is None:
-            heap = [(int(read_i64_le(row, ID_BYTES)), row[:ID_BYTES]) for row in self.pending.rows()]
-            heapify(heap)
+            heap = self._new_deliveries()
             self.deliveries = heap
-        while heap and heap[0][0] <= until_ms:
-            time_ms, stream_id = heappop(heap)
+        while heap.count > 0 and heap.first_time_ms() <= until_ms:
+            time_ms: i64 = heap.first_time_ms()
+            stream_id = heap.pop()
             entry = self.find_pending(stream_id)
             if entry is not None and entry.consumer_number != NOBODY and entry.delivery_time_ms == time_ms:
                 return stream_id
