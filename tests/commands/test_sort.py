@@ -57,3 +57,14 @@ def test_many_integers_of_every_length_keep_their_texts(order: str) -> None:
     caller.call("RPUSH", "l", *elements)
     assert caller.line(f"SORT l {order}") == sorted(elements, key=int, reverse=order == "DESC")
     assert caller.line("LRANGE l 0 -1") == elements
+
+
+@pytest.mark.parametrize("size", [1, 2, 48, 49, 999, 1000])
+def test_integers_are_sorted_alike_at_every_size(size: int) -> None:
+    rng = random.Random(size)
+    numbers = [rng.randrange(-bound, bound) for bound in rng.choices((5, 200, 10**14), k=size)]
+    caller = Caller((lists.COMMANDS, sort.COMMANDS))
+    caller.call("RPUSH", "l", *[b"%d" % number for number in numbers])
+    expected = [b"%d" % number for number in sorted(numbers)]
+    assert caller.line("SORT l") == expected
+    assert caller.line("SORT l DESC") == expected[::-1]

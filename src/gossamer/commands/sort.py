@@ -16,7 +16,7 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import find_byte, spliced
+from gossamer.base.intrinsics import find_byte, list_with_room, push, spliced
 from gossamer.base.numbers import I64_MAX, NotANumber, format_int, parse_double, parse_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import sort_keys, sort_ro_keys
@@ -38,7 +38,8 @@ _GET_DENIED: Final = b"ERR GET option of SORT denied due to insufficient ACL per
 _BLANKS: Final = b" \t\n\v\f\r"
 _ELEMENT: Final = b"#"
 _EXACT_DIGITS: Final = 15
-_FEW: Final = 1000  # up to about this many elements are fetched one by one and sorted by comparisons
+_FEW: Final = 1000  # up to about this many elements are fetched one by one, and fit the CPU's cache
+_INSERTION_SORT_MAX: Final = 48
 
 
 @final
@@ -193,7 +194,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
             elements.sort(reverse=request.descending)
             return elements
         return sorted_by_words(db, elements, request, by)
-    if by is None and len(elements) >= _FEW:
+    if by is None:
         integers = sorted_integers(elements, request.descending)
         if integers is not None:
             return integers
@@ -244,11 +245,34 @@ def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | No
         if not found or len(element) > _EXACT_DIGITS:
             return None
         numbers[i] = sign * value
+    if size < _FEW:
+        if size <= _INSERTION_SORT_MAX:
+            order = insertion_order(numbers)
+        else:
+            order = sorted_with_positions(numbers)[1]
+        ordered = list_with_room(size)
+        for i in range(size):
+            push(ordered, elements[order[i]])
+        return ordered
     # Formatting the numbers again is cheaper than fetching the old strings from all over memory.
     numbers = sorted_with_positions(numbers)[0]
     for i in range(size):
         elements[i] = format_int(sign * numbers[i])
     return elements
+
+
+def insertion_order(numbers: vec[i64]) -> vec[i64]:
+    """The positions of a few numbers from the lowest up."""
+    size: i64 = len(numbers)
+    order = vec[i64]([0] * size)
+    for i in range(size):
+        number: i64 = numbers[i]
+        at: i64 = i
+        while at > 0 and numbers[order[at - 1]] > number:
+            order[at] = order[at - 1]
+            at -= 1
+        order[at] = i
+    return order
 
 
 def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, by: Pattern) -> list[bytes]:

@@ -8,7 +8,7 @@ them, if scores are integers) cost nothing.
 from typing import Final
 
 from librt.strings import BytesWriter, read_i64_le, write_f64_le
-from librt.vecs import append, vec
+from librt.vecs import vec
 from mypy_extensions import i64
 
 _DIGITS: Final = 256
@@ -17,10 +17,10 @@ _BELOW_SIGN: Final = 1 << 61  # shifted left by 2 to give the sign bit, a consta
 
 def first_positions(size: i64) -> vec[i64]:
     """The numbers from 0 to before `size`."""
-    positions = vec[i64](capacity=size)
+    positions = vec[i64]([0] * size)
     i: i64 = 0
     while i < size:
-        positions = append(positions, i)
+        positions[i] = i
         i += 1
     return positions
 

@@ -59,6 +59,7 @@ from gossamer.datatypes.value import (
     KIND_STRING,
     KIND_STRING_EMBSTR,
     KIND_STRING_RAW,
+    KIND_ZSET_COMPACT,
     SHRUNK_BYTES,
     Value,
 )
@@ -90,7 +91,6 @@ from gossamer.resp.writer import ReplyWriter
 NO_EXPIRE: Final = 0
 KEEP_EXPIRE: Final = -1
 BUCKET_SHARE_BYTES: Final = 6  # a key's share of its bucket's header and list slot
-ENCODING_PREFIX_BYTES: Final = 128  # every longer string has the encoding raw
 INTEGER_PREFIX_BYTES: Final = 21  # longer than any 64-bit integer
 FEW_STREAMS: Final = 512  # up to this many stay objects instead of being packed; likewise the next two
 FEW_MODULE_VALUES: Final = 1024
@@ -642,10 +642,14 @@ class Database:
             held = self.table.found_object()
             assert isinstance(held, Value)
             return held.encoding()
-        if kind > KIND_LAST_STRING:
+        if kind > KIND_ZSET_COMPACT:
             return decode_packed(kind, self.table.found_payload(), self.state).encoding()
+        if kind > KIND_LAST_STRING:  # a listpack or intset, whose content does not affect the answer
+            return decode_packed(kind, listpack.EMPTY, self.state).encoding()
         longest: i64 = embstr_max_bytes(self.state.limits.compat, key, self.found_expire(key) != 0)
-        return string_encoding(self.table.found_part(0, ENCODING_PREFIX_BYTES), kind, longest)
+        if self.table.found_length() > max(longest, i64(INTEGER_PREFIX_BYTES)):
+            return b"raw"
+        return string_encoding(self.table.found_payload(), kind, longest)
 
     # -- the tables ---------------------------------------------------------------------------------------------
 
