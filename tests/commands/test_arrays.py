@@ -7,6 +7,7 @@ import pytest
 
 from gossamer.base.compat import REDIS_88
 from gossamer.base.limits import Limits
+from gossamer.commands.array_queries import short_number
 from gossamer.datatypes.arrays import Array, ArrayWalk
 from gossamer.engine.debug.digest import value_digest
 from gossamer.fakeredis import FakeRedis, FakeServer
@@ -35,6 +36,29 @@ def test_an_array_holds_what_a_dictionary_holds(sparse_max):
         assert array.end() == max(model, default=-1) + 1
     assert array.remove_range(0, 2**64) == len(model)
     assert array.memory_bytes() == Array(limits).memory_bytes()
+
+
+def test_short_numbers_are_the_canonical_ones_of_up_to_eight_digits():
+    for digits in (b"918273645", b"999999999", b"100000000"):
+        for size in range(10):
+            for at in range(size + 1):
+                for byte in range(256):
+                    text = (digits[:at] + bytes([byte]) + digits[at + 1 :])[:size]
+                    is_short = text.isdigit() and size <= 8 and b"%d" % int(text) == text
+                    assert short_number(text) == (int(text) if is_short else -1), text
+
+
+@pytest.mark.parametrize("share", [1, 0.9, 0.02])
+def test_sums_and_scans_cover_exactly_their_range(share):
+    client, rng = new_client(REDIS_88), random.Random(1)
+    client.call("CONFIG", "SET", "array-slice-size", 256)
+    model = {i: rng.randrange(-1, 10 ** rng.randrange(11)) for i in range(5, 700) if rng.random() < share}
+    client.call("ARMSET", "a", *[word for pair in model.items() for word in pair])
+    for first, last in [(0, 800), *[(rng.randrange(720), rng.randrange(720)) for _ in range(30)]]:
+        ends = ("a", first, last)
+        within = [value for index, value in model.items() if min(first, last) <= index <= max(first, last)]
+        assert client.answer("AROP", *ends, "SUM") == (b"%d" % sum(within) if within else None)
+        assert client.call("ARSCAN", *ends) == client.call("ARSCAN", *ends, "LIMIT", 1000)
 
 
 def test_the_directives_shape_the_slices():

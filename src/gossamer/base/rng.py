@@ -97,7 +97,8 @@ class Random64:
                     seen.add(number)
                     drawn.append(number)
             return drawn
-        drawn = list(range(limit))
+        while len(drawn) < limit:  # compiled, list(range()) iterates through objects
+            drawn.append(len(drawn))
         index: i64 = 0
         while index < count:
             other: i64 = index + self.below(limit - index)

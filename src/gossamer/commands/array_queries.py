@@ -3,11 +3,12 @@
 from collections.abc import Callable
 from typing import Final, final
 
+from librt.strings import read_i32_le
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
-from gossamer.base.intrinsics import detached, lent, same_bytes
+from gossamer.base.intrinsics import detached, lent, prefetch_item, same_bytes
 from gossamer.base.numbers import (
     INT64_MAX,
     NotANumber,
@@ -22,7 +23,7 @@ from gossamer.commands.arguments import integer_argument
 from gossamer.commands.arrays import index_argument, lookup_array, reply_index
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.arrays import ArrayWalk
+from gossamer.datatypes.arrays import PREFETCH_BYTES, PREFETCH_DISTANCE, Array, ArrayWalk
 from gossamer.resp.errors import SYNTAX, wrong_arity
 
 _PREDICATES_MAX: Final = 250
@@ -129,15 +130,28 @@ def arscan(session: Session, argv: list[bytes]) -> None:
     """ARSCAN key start end [LIMIT limit]"""
     first = index_argument(argv[2])
     last = index_argument(argv[3])
+    if len(argv) == 4:
+        reply_pairs(session, lookup_array(session, argv[1], False), first, last)
+        return
+    if len(argv) != 6:
+        raise CommandError(wrong_arity(b"arscan"))
+    if argv[4].lower() != b"limit":
+        raise CommandError(SYNTAX)
     query = Query()
     query.with_values = True
-    if len(argv) == 6:
-        if argv[4].lower() != b"limit":
-            raise CommandError(SYNTAX)
-        query.set_limit(argv[5])
-    elif len(argv) != 4:
-        raise CommandError(wrong_arity(b"arscan"))
+    query.set_limit(argv[5])
     query.reply(session, ArrayWalk(lookup_array(session, argv[1], False), first, last))
+
+
+def reply_pairs(session: Session, array: Array, first: int, last: int) -> None:
+    """Reply with the index and the value of every element in a range."""
+    reply = session.reply
+    reply.array(ArrayWalk(array, first, last).count())
+    walk = ArrayWalk(array, first, last)
+    while walk.advance():
+        reply.array(2)
+        reply_index(session, walk.current_index())
+        reply.bulk(lent(walk.elements[walk.position]))
 
 
 def parse_query(argv: list[bytes]) -> Query:
@@ -183,7 +197,7 @@ def argrep(session: Session, argv: list[bytes]) -> None:
     last = bound_argument(argv[3])
     query = parse_query(argv)
     array = lookup_array(session, argv[1], False)
-    top = array.end() - 1
+    top = array.end() - 1 if first == _LAST or last == _LAST else 0
     query.reply(session, ArrayWalk(array, top if first == _LAST else first, top if last == _LAST else last))
 
 
@@ -261,6 +275,46 @@ def integer_part(text: bytes) -> tuple[bool, i64]:
     return False, 0
 
 
+def short_number(text: bytes) -> i64:
+    """The value of a canonical integer from 0 to 99,999,999; -1 for any other text."""
+    size: i64 = len(text)
+    if size > 8:
+        return -1
+    if size < 4:
+        is_integer, number = parse_int64(text)
+        return number if is_integer and number >= 0 else i64(-1)
+    # The first and the last four digits, which may overlap, one in each byte.
+    head: i64 = i64(read_i32_le(text, 0)) ^ 0x30303030
+    tail: i64 = i64(read_i32_le(text, size - 4)) ^ 0x30303030
+    bits: i64 = head | tail | (head + 0x06060606) | (tail + 0x06060606)
+    if bits & 0x0F0F0F0F != bits or head & 0xFF == 0:
+        return -1
+    word: i64 = tail << 32 | head << (64 - 8 * size)
+    word = (word * 10 + (word >> 8)) & 0x00FF00FF00FF00FF
+    word = (word * 100 + (word >> 16)) & 0x0000FFFF0000FFFF
+    return (word & 0xFFFF) * 10000 + (word >> 32)
+
+
+def sum_short_numbers(walk: ArrayWalk) -> i64:
+    """Advance an ascending walk over the short numbers that follow in its slice; returns their sum."""
+    if walk.part.count != len(walk.elements):  # it has gaps
+        return 0
+    elements = walk.elements
+    at: i64 = walk.position
+    last: i64 = at + walk.places_left
+    total: i64 = 0
+    while at < last:
+        prefetch_item(elements, at + 1 + PREFETCH_DISTANCE, PREFETCH_BYTES)
+        number = short_number(lent(elements[at + 1]))
+        if number < 0:
+            break
+        total += number
+        at += 1
+    walk.position = at
+    walk.places_left = last - at
+    return total
+
+
 def aggregate_integers(walk: ArrayWalk, operation: bytes) -> tuple[bool, i64, bool]:
     """Aggregate the leading elements while they and the result are small integers, for which i64 is exact.
 
@@ -278,7 +332,7 @@ def aggregate_integers(walk: ArrayWalk, operation: bytes) -> tuple[bool, i64, bo
         ):
             return found, result, True
         if is_sum:
-            result += number
+            result += number + sum_short_numbers(walk)
         elif not found or (number < result) == is_min:
             result = number
         found = True

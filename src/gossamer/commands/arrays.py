@@ -28,7 +28,7 @@ def index_argument(argument: bytes, is_cursor: bool = False) -> int:
         index = parse_number(argument)
     except NotAnId:
         raise CommandError(_INVALID_INDEX) from None
-    if index == INDEX_LIMIT and not is_cursor:
+    if index >= _NEAR_LIMIT and index == INDEX_LIMIT and not is_cursor:
         raise CommandError(_INVALID_INDEX)
     return index
 
@@ -86,6 +86,7 @@ def armset(session: Session, argv: list[bytes]) -> None:
         raise CommandError(wrong_arity(b"armset"))
     indexes = [index_argument(argv[at]) for at in range(2, len(argv), 2)]
     array = lookup_array(session, argv[1], True)
+    array.prefetch_elements(indexes)
     before = array.count
     for i, index in enumerate(indexes):
         array.put(index, argv[3 + 2 * i])
@@ -112,7 +113,9 @@ def reply_element(reply: ReplyWriter, array: Array, index: int) -> None:
 def armget(session: Session, argv: list[bytes]) -> None:
     """ARMGET key index [index ...]"""
     array = lookup_array(session, argv[1], False)
-    reply_elements(session, array, [index_argument(argument) for argument in argv[2:]])
+    indexes = [index_argument(argv[at]) for at in range(2, len(argv))]
+    array.prefetch_elements(indexes)
+    reply_elements(session, array, indexes)
 
 
 def reply_elements(session: Session, array: Array, indexes: list[int]) -> None:
@@ -273,21 +276,22 @@ def arinfo(session: Session, argv: list[bytes]) -> None:
     directory_size = 1
     while directory_size <= highest:
         directory_size *= 2
-    fields: dict[bytes, int] = {
-        b"count": int(array.count),
-        b"len": array.end(),
-        b"next-insert-index": array.cursor % INDEX_LIMIT,
-        b"slices": len(array.numbers),
-        b"directory-size": directory_size,
-        b"super-dir-entries": blocks,
-        b"slice-size": array.slice_size,
-    }
     session.reply.map(12 if is_full else 7)
-    for name, figure in fields.items():
-        session.reply.bulk(name)
-        reply_index(session, figure)
+    reply_field(session, b"count", int(array.count))
+    reply_field(session, b"len", array.end())
+    wraps = array.cursor >= _NEAR_LIMIT and array.cursor == INDEX_LIMIT
+    reply_field(session, b"next-insert-index", 0 if wraps else array.cursor)
+    reply_field(session, b"slices", len(array.numbers))
+    reply_field(session, b"directory-size", directory_size)
+    reply_field(session, b"super-dir-entries", blocks)
+    reply_field(session, b"slice-size", array.slice_size)
     if is_full:
         reply_slices(session, array)
+
+
+def reply_field(session: Session, name: bytes, value: int) -> None:
+    session.reply.bulk(name)
+    reply_index(session, value)
 
 
 def reply_slices(session: Session, array: Array) -> None:

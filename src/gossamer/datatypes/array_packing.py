@@ -32,4 +32,5 @@ def unpack_array(packed: bytes, limits: Limits) -> Array:
         part = Slice()
         number, part.is_dense, part.offsets, part.start, part.values, part.count = fields
         array.slices[number] = part
+        array.recent = part
     return array

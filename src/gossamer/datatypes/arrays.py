@@ -9,9 +9,9 @@ Invariants: no slice is empty; `numbers` is the sorted keys of `slices`; a dense
 
 from typing import Any, Final, cast, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import detached
+from gossamer.base.intrinsics import detached, prefetch_item, prefetch_object, prefetch_slot
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 
@@ -19,6 +19,12 @@ INDEX_LIMIT: Final = (1 << 64) - 1  # the first invalid index
 
 _ARRAY_BYTES: Final = 2 * OBJECT_BYTES + 300
 _SLICE_BYTES: Final = OBJECT_BYTES + 260
+
+# Each element is an object of its own, so reading one is usually a cache miss, unless it was prefetched.
+PREFETCH_DISTANCE: Final = 16
+PREFETCH_BYTES: Final = 40
+_HEAD_BYTES: Final = 48  # of a list or a dictionary
+_PREFETCHED_SLOTS: Final = 128
 
 
 def rank_in(numbers: list[int], number: int) -> i64:
@@ -66,8 +72,14 @@ class Slice:
 
     def find(self, offset: int) -> i64:
         """The position in `values` of the element at an offset; -1 if there is none."""
-        place: i64 = self.position_of(offset)
-        if place < len(self.values) and self.offset_at(place) == offset and self.values[place] is not None:
+        if self.is_dense:
+            place: i64 = offset - self.start
+            size: i64 = len(self.values)
+            if 0 <= place < size and (self.count == size or self.values[place] is not None):
+                return place
+            return -1
+        place = rank_in(self.offsets, offset)
+        if place < len(self.offsets) and self.offsets[place] == offset:
             return place
         return -1
 
@@ -133,6 +145,7 @@ class Array(Value):
         self.count: i64 = 0
         self.cursor: int = 0
         self.size_bytes: i64 = _ARRAY_BYTES
+        self.recent: Slice = _NO_SLICE  # the slice that last grew or was rebuilt; only for prefetch()
 
     def type_name(self) -> bytes:
         return b"array"
@@ -155,6 +168,20 @@ class Array(Value):
             twin.put(walk.index, walk.value)
         return twin
 
+    def prefetch(self, step: i64, argv: list[bytes]) -> None:
+        if step == 0:
+            prefetch_object(self.recent, OBJECT_BYTES)
+            prefetch_object(self.slices, _HEAD_BYTES)
+            prefetch_object(self.numbers, _HEAD_BYTES)
+        elif step == 1:
+            prefetch_object(self.recent.values, _HEAD_BYTES)
+            prefetch_slot(self.numbers, 0)
+        elif step == 2:
+            size: i64 = len(self.recent.values)
+            if size <= _PREFETCHED_SLOTS:
+                for line in range((size + 7) >> 3):
+                    prefetch_slot(self.recent.values, 8 * line)
+
     def add_blocks(self, lists: list[list[Any]]) -> None:
         for part in self.slices.values():
             lists.append(part.values)
@@ -162,6 +189,7 @@ class Array(Value):
     def hand_over(self, lists: list[list[Any]]) -> None:
         self.add_blocks(lists)
         self.slices = {}
+        self.recent = _NO_SLICE
 
     def end(self) -> int:
         """The highest index plus one."""
@@ -173,6 +201,18 @@ class Array(Value):
     def get(self, index: int) -> bytes | None:
         part = self.slices.get(index // self.slice_size)
         return None if part is None else part.get(index % self.slice_size)
+
+    def prefetch_elements(self, indexes: list[int]) -> None:
+        """Prefetch those elements that are in the same dense slice as the first."""
+        number = indexes[0] // self.slice_size
+        part = self.slices.get(number)
+        if part is None or not part.is_dense:
+            return
+        first = number * self.slice_size + part.start
+        for index in indexes:
+            place = index - first
+            if 0 <= place < len(part.values):
+                prefetch_item(part.values, place, PREFETCH_BYTES)
 
     def put(self, index: int, value: bytes) -> bool:
         """Set an element; True if the index was empty."""
@@ -193,6 +233,7 @@ class Array(Value):
         if not part.is_dense and part.count > self.limits.array_sparse_kmax:
             part = part.rebuilt(True)
             self.slices[number] = part
+        self.recent = part
         self.count += 1
         self.size_bytes += part.overhead_bytes() - before + BYTES_OVERHEAD + len(value)
         return True
@@ -232,10 +273,12 @@ class Array(Value):
         before = part.overhead_bytes()
         part.remove(index % self.slice_size)
         if part.count == 0:
+            self.recent = _NO_SLICE
             del self.slices[number]
             del self.numbers[rank_in(self.numbers, number)]
         elif part.is_dense and part.count <= self.limits.array_sparse_kmin:
             part = part.rebuilt(False)
+            self.recent = part
             self.slices[number] = part
         self.count -= 1
         self.size_bytes += part.overhead_bytes() - before - BYTES_OVERHEAD - size
@@ -253,6 +296,7 @@ class Array(Value):
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ArrayWalk:
     """Iterates from one index to another, both included, in either direction. The array must not change."""
 
@@ -280,6 +324,8 @@ class ArrayWalk:
         while self.places_left > 0 or self._open_slice():
             self.position += self.step
             self.places_left -= 1
+            if self.places_left >= PREFETCH_DISTANCE:
+                prefetch_item(self.elements, self.position + PREFETCH_DISTANCE * self.step, PREFETCH_BYTES)
             if self.part.values[self.position] is not None:
                 return True
         return False
@@ -325,5 +371,7 @@ class ArrayWalk:
             self.places_left = end - begin
             self.position = begin - 1 if self.step > 0 else end
             if end > begin:
+                for ahead in range(min(self.places_left, i64(PREFETCH_DISTANCE))):
+                    prefetch_item(self.elements, self.position + (ahead + 1) * self.step, PREFETCH_BYTES)
                 return True
         return False

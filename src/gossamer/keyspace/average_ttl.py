@@ -2,6 +2,8 @@
 
 It is the mean of the first SAMPLED_BUCKETS buckets that have expiring keys. Finding those takes a pass over the table
 if few keys expire, so the same buckets are reused for as long as they remain a fair sample.
+
+With many expiring keys, a mean is reused within the same second, until the changes amount to 1/32 of those keys.
 """
 
 from typing import Final, final
@@ -13,6 +15,7 @@ from gossamer.datatypes.packed_table import NEVER, PackedTable
 LATEST_MS: Final = 9223372036854774784.0  # the largest double that fits an i64
 SAMPLED_BUCKETS: Final = 100
 SEARCHED_ALWAYS_BUCKETS: Final = 4096  # a table up to this size is searched each time
+REUSED_FROM_KEYS: Final = 256  # with fewer expiring keys, the mean follows every change
 
 
 @final
@@ -29,6 +32,20 @@ class ExpireSample:
             -1,
             -1,
         )  # identifies the data set's state when last measured
+
+    def invalidate(self) -> None:
+        self.version = (-1, -1, -1)
+
+    def is_current(self, version: tuple[i64, i64, i64]) -> bool:
+        """Whether the last mean is still valid for this version of the data set."""
+        changes, keys, second = version
+        old_changes, old_keys, old_second = self.version
+        tolerance: i64 = keys >> 5 if keys >= REUSED_FROM_KEYS else i64(0)
+        return (
+            second == old_second
+            and 0 <= changes - old_changes <= tolerance
+            and -tolerance <= keys - old_keys <= tolerance
+        )
 
     def measure(self, table: PackedTable) -> None:
         if len(table.earliest) > SEARCHED_ALWAYS_BUCKETS:

@@ -971,6 +971,7 @@ class Database:
         self.held_arrays = 0
         self.packed_arrays = 0
         self.timed_hashes.clear()
+        self.expire_sample.invalidate()
 
     def reserve(self, keys: i64) -> None:
         """Presize the table for `keys` keys that are about to be loaded."""
@@ -1058,7 +1059,7 @@ class Database:
             return 0
         sample = self.expire_sample
         version = self.state.version(self.expiring())
-        if version != sample.version:
+        if not sample.is_current(version):
             sample.version = version
             for table in [self.table] if self.by_slot is None else self.by_slot.all:
                 if table.expires_count:

@@ -81,6 +81,8 @@ class Keyspace:
 
 def exchange_tables(a: Database, b: Database) -> None:
     a.table, b.table = b.table, a.table
+    a.expire_sample.invalidate()
+    b.expire_sample.invalidate()
     a.by_slot, b.by_slot = b.by_slot, a.by_slot
     a.held_streams, b.held_streams = b.held_streams, a.held_streams
     a.held_module_values, b.held_module_values = b.held_module_values, a.held_module_values

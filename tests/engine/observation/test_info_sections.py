@@ -90,6 +90,20 @@ def test_the_average_ttl_follows_every_change(others):
         assert average_ttl(client) == wanted_s * 1000
 
 
+def test_the_average_ttl_of_many_keys_follows_large_changes():
+    client = new_client(REDIS_88)
+    for database, ttl_s in ((1, 300), (0, 100)):
+        client.call("SELECT", database)
+        for number in range(320):
+            client.call("SET", number, "v", "EX", ttl_s)
+    assert average_ttl(client) == 100_000
+    client.call("SWAPDB", 0, 1)
+    assert average_ttl(client) == 300_000
+    for number in range(320):
+        client.call("EXPIRE", number, 620)
+        assert 0 <= 301_000 + 1000 * number - average_ttl(client) <= 10_000
+
+
 def test_derived_figures_follow_a_change_after_a_save():
     client = new_client(REDIS_88)
     state = client.engine.state

@@ -177,6 +177,8 @@ class InfoFields:
                 value = line.slot.value
                 if isinstance(value, bytes):
                     write_span(out, value, 0, len(value))
+                elif 0 <= value < 10:
+                    write_number(out, 1, 48 + i64(value))
                 elif -(1 << 61) < value < 1 << 61:
                     write_decimal(out, i64(value))
                 else:
