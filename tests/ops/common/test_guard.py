@@ -60,6 +60,7 @@ CHANGES = re.compile(
     r"|subprocess\.(run|Popen)\(|os\.(fork|kill|remove|rename|replace|makedirs)\("
 )
 EXEMPT = {
+    "cli/frozen_server.py": "a temporary server that removes its own directory",
     "ops/backup/scratch.py": "a temporary server",
     "ops/files/key_parts.py": "temporary files",
     "ops/common/console.py": "/dev/null",

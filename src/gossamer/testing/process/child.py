@@ -87,9 +87,7 @@ def run_test_server(words: list[str]) -> int:
     }
     defaults = ["--bind", "127.0.0.1", "--save", "", "--dir", directory.path, "--logfile", log_file]
     try:
-        status = run(
-            [*defaults, *words, kind, str(port)], host=TestHost(ports, details, as_json, sys.stdout)
-        )
+        status = run([*defaults, *words, kind, str(port)], host=TestHost(ports, details, as_json, sys.stdout))
         if status and os.path.exists(log_file):
             print(Path(log_file).read_text(encoding="utf-8", errors="replace"), end="", file=sys.stderr)
         return status
