@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from gossamer.base.clock import ManualClock
@@ -29,7 +27,7 @@ from support.engines import EngineClient, new_engine
 from support.scripted_primary import ScriptedPrimary, full_answer, stream_of
 from support.servers import ServerProcess, wait_until
 from support.small_snapshot import snapshot
-from support.wire import WireClient, encode
+from support.wire import WireClient, encode, parse_info
 
 GATES = {
     "loading": SERVER_LOADING,
@@ -94,6 +92,19 @@ def test_a_closing_link_does_not_count_commands_that_it_does_not_run() -> None:
     assert arriving.offset() == len(words)
 
 
+def slow_steps(client: WireClient, script: str) -> str:
+    """The number of loop steps for which a script takes two seconds of CPU time, however busy the machine is."""
+
+    def cpu_s() -> float:
+        fields = parse_info(client.call("INFO", "cpu").plain())
+        return float(fields["used_cpu_user"]) + float(fields["used_cpu_sys"])
+
+    client.call("EVAL_RO", script, "0", "1")  # the first script also starts Lua
+    before_s = cpu_s()
+    client.call("EVAL_RO", script, "0", "20000000")
+    return str(int(2 * 20_000_000 / (cpu_s() - before_s)))
+
+
 @pytest.mark.peers
 @pytest.mark.parametrize("slow", ["a script", "a transaction"])
 def test_a_slow_script_on_a_replica_holds_the_stream_and_loses_none_of_it(slow: str) -> None:
@@ -113,9 +124,7 @@ def test_a_slow_script_on_a_replica_holds_the_stream_and_loses_none_of_it(slow: 
             wait_until(lambda: b"link_status:up" in client.call("INFO", "replication").raw, 20, "the link")
             primary.call("SET", "k", "before")
             assert primary.call("WAIT", "1", "10000").plain() == 1
-            began = time.monotonic()
-            client.call("EVAL_RO", work, "0", "1000000")
-            steps = str(int(1_500_000 / (time.monotonic() - began)))  # a second and a half
+            steps = slow_steps(client, work)
             if slow == "a transaction":
                 client.call("MULTI")
                 client.call("EVAL_RO", work, "0", steps)
@@ -144,10 +153,8 @@ LOOKS_TWICE = (
 
 
 def begin_slow_script(client: WireClient, other: WireClient) -> None:
-    """A script of about a second and a half; other clients get -BUSY when this returns."""
-    began = time.monotonic()
-    client.call("EVAL_RO", LOOKS_TWICE, "0", "1000000")
-    client.send("EVAL_RO", LOOKS_TWICE, "0", str(int(1_500_000 / (time.monotonic() - began))))
+    """Other clients get -BUSY when this returns."""
+    client.send("EVAL_RO", LOOKS_TWICE, "0", slow_steps(client, LOOKS_TWICE))
     wait_until(lambda: other.call("GET", "k").raw.startswith(b"-BUSY"), 20, "the script to be slow")
 
 

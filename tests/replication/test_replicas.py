@@ -7,6 +7,7 @@ import pytest
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
+from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, WAIT_START, Replica
 from gossamer.replication.replicas import Replicas, TransferBackend
@@ -268,7 +269,7 @@ def test_memory_held_by_lagging_replicas_is_reported_and_statistics_reset(house:
     backlog.size_bytes = 100
     held = int(house.replicas.stream.offset() - backlog.first + 1)
     assert held > 100
-    info_fields: dict[bytes, bytes | int] = {}
+    info_fields = InfoFields()
     house.replicas.add_info_fields(info_fields)
     assert info_fields[b"mem_total_replication_buffers"] == held
     assert info_fields[b"mem_clients_slaves"] == held - 100

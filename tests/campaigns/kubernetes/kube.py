@@ -64,6 +64,16 @@ class Kube:
     def get(self, *words: str) -> Any:
         return json.loads(self("get", *words, "-o", "json"))
 
+    def delete_pods(self, *selection: str) -> None:
+        """Return once the selected pods are gone. kubectl's own wait can hang if a new pod takes the name at once."""
+        found = self.get("pods", *selection)
+        doomed = {pod["metadata"]["uid"] for pod in found.get("items", [found])}
+        self("delete", "pod", *selection, "--wait=false")
+        wait(
+            lambda: not doomed & {pod["metadata"]["uid"] for pod in self.get("pods")["items"]},
+            "the pods to be deleted",
+        )
+
     def apply(self, document: dict[str, Any]) -> None:
         self("apply", "-f", "-", text=json.dumps(document))
 

@@ -80,15 +80,13 @@ def rolling_restart(release: Release, setting: Setting) -> str:
 
 def delete_primary(release: Release, setting: Setting) -> str:
     started_s = time.time()
-    release.kube("delete", "pod", release.primary())
+    release.kube.delete_pods(release.primary())
     return release.verify(started_s)
 
 
 def delete_all(release: Release, setting: Setting) -> str:
     started_s = time.time()
-    release.kube(
-        "delete", "pod", "-l", f"app in ({release.name},{release.name}-sentinel,{release.name}-agent)"
-    )
+    release.kube.delete_pods("-l", f"app in ({release.name},{release.name}-sentinel,{release.name}-agent)")
     return release.verify(started_s)
 
 
@@ -98,7 +96,7 @@ def delete_all_and_volume(release: Release, setting: Setting) -> str:
     volume = release.kube.get("pvc", f"data-{primary}")["metadata"]["uid"]
     release.kube("delete", "pvc", f"data-{primary}", "--wait=false")
     with_sentinels = f",{release.name}-sentinel" if int(started_s) % 2 else ""
-    release.kube("delete", "pod", "-l", f"app in ({release.name}{with_sentinels})")
+    release.kube.delete_pods("-l", f"app in ({release.name}{with_sentinels})")
     figures = release.verify(started_s)
     assert release.kube.get("pvc", f"data-{primary}")["metadata"]["uid"] != volume
     return figures
@@ -329,10 +327,10 @@ def two_releases(release: Release, other: Release) -> str:
     other.start_client()
     other.settle()
     apps = [f"{name}{suffix}" for name in (release.name, other.name) for suffix in ("", "-sentinel")]
-    release.kube("delete", "pod", "-l", f"app in ({','.join(apps)})")
+    release.kube.delete_pods("-l", f"app in ({','.join(apps)})")
     figures = release.verify(started_s)
     other.verify(started_s)
-    release.kube("delete", "pod", f"{other.name}-client")
+    release.kube.delete_pods(f"{other.name}-client")
     for pod in release.pods():
         assert f"{other.name}-nodes" not in release.call(pod, "CLUSTER", "NODES") + release.call(pod, "INFO")
     return f"two releases restarted together: {figures}"
