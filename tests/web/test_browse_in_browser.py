@@ -157,6 +157,7 @@ def test_keys_and_values(tab, system):
     tab.browser.read("window.isPrevious = true; location.reload()")
     tab.until("!window.isPrevious")
     tab.wait("#value td", "\\xfe")
+    tab.wait("[data-state=complete]", f"{KEYS} keys")  # a reload may scan again
     tab.click("[role=treeitem]", HTML)
     tab.wait("#value pre", HTML)
     tab.click("[role=treeitem]", "doc:")
