@@ -101,7 +101,8 @@ def _nearest_quotient(digits: i64, places: i64) -> float:
     # The spacing of doubles changes near a power of two.
     if shift < 0 or fraction < 4 or fraction > FRACTION_MASK - 4:
         return NOT_PLAIN
-    remainder = wrapped((digits << shift) - (fraction | HIDDEN_BIT) * divisor)  # only the terms overflow
+    # Both operands may overflow 64 bits, but their difference fits.
+    remainder = wrapped((digits << shift) - (fraction | HIDDEN_BIT) * divisor)
     while 2 * remainder > divisor:
         remainder -= divisor
         bits += 1

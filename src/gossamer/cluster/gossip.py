@@ -242,7 +242,7 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
             if reports_count and node.reports is not None:
                 read_report(core, node, sender, False)
             is_unreported: bool = node.reports is None or node.reports.count == 0
-            # A failed node must become due for a PING: only its own PONG clears the flag.
+            # Ignore gossiped PONG times of a failed node, so that it is pinged: only its own PONG clears FAIL.
             if node.ping_sent_ms == 0 and is_unreported and node.flags & FAILED == 0:
                 pong_ms: i64 = u32(entries, position + PONG_AT) * 1000 - state.unix_offset_ms
                 if node.pong_received_ms < pong_ms <= latest_ms:
@@ -269,7 +269,7 @@ def record_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
 
 
 def read_group(message: Message, sender: Node) -> None:
-    """Record the sender's quorum group. Unlike the shard ID, it identifies a shard in every compat mode."""
+    """Record the sender's `durability quorum` group. Unlike the shard ID, its ID exists in every compat mode."""
     if not sender.is_in_group:
         if sender.groups:
             sender.groups = []

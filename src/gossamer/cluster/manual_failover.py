@@ -42,7 +42,7 @@ def begin(core: Core, forced: bool) -> None:
 def take_over(core: Core) -> None:
     """CLUSTER FAILOVER TAKEOVER: replace the primary without a vote."""
     core.log(LOG_WARNING, b"Taking over the master (user request).")
-    # Always a new epoch: one left from this node's time as a primary would not outrank its primary's.
+    # Always a new epoch: if this node was a primary before, its old epoch is lower than its primary's.
     epochs.bump_without_consensus(core)
     election.replace_primary(core)
 

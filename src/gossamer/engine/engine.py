@@ -123,7 +123,7 @@ class Engine:
         self.keyspace.modules.keyspace = self.keyspace
         self.module_versions: dict[bytes, int] = {}  # built-in module name -> version
         self.own_expiring: ReplicaWrittenExpiries = ReplicaWrittenExpiries(self.keyspace, clock)
-        self.memory_checked: i64 = -1  # now_ms + dirty at the last successful memory check of a read
+        self.memory_checked: i64 = -1  # now_ms + dirty when a read last passed the maxmemory check
         self.is_replica: bool = False
         self.mode: bytes = b"standalone"  # or sentinel or cluster, for HELLO and INFO
         self.commands: CommandTable = CommandTable()

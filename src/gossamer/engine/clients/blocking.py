@@ -90,7 +90,7 @@ class BlockedKeys:
         self.waiting: list[dict[bytes, KeyQueue]] = [{} for _ in range(databases)]
         self.waiting_keys: i64 = 0
         self.clients: dict[i64, Client] = {}
-        self.polling: dict[i64, Client] = {}  # clients with `block_polls`
+        self.polling: dict[i64, Client] = {}  # clients that elapsed time alone may unblock
         self.ready: list[tuple[int, bytes]] = []
         self.ready_set: set[tuple[int, bytes]] = set()
         # Heap of (deadline in monotonic ms, client id). Entries of clients that are no longer blocked are skipped.
@@ -373,7 +373,10 @@ class Blocking:
         return None if cluster is None else cluster.refusal_of_woken(client, command, argv)
 
     def serve_acknowledged(self) -> bool:
-        """Unblock the clients whose replica or AOF acknowledgements have arrived. True if a held command ran."""
+        """Unblock the clients whose replica or AOF acknowledgements have arrived.
+
+        True if that ran a command which had been delayed until then.
+        """
         ran = False
         for client, error, was_held in self.acknowledgements.pop_served():
             self.end(client, error)

@@ -178,7 +178,7 @@ class Term(Operator):
 
     def details_of(self, doc: i64) -> i64:
         """The `details` word of the document's posting (see postings.py); 0 if the document does not match."""
-        stamp: i64 = self.documents.stamps[doc]
+        stamp: i64 = self.documents.stamps[doc]  # its id and serial number, as postings store them
         self.hint = self.postings.seek(stamp, self.hint)
         if self.postings.entries[2 * self.hint] != stamp:
             return 0

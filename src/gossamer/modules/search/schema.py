@@ -79,7 +79,7 @@ class Schema:
         self.flags: set[bytes] = set()  # options without a value, such as NOFREQS
         self.temporary_s: i64 = 0
         self.stopwords: set[bytes] = set(_STOPWORDS.split())
-        self.stop_terms: set[bytes] = self.stopwords  # all spellings of the stop words
+        self.stop_terms: set[bytes] = self.stopwords  # the stop words in every case-folded form
         self.custom_stopwords: bool = False
         self.fields: list[Field] = []
         self.text_fields: list[Field] = []

@@ -87,7 +87,7 @@ def amounts(row: Sequence[int]) -> dict[str, Any]:
 
 
 def tree_document(node: PrefixNode, budget: Iterator[int], depth: int = 0) -> Document:
-    """A prefix with the largest prefixes below it. The page shows the remainder as one tile."""
+    """A prefix with the largest prefixes below it. The treemap draws all smaller ones as one rectangle."""
     below = node.sorted()[:TILES_MAX] if depth < DEEPEST else []
     below = [each for each, _ in zip(below, budget, strict=False)]
     return {

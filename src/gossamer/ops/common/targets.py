@@ -284,7 +284,7 @@ def decoded(part: str | None) -> str:
 
 
 def with_parameter(target: Target, name: str, value: Any) -> Target:
-    """Apply a query parameter. URLs copied from applications also have some for pools and timeouts."""
+    """Apply a query parameter. Unknown ones, such as an application's pool settings, only cause a warning."""
     access = target.access
     if name in ("db", "database"):
         return with_database(target, value)
