@@ -233,7 +233,7 @@ kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on a real Kube
 ##@ Benchmarks
 .PHONY: bench bench-browse bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
-bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 25 minutes; ARGS="--rows sessions" narrows it
+bench: setup $(STAMPS)/test-tools ## speed, memory and recovery times beside Redis and Valkey, about 35 minutes; ARGS="--rows sessions" narrows it
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 
 bench-browse: setup $(STAMPS)/test-tools ## gossamer browse on five million keys: time to the first rows, slowest command, memory; ARGS="--keys 200000"
