@@ -41,6 +41,7 @@ from gossamer.replication.snapshot_versions import NONE_OLDER, OLDER_NEXT, Snaps
 from gossamer.replication.stream import ReplicationStream
 
 WITHHELD_MAX_S: Final = 2
+RECONNECT_US: Final = 10_000_000  # how long a disconnected replica is expected to return
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -75,6 +76,7 @@ class Replicas(ReplicationBackend):
         self.stream: ReplicationStream = ReplicationStream(replication_id)
         self.by_client: dict[i64, Replica] = {}
         self.without_replicas_since_us: i64 = 0
+        self.disconnected_us: dict[bytes, int] = {}  # when a Gossamer replica disconnected, by its endpoint
         self.acknowledgement_wanted: bool = False
         self.versions: SnapshotVersions = SnapshotVersions()
         self.capabilities: Capabilities = Capabilities(engine)
@@ -100,6 +102,21 @@ class Replicas(ReplicationBackend):
 
     def count(self) -> i64:
         return len(self.attached())
+
+    def count_possible_members(self) -> i64:
+        """The number of Gossamer replicas that are attached or may be reconnecting.
+
+        A replica reconnects when `durability quorum` is switched on there, which may be just before its primary.
+        """
+        self.expire_disconnected()
+        attached = [replica.endpoint() for replica in self.attached() if replica.stops_at_errors]
+        return len(attached) + len([each for each in self.disconnected_us if each not in attached])
+
+    def expire_disconnected(self) -> None:
+        oldest_us: i64 = self.engine.loop_state.now_us - RECONNECT_US
+        self.disconnected_us = {
+            endpoint: at_us for endpoint, at_us in self.disconnected_us.items() if at_us > oldest_us
+        }
 
     # -- the role of this server --------------------------------------------------------------------------
 
@@ -409,6 +426,9 @@ class Replicas(ReplicationBackend):
         if replica is not None and replica.state != HANDSHAKE:
             self.log.notice(f"Connection with replica {replica.label()} lost.")
             self.without_replicas_since_us = self.engine.loop_state.now_us
+            if replica.stops_at_errors:
+                self.expire_disconnected()
+                self.disconnected_us[replica.endpoint()] = self.engine.loop_state.now_us
             self.learn_version(replica)
             self.backend.forget(replica)
             self.refuse_or_allow_writes()

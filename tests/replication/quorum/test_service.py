@@ -207,6 +207,24 @@ def test_a_running_shard_is_switched_on_and_off_without_an_error(servers, primar
     assert a.info()["sync_full"] == "2"
 
 
+def test_a_primary_that_is_switched_on_while_its_replicas_reconnect_keeps_serving(servers):
+    a = servers.start(AOF)
+    replicas = servers.start(QUORUM, a), servers.start(QUORUM, a)
+    for replica in replicas:
+        replica.wait_for_info(master_link_status="up")
+    with a.client() as client, a.client() as blocked:
+        blocked.send("BLPOP", "queue", 0)
+        wait_until(lambda: b"blocked_clients:1" in a.value("INFO", "clients"), 60, "the blocked client")
+        replies = client.pipeline(
+            [("CLIENT", "KILL", "TYPE", "replica"), ("CONFIG", "SET", "durability", "quorum"), ("INFO",)]
+        )
+        assert replies[0].value == 2
+        assert b"connected_slaves:0" in replies[2].value and b"quorum_state:pending" in replies[2].value
+        await_group(a)
+        client.call("RPUSH", "queue", "job")
+        assert blocked.read().plain() == [b"queue", b"job"]
+
+
 def test_a_survivor_is_forced_into_a_new_group(servers):
     a, b, c = servers.group()
     push(a, 1)

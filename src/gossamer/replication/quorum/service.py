@@ -196,7 +196,7 @@ class QuorumService(QuorumHooks):
         if self.engine.is_replica:
             self.switch_on(vote, None, FOLLOWER)
             self.link.abort_link("durability quorum was switched on")  # the handshake differs
-        elif len([each for each in self.replicas.attached() if each.stops_at_errors]) >= MEMBERS_MIN - 1:
+        elif self.replicas.count_possible_members() >= MEMBERS_MIN - 1:
             self.events.notice("Writes are acknowledged as before until two replicas have durability quorum")
             self.switch_on(vote, None, PENDING)
         else:
