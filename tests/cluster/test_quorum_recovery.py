@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 import gossamer
+from gossamer.cluster import voting
+from gossamer.cluster.wire import AUTH_REQUEST, FORCE_ACK
 
 SLOT = 3300  # of {b}, in the first shard
 
@@ -99,3 +101,16 @@ def test_a_move_can_be_cancelled_in_the_test_kit():
         source.execute("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.node_id)
         source.execute("CLUSTER", "SETSLOT", SLOT, "STABLE")
         assert b"[" not in source.execute("CLUSTER", "NODES") + target.execute("CLUSTER", "NODES")
+
+
+def test_a_primary_does_not_vote_for_its_replica_outside_the_group():
+    """The replica and the other voters may not have had a packet that mentions the group yet."""
+    with three_shards() as (_, first, _):
+        primary, replica = (node.running().server.cluster.machine.core for node in first[:2])
+        sender = primary.state.nodes[replica.state.myself.node_id]
+        request = replica.new_message(AUTH_REQUEST)
+        request.message_flags |= FORCE_ACK
+        sender.is_in_group = True
+        assert voting.refusal_of(primary, request, sender) == b""
+        sender.is_in_group = False
+        assert b"not a member" in voting.refusal_of(primary, request, sender)

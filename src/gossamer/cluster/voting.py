@@ -70,7 +70,8 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
         # A replica that merely cannot reach its primary must not replace it: the primary still accepts
         # writes, which would be lost (scenario a_minority_suspects_a_primary).
         return b"its master is up"
-    if primary.is_in_group and not sender.is_in_group:
+    has_group: bool = core.group.exists() if primary is state.myself else primary.is_in_group
+    if has_group and not sender.is_in_group:
         return b"its master has durability quorum, and it is not a member"
     # Majorities of different voter lists need not overlap (scenario different_voter_lists).
     refusal = quorum.refusal_of(core, message.voters, primary)
