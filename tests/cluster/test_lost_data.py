@@ -38,7 +38,7 @@ def test_a_primary_that_is_reset_no_longer_waits_for_its_former_replica() -> Non
 
 
 def test_a_replica_does_not_copy_another_node_that_has_its_primarys_address() -> None:
-    arguments = [*NO_FAILOVER, "--repl-diskless-sync-delay", "2"]
+    arguments = [*NO_FAILOVER, "--repl-diskless-sync-delay", "0"]
     with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=arguments) as cluster:
         primary = cluster.nodes[0]
         with primary.client() as client:
@@ -47,6 +47,7 @@ def test_a_replica_does_not_copy_another_node_that_has_its_primarys_address() ->
         primary.crash()
         for file in [*primary.directory.glob("*.rdb"), primary.directory / "nodes.conf"]:
             file.unlink()
+        primary.arguments += ["--repl-diskless-sync-delay", "5"]  # the default; the bus must be faster
         primary.start()
         wait_until(lambda: b"master_port:0\r" in cluster.call(1, "INFO"), 30.0, "the end of the link")
         assert cluster.call(1, "DBSIZE") == b":1\r\n"

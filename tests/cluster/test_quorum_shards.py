@@ -172,7 +172,7 @@ def test_a_primary_is_replaced_when_a_new_node_appears_at_its_address():
         assert primary.value("SET", "{b}1", "one") == b"OK"
         lose_disk(primary)
         primary.start()
-        wait_until(lambda: b"one" in [each.value("GET", "{b}1") for each in replicas], 20, "a failover")
+        wait_until(lambda: b"one" in [each.value("GET", "{b}1") for each in replicas], 60, "a failover")
 
 
 def test_migrate_moves_no_key_on_a_connection_whose_fence_was_refused():

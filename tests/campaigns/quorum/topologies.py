@@ -224,7 +224,7 @@ class UnderCluster(Topology):
         if self.count == 1:
             voters = ",".join(cluster.node_id(index) for index in cluster.indices())
             for server in self.servers():
-                call(server, "CONFIG", "SET", "cluster-voters", voters)
+                call(server, "CONFIG", "SET", "cluster-voters", voters, timeout_s=WITHIN_S)
                 server.arguments += ["--cluster-voters", voters]
         cluster.join()
         self.settle()
