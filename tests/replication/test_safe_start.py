@@ -1,14 +1,16 @@
 """safe-start-guard on real processes: a worse data set never replaces a better one, and groups recover."""
 
 import shutil
+import socket
 import threading
+import time
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from support.clusters import ClusterOfProcesses
 from support.sentinels import NAME, QUICK_TIMINGS, SentinelProcess, read_from
-from support.servers import ServerAbsent, ServerProcess, wait_until
+from support.servers import ServerAbsent, ServerProcess, free_port, wait_until
 
 GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0")
 AOF = ("--appendonly", "yes", "--appendfsync", "always")
@@ -100,6 +102,22 @@ def test_an_empty_primary_yields_to_an_unguarded_replica_that_restarted_from_its
     assert replica.value("DBSIZE") == 500
     primary.value("REPLICAOF", "NO", "ONE")
     await_copy(replica, 0)
+
+
+def test_a_replica_that_is_slow_to_report_its_keys_does_not_count_as_empty(start):
+    primary = start(*GUARD)
+    port = free_port()
+    with socket.create_server(("127.0.0.1", port)) as listener, primary.client() as link:
+        listener.settimeout(60)
+        link.call("REPLCONF", "listening-port", port)
+        link.send("PSYNC", "?", -1)
+        with listener.accept()[0] as replica:
+            assert b"INFO" in replica.recv(1024)
+            time.sleep(1.7)  # longer than the connect timeout
+            info = b"role:slave\r\ndb0:keys=500,expires=0\r\n"
+            replica.sendall(b"$%d\r\n%b\r\n" % (len(info), info))
+            assert link.read().raw.startswith(b"-NOMASTERLINK Safe start")
+    assert primary.info()["safe_start_state"] == "outdated"
 
 
 def logged_in(server, password, *words):
@@ -338,7 +356,8 @@ def test_without_the_guard_the_files_hold_no_history(start):
     primary = start(*AOF)
     fill(primary, "k", 1)
     await_copy(start(primary=primary), 1)
-    primary.value("SAVE")
+    primary.wait_for_info(rdb_bgsave_in_progress=0)  # the replica can finish before the child has exited
+    assert primary.value("SAVE") == b"OK"
     (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
     assert b"#" not in increment.read_bytes()
     assert b"repl-history" not in (primary.directory / "dump.rdb").read_bytes()
@@ -446,7 +465,7 @@ def test_sentinels_recover_a_group_whose_primary_and_one_replica_lost_their_disk
     fill(primary, "old", 500)
     for replica in (good, emptied):
         await_copy(replica, 500)
-    lines = [f"monitor {NAME} 127.0.0.1 {primary.port} 1", f"down-after-milliseconds {NAME} 500"]
+    lines = [f"monitor {NAME} 127.0.0.1 {primary.port} 1", f"down-after-milliseconds {NAME} 2000"]
     lines.append(f"failover-timeout {NAME} {600_000 if sentinel == 'gossamer' else 2000}")
     try:
         monitor = SentinelProcess(sentinel, [f"sentinel {line}" for line in lines])

@@ -14,7 +14,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import ProtocolError
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.engine.engine import Engine
-from gossamer.replication.capabilities import PROBE_CONNECT_US, PROBE_POLL_MS
+from gossamer.replication.capabilities import PROBE_CONNECT_US, PROBE_POLL_MS, PROBE_REPLY_US
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import offset_of
 from gossamer.replication.probe import PROBE_REPLY_BYTES
@@ -87,7 +87,7 @@ class KeyCountRequest(OutgoingHandler):
         send = self.send
         assert send is not None
         self.is_logging_in = argv[0] == b"AUTH"
-        self.deadline_us = self.engine.loop_state.now_us + PROBE_CONNECT_US
+        self.deadline_us = self.engine.loop_state.now_us + PROBE_REPLY_US
         send(request_bytes(argv))
 
     def on_data(self, data: bytes) -> None:
