@@ -16,6 +16,7 @@ def test_arguments_of_any_type_are_encoded_as_their_text():
     assert key_requests([b"A", b"B"], [b"k", b""]) == requests_bytes(
         [[c, k] for k in ("k", "") for c in "AB"]
     )
+    assert key_requests([b"MEMORY USAGE"], [b"a b"]) == request_bytes([b"MEMORY", b"USAGE", b"a b"])
 
 
 @pytest.mark.parametrize("step", [1, 3, 7, 1000])

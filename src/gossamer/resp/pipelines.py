@@ -46,12 +46,19 @@ def requests_bytes(requests: Sequence[Sequence[object]]) -> bytes:
 
 
 def key_requests(commands: list[bytes], keys: list[bytes]) -> bytes:
-    """For each key, a request of each command with that key as its only argument."""
+    """For each key, a request of each command with that key as its only argument. A command may have two words."""
+    heads: list[bytes] = []
+    for command in commands:
+        words = command.split(b" ")
+        encoded = BytesWriter()
+        write_head(encoded, 42, len(words) + 1)
+        for word in words:
+            write_argument(encoded, word)
+        heads.append(encoded.getvalue())
     out = BytesWriter()
     for key in keys:
-        for command in commands:
-            out.write(b"*2\r\n")
-            write_argument(out, command)
+        for head in heads:
+            out.write(head)
             write_argument(out, key)
     return out.getvalue()
 

@@ -18,6 +18,7 @@ from gossamer.ops.common.client import Refused, Word
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.data.router import Request
+from gossamer.resp.pipelines import key_requests
 from gossamer.resp.reply_reader import ErrorReply
 
 PAGE_ROWS: Final = 100
@@ -34,9 +35,6 @@ TTL_FILTERS: Final = {
     "expiring": range(1, 8),
     **{name: [group] for group, name in enumerate("never expired hour day week month year later".split())},
 }
-TYPE: Final = (b"TYPE",)
-PTTL: Final = (b"PTTL",)
-MEMORY_USAGE: Final = (b"MEMORY", b"USAGE")
 
 
 @dataclass(frozen=True)
@@ -101,7 +99,7 @@ class KeyScan(Job):
         self, router: SourceRouter, address: Address | None, db_index: int, keys: list[bytes]
     ) -> list[KeyRow]:
         """The rows of the keys that exist, may be read and pass the filter."""
-        replies = self.query(router, address, db_index, [TYPE, PTTL], keys)
+        replies = self.query(router, address, db_index, [b"TYPE", b"PTTL"], keys)
         at_ms, groups = self.source.now_ms(), TTL_FILTERS[self.filter.ttl]
         found = []
         for key, kind, ttl_ms in zip(keys, replies[::2], replies[1::2], strict=True):
@@ -119,7 +117,7 @@ class KeyScan(Job):
         measured = [
             key for key, name, _ in found if self.may_measure and (measures_all or name in SAMPLED_TYPES)
         ]
-        answers = self.query(router, address, db_index, [MEMORY_USAGE], measured)
+        answers = self.query(router, address, db_index, [b"MEMORY USAGE"], measured)
         sizes = {key: size for key, size in zip(measured, answers, strict=True) if isinstance(size, int)}
         if answers and all(isinstance(answer, ErrorReply) for answer in answers):
             self.may_measure = False
@@ -131,22 +129,18 @@ class KeyScan(Job):
         router: SourceRouter,
         address: Address | None,
         db_index: int,
-        commands: Sequence[Sequence[bytes]],
+        commands: list[bytes],
         keys: list[bytes],
     ) -> list[Any]:
         """The replies to each command for each key: from `address` in one pipeline, or else with redirections."""
         if address is not None and keys:
-            heads = [
-                b"*%d\r\n%b" % (len(words) + 1, b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in words))
-                for words in commands
-            ]
-            data = b"".join([b"%b$%d\r\n%b\r\n" % (head, len(key), key) for key in keys for head in heads])
+            data, count = key_requests(commands, keys), len(keys) * len(commands)
             started_s = time.monotonic()
-            replies: list[Any] | None = router.send(address, db_index, data, len(keys) * len(heads)).wait()
+            replies: list[Any] | None = router.send(address, db_index, data, count).wait()
             self.walk.busy_s += time.monotonic() - started_s
             if replies and all(each.code() == b"NOPERM" for each in replies if isinstance(each, ErrorReply)):
                 return replies
-        lines: list[list[list[Word]]] = [[[*words, key] for words in commands] for key in keys]
+        lines: list[list[list[Word]]] = [[[*command.split(), key] for command in commands] for key in keys]
         requests = [Request(db_index, key, each) for key, each in zip(keys, lines, strict=True)]
         if requests:
             router.run(requests)
