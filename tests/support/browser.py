@@ -126,7 +126,7 @@ class Browser:
         assert "exceptionDetails" not in result, result
         return result["result"].get("value")
 
-    def wait_for(self, expression: str, timeout_s: float = 20.0) -> float:
+    def wait_for(self, expression: str, timeout_s: float = TIMEOUT_S) -> float:
         """Wait until an expression is true in the page; the seconds that it took."""
         began = time.monotonic()
         wait_until(lambda: self.read(f"!!({expression})"), timeout_s, expression, 0.02)

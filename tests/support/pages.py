@@ -30,7 +30,7 @@ class Served:
     def ask(
         self, method: str, path: str, headers: dict[str, str], body: str = ""
     ) -> tuple[int, dict[str, str], str]:
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
         connection.request(method, path, body or None, headers)
         reply = connection.getresponse()
         answer = reply.status, dict(reply.getheaders()), reply.read().decode()

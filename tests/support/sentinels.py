@@ -141,6 +141,16 @@ class SentinelGroup:
                 assert sentinel.call("SENTINEL", "DEBUG", *QUICK_TIMINGS).raw == b"+OK\r\n"
         wait_until(self.is_ready, timeout_s, "Sentinels that know one another")
 
+    def tolerate_pauses(self) -> None:
+        """Undo the quick timings that let a pause of a process abort a failover. For a long down-after period.
+
+        A Sentinel promotes no replica that was silent for five ping periods, or three INFO or publish periods, and
+        does nothing for 30 s after it was paused itself.
+        """
+        timings = ("ping-period", 2000, "publish-period", 2000, "info-period", 10_000, "tilt-trigger", 60_000)
+        for sentinel in self.sentinels:
+            assert sentinel.call("SENTINEL", "DEBUG", *timings).raw == b"+OK\r\n"
+
     def is_ready(self) -> bool:
         for sentinel in self.sentinels:
             state = sentinel.state("SENTINEL", "MASTER", NAME)

@@ -88,6 +88,7 @@ def sentinel(tmp_path_factory):
             SentinelGroup(["valkey-server"], ["valkey-server"] * 2, 1, 60_000, server_arguments=SETTINGS)
         )
         group.wait_ready(WAIT_S)
+        group.tolerate_pauses()
         primary = group.servers[:1]
 
         def fail_over():
@@ -97,6 +98,7 @@ def sentinel(tmp_path_factory):
             wait_until(
                 lambda: group.sentinels[0].value("SENTINEL", "FAILOVER", NAME) == b"OK", WAIT_S, "a failover"
             )
+            group.wait_switch(old.port)  # the promotion closes the connections of all clients
 
         target = f"sentinel://127.0.0.1:{group.sentinels[0].port}/{NAME}"
         yield live_system(
@@ -361,6 +363,8 @@ def test_axe_finds_no_fault_and_every_view_fits(tab, cluster, backup, scheme, wi
     ):
         tab.open(page, view, **query)
         tab.wait(ready)
+        # The audit takes a while, and the end of a scan would redraw the view meanwhile.
+        tab.until("!document.querySelector('.progress:not([data-state=complete])')")
         check(f"{view} {query}")
     tab.click("#value button", "Add")
     tab.wait("dialog textarea")

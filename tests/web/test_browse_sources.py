@@ -1,5 +1,7 @@
 """The sources of `gossamer browse`: files, backups, directories, moving clusters; and recovery from a backup."""
 
+import os
+import re
 import subprocess
 import sys
 import time
@@ -27,6 +29,18 @@ SETTINGS = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"]
 
 def files_in(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def write_and_archive(server, *words):
+    with server.client() as client:  # WAIT covers only the writes of its own connection
+        client.call(*words)
+        wait_until(lambda: client.call("WAIT", 1, 100).plain() == 1, WAIT_S, "the archive")
+
+
+def last_checkpoint_ms(store):
+    names = [name for _, _, files in os.walk(store) for name in files]
+    found = [re.fullmatch(r"checkpoint-(\d+)-\d+", name) for name in names]
+    return max((int(each[1]) for each in found if each), default=0)
 
 
 def test_a_file_keeps_the_keys_and_ttls_of_its_time_and_leaves_nothing_behind(tmp_path):
@@ -80,21 +94,11 @@ def test_a_backup_opens_at_a_point_in_time(tmp_path):
         with subprocess.Popen(command, env={"PYTHONPATH": str(PACKAGE_ROOT)}) as archiver:
             try:
                 wait_until(lambda: list(tmp_path.rglob("manifest.json")), WAIT_S, "the snapshot")
-                server.value("SET", "k", "second")
-                wait_until(lambda: server.value("WAIT", 1, 100) == 1, WAIT_S, "the archive")
+                write_and_archive(server, "SET", "k", "second")
                 moment = int(time.time()) + 1
-                wait_until(lambda: time.time() > moment + 0.1, WAIT_S, "the next second")
-                with server.client() as client:
-                    client.call("DEL", "k")
-                    offset = int(server.info("replication")["master_repl_offset"])
-                    wait_until(
-                        lambda: (
-                            int(server.info("replication")["slave0"].split("offset=")[1].split(",")[0])
-                            >= offset
-                        ),
-                        WAIT_S,
-                        "the archive",
-                    )
+                # Otherwise a DEL that arrives late would put the moment into a period that cannot be restored.
+                wait_until(lambda: last_checkpoint_ms(tmp_path) > moment * 1000, WAIT_S, "a checkpoint")
+                write_and_archive(server, "DEL", "k")
             finally:
                 archiver.terminate()
     before = files_in(tmp_path)
@@ -238,6 +242,7 @@ def test_a_change_does_not_go_to_a_primary_that_sentinel_has_replaced():
         ["valkey-server"], ["valkey-server"] * 2, 1, 60_000, server_arguments=SETTINGS
     ) as group:
         group.wait_ready(WAIT_S)
+        group.tolerate_pauses()
         (sentinel,), (_, new) = group.sentinels, group.servers
         address = f"sentinel://127.0.0.1:{sentinel.port}/{NAME}"
         with Browse(address, "--allow-actions") as editor, Browse(address, "--allow-actions") as console:
