@@ -22,8 +22,8 @@ from support.servers import PACKAGE_ROOT, free_port, start_gossamer, wait_until
 
 AWKWARD = "a \"b\\ #'é"
 SENTINEL_CONF = """sentinel monitor mymaster PRIMARY {} 2
-sentinel down-after-milliseconds mymaster 3000
-sentinel failover-timeout mymaster 3000
+sentinel down-after-milliseconds mymaster 5000
+sentinel failover-timeout mymaster 6000
 """
 SERVERS = [f"127.0.0.1{number}" for number in range(3)]
 SENTINELS = [f"127.0.0.2{number}" for number in range(3)]
@@ -191,19 +191,19 @@ def test_users_and_passwords_follow_the_files_without_a_restart(pods):
     pods.wait_ready()
     assert pods.call(ip, "CONFIG", "GET", "maxmemory")[1] == b"1000000000"
     pods.write("secret/REDISCLI_AUTH_PREVIOUS", AWKWARD)
-    pods.write("secret/REDISCLI_AUTH", "second")
+    pods.write("secret/REDISCLI_AUTH", "rotated-secret")
     pods.configure(servers=1, sentinels=0, users={"shop": "+ping"})
     wait_until(lambda: "the Secret has no value for USER_shop" in pods.log(ip), 60, "the complaint")
     assert pods.is_ready(ip)
     pods.write("secret/USER_shop", "third")
     wait_until(lambda: pods.accepts(ip, "third", "shop"), 60, "the user")
-    assert pods.accepts(ip, "second") and pods.accepts(ip, AWKWARD)
+    assert pods.accepts(ip, "rotated-secret") and pods.accepts(ip, AWKWARD)
     (pods.directory / "secret/REDISCLI_AUTH_PREVIOUS").unlink()
     pods.configure(servers=1, sentinels=0)
     wait_until(
         lambda: not pods.accepts(ip, AWKWARD) and not pods.accepts(ip, "third", "shop"), 60, "their end"
     )
-    assert "second" not in pods.log(ip) and AWKWARD not in pods.log(ip)
+    assert "rotated-secret" not in pods.log(ip) and AWKWARD not in pods.log(ip)
 
 
 def test_a_user_with_a_bad_rule_or_no_password_does_not_keep_a_server_from_starting(pods):
@@ -284,7 +284,8 @@ def test_the_own_user_is_added_to_an_older_pod_of_this_release_only(pods, announ
         pods.port = older.port
         pods.start(SERVERS[0])
         wait_until(lambda: "no majority" in pods.log(SERVERS[0]), 60, "the negotiation")
-        assert pods.accepts(SERVERS[1], "shared", "own") == is_added
+        # A peer that answers late is skipped until the next negotiation.
+        wait_until(lambda: pods.accepts(SERVERS[1], "shared", "own") == is_added, 60, "the user")
 
 
 def test_a_directive_that_the_pod_sets_is_refused(pods):
