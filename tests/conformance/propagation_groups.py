@@ -50,7 +50,8 @@ def plain(name: str, *parts: Spelled, weight: int = 2, client: int | None = 0) -
 DUE = [
     snippet(("SET", key, value, "PX", b"1"), SLEEP, weight=8),
     snippet(("RPUSH", key, value), ("PEXPIRE", key, b"1"), SLEEP, weight=2),
-    snippet(("PEXPIRE", key, b"1"), ("PEXPIRE", key, b"1"), SLEEP, weight=6),
+    # Both keys may be the same one, so the first TTL must have elapsed on both servers before the second is set.
+    snippet(("PEXPIRE", key, b"1"), SLEEP, ("PEXPIRE", key, b"1"), SLEEP, weight=6),
     snippet(("GETEX", key, "PX", b"1"), SLEEP, weight=2),
 ]
 
