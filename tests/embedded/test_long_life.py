@@ -9,12 +9,15 @@ import subprocess
 import sys
 import textwrap
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import redis
 
 import gossamer
+from gossamer.embedded.daemon import USERS_CHECK_MS, EmbeddedHost
 from gossamer.server.embedded_directory import EmbeddedDirectory
+from gossamer.server.process.file_lock import is_free
 from support.servers import wait_until
 
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "embedded.zip"
@@ -52,6 +55,18 @@ def test_the_last_close_waits_for_a_rewrite_and_a_snapshot(tmp_path):
         db.bgrewriteaof()
         db.bgsave()
     assert aof_bytes(tmp_path) < 1000 and (tmp_path / "dump.rdb").exists()
+
+
+def test_a_server_that_is_still_saving_does_not_look_like_a_client(tmp_path, monkeypatch):
+    """A closing client that saw the lock taken and then released would stop waiting for the server."""
+    (tmp_path / EmbeddedDirectory.NAME).mkdir()
+    monkeypatch.chdir(tmp_path)
+    host, was_free = EmbeddedHost(), []
+    host.space = Mock()
+    host.persistence = Mock(on_cron=lambda _: was_free.append(is_free(host.users.path)))
+    host.persistence.rewrites.in_progress.return_value = True
+    assert host.stop_if_unused(pytest.fail) == USERS_CHECK_MS
+    assert was_free == [True] and not host.is_ending
 
 
 def test_a_server_finishes_a_due_rewrite_before_it_serves(tmp_path):
@@ -187,7 +202,8 @@ def test_a_server_whose_installation_was_deleted_is_replaced(tmp_path):
     for entry in package.parent.glob("gossamer__mypyc*"):
         release.mkdir(exist_ok=True)
         shutil.copy(entry, release)
-    shutil.copytree(package, release / "gossamer")
+    # Another process may be writing a bytecode file, under a temporary name that is gone a moment later.
+    shutil.copytree(package, release / "gossamer", ignore=shutil.ignore_patterns("*.pyc.*"))
     code = "import gossamer, sys; db = gossamer.open(sys.argv[1]); db.set('a', 1); print(flush=True); input()"
     command = [sys.executable, "-c", code, str(tmp_path / "data")]
     with subprocess.Popen(command, cwd=release, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as old:

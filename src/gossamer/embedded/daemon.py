@@ -66,10 +66,8 @@ class EmbeddedHost(Host):
             return -1
         self.space.measure()
         if not (RESTART.exists() and is_replaced()):
-            if not self.users.try_acquire():
-                return USERS_CHECK_MS
-            if self.is_saving():
-                self.users.release()  # a new opener can still use this server
+            # The lock comes last and is never released: wait_for_end() would mistake a brief holder for a client.
+            if self.is_saving() or not self.users.try_acquire():
                 return USERS_CHECK_MS
         self.is_ending = True
         signal.raise_signal(signal.SIGTERM)
