@@ -139,14 +139,16 @@ def test_the_event_loop_reports_its_load() -> None:
 
 def test_a_running_snapshot_reports_its_progress() -> None:
     with start_gossamer("redis:7.0") as server, server.client() as client:
-        client.call("DEBUG", "POPULATE", "3000")
+        client.call("DEBUG", "POPULATE", "30000")  # the child needs at least 15 seconds
         assert client.info("persistence")["current_save_keys_total"] == "0"
         client.call("CONFIG", "SET", "rdb-key-save-delay", "500")
         client.call("BGSAVE")
         wait_until(lambda: saved_keys(server) >= 1025, what="the second report of the child")
         found = client.info("persistence")
-        assert found["current_save_keys_total"] == "3000"
-        assert found["current_fork_perc"] in ("34.17", "68.30")
+        assert found["current_save_keys_total"] == "30000"
+        processed = int(found["current_save_keys_processed"])
+        assert processed % 1024 == 1
+        assert found["current_fork_perc"] == f"{processed / 300:.2f}"
         client.call("FLUSHALL")  # gives the snapshot up
         assert client.info("persistence")["current_save_keys_total"] == "0"
 

@@ -289,6 +289,8 @@ def test_live_copy_converts_a_restore_command():
 def test_reshard(kinds, options, tmp_path):
     cluster = ("--cluster-enabled", "yes")
     with start(kinds[0], *cluster) as source, start(kinds[1], *cluster) as target:
+        for epoch, node in enumerate((source, target), 1):  # equal epochs might be resolved during the move
+            assert node.value("CLUSTER", "SET-CONFIG-EPOCH", epoch) == b"OK"
         source.value("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         source.value("CLUSTER", "MEET", "127.0.0.1", target.port)
         for node in (source, target):

@@ -248,6 +248,7 @@ def test_a_group_reader_is_woken_when_the_server_removes_its_stream(server, admi
 
 def test_a_reader_on_a_replica_is_woken_by_a_full_sync(server, admin):
     admin.pipeline([("XADD", "s", "1-1", "f", "v"), ("CONFIG", "SET", "repl-diskless-sync-delay", "0")])
+    admin.call("CONFIG", "SET", "repl-ping-replica-period", "3600")  # a PING would wake the reader too
     admin.call("CONFIG", "SET", "requirepass", "secret")
     try:
         with start_gossamer("redis:8.8", "--replicaof", "127.0.0.1", str(server.port)) as replica:
@@ -255,7 +256,7 @@ def test_a_reader_on_a_replica_is_woken_by_a_full_sync(server, admin):
                 reader.send_raw(b"XREAD BLOCK 0 STREAMS s 0\r\n")
                 wait_until(lambda: figure(other, "blocked_clients") == 1)
                 other.call("CONFIG", "SET", "masterauth", "secret")
-                assert reader.read(8.0).plain() == [[b"s", [[b"1-1", [b"f", b"v"]]]]]
+                assert reader.read(30.0).plain() == [[b"s", [[b"1-1", [b"f", b"v"]]]]]
                 assert figure(other, "total_net_repl_input_bytes") > 100
                 assert figure(admin, "total_net_repl_output_bytes") > 100
     finally:
