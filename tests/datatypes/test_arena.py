@@ -55,7 +55,7 @@ def test_pages_are_freed_whichever_values_are_removed() -> None:
     assert page_bytes(arena) < 500 * 500 * 1.1
     for handle in handles[::10]:
         arena.remove(handle)
-    assert page_bytes(arena) == len(arena.places) == 0
+    assert page_bytes(arena) == len(arena.locations) == 0
 
 
 def test_a_cell_wastes_little() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from gossamer.base.compat import REDIS_70, REDIS_72, Compat
 from gossamer.base.numbers import format_double
-from gossamer.base.shortest import few_places, shortest_digits
+from gossamer.base.shortest import few_decimals, shortest_digits
 from gossamer.resp.writer import ReplyWriter
 
 
@@ -21,7 +21,7 @@ def test_the_shortcut_for_few_places_finds_the_digits_of_grisu2() -> None:
     values = [*decimals(20_000), *[2.0**power for power in range(-12, 42)], 0.001, 1e9, 1e12]
     found = 0
     for value in (*values, *[math.nextafter(each, to) for each in values[-2000:] for to in (0.0, math.inf)]):
-        digits, places = few_places(value)
+        digits, places = few_decimals(value)
         if places > 0:
             found += 1
             assert (digits, -places) == shortest_digits(value), value

@@ -24,8 +24,8 @@ _ONES: Final = 0x0101010101010101  # in every byte of a word
 # Slicing-by-8 table: for each byte position of a word, the two-byte checksum contribution of every byte value.
 _TABLE: Final = b"".join(
     [
-        crc_hqx(bytes([value]) + bytes(7 - place), 0).to_bytes(2, "little")
-        for place in range(8)
+        crc_hqx(bytes([value]) + bytes(7 - bit_index), 0).to_bytes(2, "little")
+        for bit_index in range(8)
         for value in range(256)
     ]
 )

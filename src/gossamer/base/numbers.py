@@ -25,13 +25,13 @@ from gossamer.base.decimals import (
 from gossamer.base.errors import GossamerError
 from gossamer.base.fixed_point import is_plain_long_double, plain_sum
 from gossamer.base.intrinsics import double_bits, truncated
-from gossamer.base.shortest import few_places, shortest_digits
+from gossamer.base.shortest import few_decimals, shortest_digits
 
 __all__: Final = [
     "INT64_MAX",
     "INT64_MIN",
-    "NotAnInteger",
     "NotANumber",
+    "NotAnInteger",
     "NotFinite",
     "add_long_double",
     "decimal_bytes",
@@ -372,7 +372,7 @@ def format_double_shortest(value: float) -> bytes:
     if value == 0.0:
         return b"-0" if double_bits(value) < 0 else b"0"
     out = BytesWriter()
-    digits, places = few_places(abs(value))
+    digits, places = few_decimals(abs(value))
     if places > 0:
         _write_with_point(out, value < 0.0, digits, places)
     else:

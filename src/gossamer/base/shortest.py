@@ -23,7 +23,7 @@ from gossamer.base.decimals import FRACTION_MASK, HIDDEN_BIT
 from gossamer.base.intrinsics import double_bits, truncated
 from gossamer.base.murmur import wrapped
 
-__all__: Final = ["few_places", "shortest_digits"]
+__all__: Final = ["few_decimals", "shortest_digits"]
 
 _MASK32: Final = 0xFFFFFFFF
 _FIRST_POWER: Final = -348
@@ -73,7 +73,7 @@ def _multiply(left: i64, right: i64) -> i64:
     return wrapped(left_high * right_high + (one >> 32 & _MASK32) + (other >> 32 & _MASK32) + (carry >> 32))
 
 
-def few_places(value: float) -> tuple[i64, i64]:
+def few_decimals(value: float) -> tuple[i64, i64]:
     """Fast path of shortest_digits() for numbers such as 19.99: (digits, decimal places); 0 places if it fails.
 
     At most one decimal of 15 digits rounds to a double, and Grisu2 finds it unless it is within a few thousandths of
@@ -136,8 +136,10 @@ def shortest_digits(value: float) -> tuple[i64, i64]:
     # One unit inward on both sides makes up for the rounding of the products.
     upper = wrapped(_multiply(upper, power) - 1)
     delta = wrapped(upper - _multiply(lower, power) - 1)
-    digits, place = _cut_digits(upper, delta, wrapped(upper - _multiply(middle, power)), -scaled_exponent)
-    return digits, place - (_FIRST_POWER + _POWER_STEP * index)
+    digits, digit_exponent = _cut_digits(
+        upper, delta, wrapped(upper - _multiply(middle, power)), -scaled_exponent
+    )
+    return digits, digit_exponent - (_FIRST_POWER + _POWER_STEP * index)
 
 
 def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64, i64]:
@@ -148,7 +150,7 @@ def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64,
     unit = read_i64_le(_TWOS, 8 * point)
     digits: i64 = (upper >> 32 & _MASK32) >> (point - 32)
     rest: i64 = upper & (unit - 1)
-    place: i64 = 0
+    digit_exponent: i64 = 0
     if rest <= delta:  # the integer part suffices: drop the digits that the interval allows
         slack: i64 = (delta - rest) >> point
         dropped: i64 = 0
@@ -157,10 +159,10 @@ def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64,
             dropped += digits % 10 * scale
             digits //= 10
             scale *= 10
-            place += 1
+            digit_exponent += 1
         if scale > slack:  # the last digit cannot be lowered
-            return digits, place
-        return _step_back(digits, delta, (dropped << point) + rest, scale << point, distance), place
+            return digits, digit_exponent
+        return _step_back(digits, delta, (dropped << point) + rest, scale << point, distance), digit_exponent
     while True:
         # Times ten, as times five with the point one bit lower: that stays within 63 bits.
         rest *= 5
@@ -170,9 +172,9 @@ def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64,
         unit >>= 1
         digits = digits * 10 + (rest >> point)
         rest &= unit - 1
-        place -= 1
+        digit_exponent -= 1
         if rest < delta:
-            return _step_back(digits, delta, rest, unit, distance), place
+            return _step_back(digits, delta, rest, unit, distance), digit_exponent
 
 
 def _step_back(digits: i64, delta: i64, remainder: i64, unit: i64, distance: i64) -> i64:

@@ -81,7 +81,7 @@ def raise_registers(registers: bytearray, data: bytes | bytearray, at: i64) -> N
     # All registers at once, as the bytes of one integer.
     words = int.from_bytes(spread, "little")
     lowest = int.from_bytes(b"\x3f\0\0\0" * groups, "little")
-    new = sum(words << 2 * place & lowest << 8 * place for place in range(4))
+    new = sum(words << 2 * lane & lowest << 8 * lane for lane in range(4))
     old = int.from_bytes(registers, "little")
     tops = int.from_bytes(b"\x80" * 4 * groups, "little")
     stays = ((old | tops) - new & tops) >> 7
@@ -92,7 +92,7 @@ def pack_registers(head: bytes, registers: bytes | bytearray) -> bytes:
     """`head`, followed by the packed registers. Their number is a multiple of four."""
     words = int.from_bytes(registers, "little")
     lowest = int.from_bytes(b"\x3f\0\0\0" * (len(registers) // 4), "little")
-    joined = sum((words & lowest << 8 * place) >> 2 * place for place in range(4))
+    joined = sum((words & lowest << 8 * lane) >> 2 * lane for lane in range(4))
     packed = bytearray(joined.to_bytes(len(registers), "little"))
     del packed[3::4]
     return head + packed

@@ -46,28 +46,28 @@ def live_target(arguments: Arguments, resources: ExitStack) -> Target | None:
     from gossamer.ops.common.client import Connection, Unreachable
     from gossamer.ops.data.sources import is_server
 
-    place = arguments.source
-    if os.path.isdir(os.path.join(place, EMBEDDED_FOLDER)):
-        place = os.path.abspath(place)
+    location = arguments.source
+    if os.path.isdir(os.path.join(location, EMBEDDED_FOLDER)):
+        location = os.path.abspath(location)
         if arguments.allow_actions:
-            check_change(f"open the embedded store {place}")
-            open_embedded(place, resources)
+            check_change(f"open the embedded store {location}")
+            open_embedded(location, resources)
         try:
-            Connection(Address("", 0, os.path.join(place, EMBEDDED_FOLDER, "socket"))).close()
+            Connection(Address("", 0, os.path.join(location, EMBEDDED_FOLDER, "socket"))).close()
         except Unreachable:
             return None
-    elif not is_server(place) and not is_host_name(place):
+    elif not is_server(location) and not is_host_name(location):
         return None
-    target = target_of(arguments, place, writes=arguments.allow_actions, uses_database=True)
+    target = target_of(arguments, location, writes=arguments.allow_actions, uses_database=True)
     return replace(target, access=replace(target.access, read_only=not arguments.allow_actions))
 
 
-def is_host_name(place: str) -> bool:
+def is_host_name(location: str) -> bool:
     """Whether a word is `localhost` or an IP address. Any other name without a port may be a mistyped file name."""
     from ipaddress import ip_address
 
     with suppress(ValueError):
-        return not os.path.exists(place) and bool(place == "localhost" or ip_address(place))
+        return not os.path.exists(location) and bool(location == "localhost" or ip_address(location))
     return False
 
 
@@ -81,23 +81,23 @@ def open_embedded(path: str, resources: ExitStack) -> None:
         raise OSError(f"{path}: {error}") from None
 
 
-def open_snapshot(arguments: Arguments, place: str, resources: ExitStack) -> DataSource:
+def open_snapshot(arguments: Arguments, location: str, resources: ExitStack) -> DataSource:
     """Open a file, backup or data directory: locate it now, to report errors early, and load it in the background."""
     from gossamer.ops.backup.origins import Choice, may_be_store, parts_of
     from gossamer.ops.browse.snapshots import SnapshotSource, has_aof
     from gossamer.ops.data.dataset import Scope
     from gossamer.ops.data.sources import is_server
 
-    if is_server(place):
+    if is_server(location):
         raise UsageError("--backup needs a backup store or an RDB file, not a server")
-    kind = "directory" if has_aof(place) else "backup" if may_be_store(place) else "file"
-    source = SnapshotSource(without_passwords(place), kind, max(arguments.scan_rate, DEFAULT_SCAN_RATE))
+    kind = "directory" if has_aof(location) else "backup" if may_be_store(location) else "file"
+    source = SnapshotSource(without_passwords(location), kind, max(arguments.scan_rate, DEFAULT_SCAN_RATE))
     resources.callback(source.close)
     if kind == "directory":
         for name in sorted(arguments.given & SNAPSHOT_OPTIONS):
             raise UsageError(f"{name} cannot be used with a data directory")
         check_change(f"load a copy of {source.name}")
-        source.start(lambda: source.load_directory(place))
+        source.start(lambda: source.load_directory(location))
         return source
 
     def note(text: str) -> None:
@@ -106,7 +106,7 @@ def open_snapshot(arguments: Arguments, place: str, resources: ExitStack) -> Dat
 
     key = backup.key_of(arguments)
     choice = Choice(key, arguments.to, arguments.system, arguments.replay_server, False, True, True)
-    parts = parts_of(place, access_of(arguments), choice, note)
+    parts = parts_of(location, access_of(arguments), choice, note)
     check_change(f"load {source.name} into a temporary server")
     scope = Scope(tuple(map(os.fsencode, arguments.keys)), arguments.db)
     source.start(lambda: source.load_parts(parts, scope))

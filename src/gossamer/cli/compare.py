@@ -17,10 +17,10 @@ def compare(arguments: Arguments) -> int:
     from gossamer.ops.backup.restore_jobs import run_compare
     from gossamer.ops.common.progress import Progress
 
-    places = (arguments.source, arguments.target)
-    options = options_of(arguments, *places)
+    locations = (arguments.source, arguments.target)
+    options = options_of(arguments, *locations)
     progress = Progress(sys.stderr, arguments.progress)
-    return run_compare(places, access_of(arguments), options, arguments.rechecks, arguments.json, progress)
+    return run_compare(locations, access_of(arguments), options, arguments.rechecks, arguments.json, progress)
 
 
 SUBCOMMANDS: Final = (

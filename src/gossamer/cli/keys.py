@@ -17,15 +17,15 @@ from gossamer.ops.common.targets import with_database
 
 
 def keys(action: str, arguments: Arguments) -> int:
-    *places, pattern = arguments.operands
-    if len(places) > 1:
+    *locations, pattern = arguments.operands
+    if len(locations) > 1:
         raise UsageError(
             f"expected one pattern; quote it so that the shell does not expand it: {' '.join(arguments.operands[1:])}"
         )
     if not pattern:
         raise UsageError("the pattern is empty; '*' matches all keys")
     target = target_of(
-        arguments, places[0] if places else DEFAULT_TARGET, writes=action != "count", uses_database=True
+        arguments, locations[0] if locations else DEFAULT_TARGET, writes=action != "count", uses_database=True
     )
     if arguments.db is not None:
         target = with_database(target, str(arguments.db))

@@ -21,10 +21,10 @@ def link(arguments: Arguments) -> None:
     check_change(f"create links to {program} in {directory}")
     directory.mkdir(parents=True, exist_ok=True)
     for role in roles.SUBCOMMANDS:
-        place = directory / f"{'valkey' if arguments.valkey else 'redis'}-{role}"
-        if not place.is_symlink() or os.readlink(place) != str(program):
-            place.symlink_to(program)
-            print(place)
+        link_path = directory / f"{'valkey' if arguments.valkey else 'redis'}-{role}"
+        if not link_path.is_symlink() or os.readlink(link_path) != str(program):
+            link_path.symlink_to(program)
+            print(link_path)
 
 
 SUBCOMMANDS: Final = (

@@ -79,10 +79,10 @@ def selection_of(arguments: Arguments) -> Selection:
     return Selection(tuple(arguments.db), kinds, arguments.key, arguments.not_key)
 
 
-def find(arguments: Arguments, places: list[str]) -> list[Source]:
+def find(arguments: Arguments, locations: list[str]) -> list[Source]:
     from gossamer.ops.data.sources import sources_of
 
-    return sources_of(places, access_of(arguments))
+    return sources_of(locations, access_of(arguments))
 
 
 def print_all(lines: list[str]) -> None:

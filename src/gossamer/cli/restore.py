@@ -38,11 +38,11 @@ def point_in_time(text: str) -> int:
     return LATEST if text.lower() in ("latest", "now") else max(moment_ms(text), 0)
 
 
-def database_of(arguments: Arguments, place: str, chosen: int, option: str) -> int:
+def database_of(arguments: Arguments, location: str, chosen: int, option: str) -> int:
     """The database that an option or the address of a server selects; -1 for none."""
     from gossamer.ops.data.sources import is_server
 
-    target = target_of(arguments, place, uses_database=True) if is_server(place) else None
+    target = target_of(arguments, location, uses_database=True) if is_server(location) else None
     if target is None or not target.names_database:
         return chosen
     if chosen not in (-1, target.database):

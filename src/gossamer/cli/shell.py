@@ -215,8 +215,9 @@ def cli(words: list[str], program: str = "Redis") -> int:
     if "--cluster" in words:
         from gossamer.cli.cluster import main as cluster
 
-        place = words.index("--cluster")
-        return cluster([*words[:place], *words[place + 1 :]])  # after `call`, all words belong to the command
+        position = words.index("--cluster")
+        # after `call`, all words belong to the command
+        return cluster([*words[:position], *words[position + 1 :]])
     try:
         arguments = split(words)
     except UsageError as error:

@@ -101,16 +101,16 @@ def options_of(arguments: Arguments) -> StatOptions:
     from gossamer.ops.monitor.stat import StatOptions
 
     numbers = [duration_s(word) for word in arguments.words if NUMBER.fullmatch(word)]
-    places = [word for word in arguments.words if not NUMBER.fullmatch(word)]
+    locations = [word for word in arguments.words if not NUMBER.fullmatch(word)]
     if len(numbers) > 2:
         raise UsageError("too many numbers: the first is the interval in seconds, the second the count")
     if any(each <= 0 for each in numbers):
         raise UsageError("the interval and the count must be above 0")
     if arguments.es is not None:
         raise UsageError("--es is not supported: collect /metrics (--server), or read what --csv prints")
-    if places and arguments.replay:
+    if locations and arguments.replay:
         arguments.warn("targets have no effect with --replay")
-    targets = [target_of(arguments, place) for place in places or [DEFAULT_TARGET]]
+    targets = [target_of(arguments, location) for location in locations or [DEFAULT_TARGET]]
     return StatOptions(
         targets,
         interval_s=numbers[0] if numbers else 2.0,

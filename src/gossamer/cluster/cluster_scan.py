@@ -43,21 +43,21 @@ class SlotTags:
 TAGS: Final = SlotTags()
 
 
-def cursor_at(fingerprint: bytes, slot: i64, place: i64) -> bytes:
-    """The cursor that resumes at position `place` in the slot."""
-    return b"%b-{%b}-%d" % (fingerprint if place else START, TAGS.tag(slot), place)
+def cursor_at(fingerprint: bytes, slot: i64, slot_cursor: i64) -> bytes:
+    """The cursor that resumes at position `slot_cursor` in the slot."""
+    return b"%b-{%b}-%d" % (fingerprint if slot_cursor else START, TAGS.tag(slot), slot_cursor)
 
 
 def parse_cursor(text: bytes) -> tuple[bytes, i64, i64]:
     """Parse a cursor into its fingerprint, slot and position. Raises CommandError."""
     fingerprint, dash, rest = text.partition(b"-")
     end = rest.rfind(b"}")
-    place = rest[end + 2 :]
-    if not dash or not rest.startswith(b"{") or rest[end + 1 : end + 2] != b"-" or not place.isdigit():
+    slot_cursor = rest[end + 2 :]
+    if not dash or not rest.startswith(b"{") or rest[end + 1 : end + 2] != b"-" or not slot_cursor.isdigit():
         raise CommandError(BAD_CURSOR)
-    if not is_int64(place):
+    if not is_int64(slot_cursor):
         raise CommandError(BAD_CURSOR)
-    return fingerprint, key_slot(text), to_int64(place)
+    return fingerprint, key_slot(text), to_int64(slot_cursor)
 
 
 def slot_option(argv: list[bytes]) -> tuple[i64, list[bytes]]:
@@ -95,24 +95,24 @@ def clusterscan(client: Caller, argv: list[bytes]) -> None:
     if argv[1] == START:
         following = cursor_at(START, max(wanted, 0), 0)
     else:
-        cursor_fingerprint, slot, place = parse_cursor(argv[1])
+        cursor_fingerprint, slot, slot_cursor = parse_cursor(argv[1])
         if wanted not in (-1, slot):
             raise CommandError(b"ERR Cursor slot mismatch with SLOT argument")
         if cursor_fingerprint != fingerprint:
-            place = 0
+            slot_cursor = 0
         steps: i64 = SLOTS_A_CALL
         following = START
         while True:
-            place = client.db.scan_slot(slot, place, names)
+            slot_cursor = client.db.scan_slot(slot, slot_cursor, names)
             is_enough: bool = i64(len(names)) >= options.count
-            if place == 0:
+            if slot_cursor == 0:
                 slot += 1
                 steps -= 1
                 if wanted >= 0 or slot == SLOT_COUNT:
                     break
                 is_enough = is_enough or steps == 0 or not is_served(core, slot)
             if is_enough:
-                following = cursor_at(fingerprint, slot, place)
+                following = cursor_at(fingerprint, slot, slot_cursor)
                 break
     reply = client.reply
     reply.array(2)

@@ -321,10 +321,10 @@ class State:
         """Make a node a replica of another one. Replicas are sorted by id, so that all nodes reply alike."""
         self.detach(replica)
         replica.primary = primary
-        place: i64 = 0
-        while place < i64(len(primary.replicas)) and primary.replicas[place].node_id < replica.node_id:
-            place += 1
-        primary.replicas.insert(place, replica)
+        position: i64 = 0
+        while position < i64(len(primary.replicas)) and primary.replicas[position].node_id < replica.node_id:
+            position += 1
+        primary.replicas.insert(position, replica)
         primary.flags |= MIGRATE_TO
 
     def detach(self, replica: Node) -> None:

@@ -305,8 +305,8 @@ def read_unclaimed(state: State, variables: dict[bytes, i64]) -> None:
 def node_of(fields: list[bytes], number: int, now_ms: i64) -> Node:
     """Parse a node's line, except for its primary and its slots."""
     node = Node(fields[0], 0, now_ms)
-    place, *names = fields[1].split(b",")
-    ip, colon, ports = place.rpartition(b":")
+    endpoint, *names = fields[1].split(b",")
+    ip, colon, ports = endpoint.rpartition(b":")
     port, at, bus_port = ports.partition(b"@")
     if not colon or not is_port(port) or (at and not is_port(bus_port)):
         raise damaged(number, "an address without its ports")

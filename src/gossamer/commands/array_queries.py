@@ -84,10 +84,10 @@ def contains(value: bytes, text: bytes) -> bool:
 class Found:
     """A selected element: its index, and where it is stored."""
 
-    def __init__(self, index: int, elements: list[bytes], place: i64) -> None:
+    def __init__(self, index: int, elements: list[bytes], position: i64) -> None:
         self.index: int = index
         self.elements: list[bytes] = elements
-        self.position: i64 = place
+        self.position: i64 = position
 
 
 @final
@@ -301,7 +301,7 @@ def sum_short_numbers(walk: ArrayWalk) -> i64:
         return 0
     elements = walk.elements
     at: i64 = walk.position
-    last: i64 = at + walk.places_left
+    last: i64 = at + walk.positions_left
     total: i64 = 0
     while at < last:
         prefetch_item(elements, at + 1 + PREFETCH_DISTANCE, PREFETCH_BYTES)
@@ -311,7 +311,7 @@ def sum_short_numbers(walk: ArrayWalk) -> i64:
         total += number
         at += 1
     walk.position = at
-    walk.places_left = last - at
+    walk.positions_left = last - at
     return total
 
 

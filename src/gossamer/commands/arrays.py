@@ -102,12 +102,12 @@ def arget(session: Session, argv: list[bytes]) -> None:
 
 def reply_element(reply: ReplyWriter, array: Array, index: int) -> None:
     part = array.slices.get(index // array.slice_size)
-    place = i64(-1) if part is None else part.find(index % array.slice_size)
-    if part is None or place < 0:
+    position = i64(-1) if part is None else part.find(index % array.slice_size)
+    if part is None or position < 0:
         reply.null()
     else:
         elements = cast(list[bytes], part.values)
-        reply.bulk(lent(elements[place]))
+        reply.bulk(lent(elements[position]))
 
 
 def armget(session: Session, argv: list[bytes]) -> None:
@@ -297,7 +297,7 @@ def reply_field(session: Session, name: bytes, value: int) -> None:
 def reply_slices(session: Session, array: Array) -> None:
     dense = [part for part in array.slices.values() if part.is_dense]
     sparse_count = len(array.slices) - len(dense)
-    places = sum([len(part.values) for part in dense])
+    dense_size = sum([len(part.values) for part in dense])
     filled = sum([int(part.count) for part in dense])
     reply = session.reply
     reply.bulk(b"dense-slices")
@@ -305,9 +305,9 @@ def reply_slices(session: Session, array: Array) -> None:
     reply.bulk(b"sparse-slices")
     reply.integer(sparse_count)
     reply.bulk(b"avg-dense-size")
-    reply.double(places / max(len(dense), 1))
+    reply.double(dense_size / max(len(dense), 1))
     reply.bulk(b"avg-dense-fill")
-    reply.double(filled / max(places, 1))
+    reply.double(filled / max(dense_size, 1))
     reply.bulk(b"avg-sparse-size")
     reply.double((int(array.count) - filled) / max(sparse_count, 1))
 

@@ -131,10 +131,10 @@ def add_to_found(db: Database, argv: list[bytes]) -> i64:
     raised: i64 = 0
     data, offset = db.found_string_view(key)
     for i in range(2, len(argv)):
-        place: i64 = register_and_rank(argv[i])
-        position = word_position(place >> 6)
+        packed_rank: i64 = register_and_rank(argv[i])
+        position = word_position(packed_rank >> 6)
         old = load(data, offset + position, 2)
-        new = raised_word(old, place >> 6, place & 63)
+        new = raised_word(old, packed_rank >> 6, packed_rank & 63)
         if new != old:
             db.overwrite_found(key, position, number_bytes(2, new))
             data, offset = db.found_string_view(key)
@@ -152,8 +152,8 @@ def add_to_dense(data: BytesWriter, argv: list[bytes], first: i64) -> i64:
     size: i64 = len(argv)
     i: i64 = first
     while i < size:
-        place: i64 = register_and_rank(argv[i])
-        if dense_raise(data, place >> 6, place & 63):
+        packed_rank: i64 = register_and_rank(argv[i])
+        if dense_raise(data, packed_rank >> 6, packed_rank & 63):
             raised += 1
         i += 1
     return raised
@@ -169,10 +169,10 @@ def added_to_sparse(session: Session, data: bytes, argv: list[bytes]) -> tuple[b
     size: i64 = len(argv)
     i: i64 = 2
     while i < size:
-        place: i64 = register_and_rank(argv[i])
+        packed_rank: i64 = register_and_rank(argv[i])
         i += 1
         try:
-            new = sparse_raise(data, place >> 6, place & 63, limit)
+            new = sparse_raise(data, packed_rank >> 6, packed_rank & 63, limit)
         except CorruptedHyperLogLog:
             raise CommandError(_CORRUPTED) from None
         if new is data:
@@ -307,13 +307,13 @@ def pfselftest(session: Session, argv: list[bytes]) -> None:
     expected = bytearray(REGISTERS)
     number: i64 = 0
     while number < _SELF_TEST_ELEMENTS:
-        place: i64 = register_and_rank(b"element:%d" % number)
+        packed_rank: i64 = register_and_rank(b"element:%d" % number)
         number += 1
-        register: i64 = place >> 6
-        if place & 63 > i64(expected[register]):
-            expected[register] = place & 63
-        dense_raise(dense, register, place & 63)
-        sparse = sparse_raise(sparse, register, place & 63, 2 * DENSE_BYTES)
+        register: i64 = packed_rank >> 6
+        if packed_rank & 63 > i64(expected[register]):
+            expected[register] = packed_rank & 63
+        dense_raise(dense, register, packed_rank & 63)
+        sparse = sparse_raise(sparse, register, packed_rank & 63, 2 * DENSE_BYTES)
         if number % 1000 == 0 and not self_test_holds(number, bytes(expected), dense.getvalue(), sparse):
             raise CommandError(b"TESTFAILED after %d elements" % number)
     session.reply.ok()

@@ -277,23 +277,23 @@ def insertion_order(numbers: vec[i64]) -> vec[i64]:
 
 def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, by: Pattern) -> list[bytes]:
     """Sort the elements by the strings that the pattern `by` looks up (ALPHA); ties keep their order."""
-    places: dict[bytes, list[bytes]] = {}
+    by_word: dict[bytes, list[bytes]] = {}
     without: list[bytes] = []
     for element in elements:
         word = lookup_by_pattern(db, request, by, element)
         if word is None:
             without.append(element)
-        elif word in places:
-            places[word].append(element)
+        elif word in by_word:
+            by_word[word].append(element)
         else:
-            places[word] = [element]
-    words = list(places)
+            by_word[word] = [element]
+    words = list(by_word)
     if len(words) + min(len(without), 1) < len(elements):
         request.is_repeatable = False  # ties depend on hash table order, or on an unstable sort
     words.sort(reverse=request.descending)
     result: list[bytes] = []
     for word in words:
-        result += places[word]
+        result += by_word[word]
     return result + without if request.descending else without + result
 
 
@@ -316,8 +316,8 @@ def elements_between(value: Value, start: i64, count: i64) -> list[bytes]:
     if count > _FEW:
         return value.elements()[start : start + count]
     found: list[bytes] = []
-    for place in range(start, start + count):
-        found.append(value.get(place))
+    for position in range(start, start + count):
+        found.append(value.get(position))
     return found
 
 

@@ -371,7 +371,7 @@ class Page:
 
     def __init__(self, config: Config, old: bytes) -> None:
         self.lines: list[bytes] = []
-        self.places: dict[bytes, list[int]] = {}  # each directive's lines that can still be reused
+        self.reusable_lines: dict[bytes, list[int]] = {}  # each directive's lines that can still be reused
         self.marked: bool = False
         for raw in old.split(b"\n") if old else []:
             line = raw.strip(_BLANKS)
@@ -382,14 +382,14 @@ class Page:
                 if not words:
                     line = b"# ??? " + line
                 else:
-                    self.places.setdefault(key_of(config, words), []).append(len(self.lines))
+                    self.reusable_lines.setdefault(key_of(config, words), []).append(len(self.lines))
             self.lines.append(line)
 
     def put(self, name: bytes, line: bytes, forced: bool) -> None:
         """Overwrite the directive's next line, or append one if `forced`."""
-        places = self.places.get(name)
-        if places:
-            self.lines[places.pop(0)] = line
+        line_indexes = self.reusable_lines.get(name)
+        if line_indexes:
+            self.lines[line_indexes.pop(0)] = line
         elif forced:
             if not self.marked:
                 self.lines.append(GENERATED_MARK)
@@ -398,12 +398,12 @@ class Page:
 
     def done(self, name: bytes) -> None:
         """Blank the directive's unused lines."""
-        for place in self.places.pop(name, []):
-            self.lines[place] = b""
+        for line_index in self.reusable_lines.pop(name, []):
+            self.lines[line_index] = b""
 
     def done_all(self, prefix: bytes) -> None:
         """Blank the unused lines of all keys with this prefix."""
-        for key in [key for key in self.places if key.startswith(prefix)]:
+        for key in [key for key in self.reusable_lines if key.startswith(prefix)]:
             self.done(key)
 
     def content(self) -> bytes:

@@ -9,8 +9,8 @@ values are removed.
     places   8 bytes for each handle: page << 32 | offset of the value << 15 | length
              for a free handle: the next free handle + 1
 
-A "place" is such an 8-byte entry: the current address and length of a value. Invariants: apart from one hole, which is
-kept for the next value, the free cells of a class are at the end of its last page; no caller keeps a place across a
+A "location" is such an 8-byte entry: the current address and length of a value. Invariants: apart from one hole, which is
+kept for the next value, the free cells of a class are at the end of its last page; no caller keeps a location across a
 change of the arena.
 """
 
@@ -29,9 +29,9 @@ from gossamer.base.intrinsics import (
     write_span,
 )
 
-VALUE_MAX_BYTES: Final = 0x7FFF  # also the mask of the length in a place
+VALUE_MAX_BYTES: Final = 0x7FFF  # also the mask of the length in a location
 HANDLE_BYTES: Final = 4
-PLACE_BYTES: Final = 8
+LOCATION_BYTES: Final = 8
 OFFSET_SHIFT: Final = 15
 OFFSET_MASK: Final = 0x1FFFF
 PAGE_MAX_BYTES: Final = 120 * 1024  # below the size from which malloc makes a mapping for each block
@@ -41,7 +41,7 @@ PREFETCH_MAX_BYTES: Final = 512  # the hardware prefetcher handles longer copies
 FEW_HANDLES: Final = 256  # an arena that never had more keeps its lists when it becomes empty
 SPARE_CELL_MAX_BYTES: Final = 1040  # a page of one larger cell is not kept as a spare
 _NO_PAGE: Final = bytearray()
-_NEW_PLACES: Final = bytes(16 * PLACE_BYTES)
+_NEW_LOCATIONS: Final = bytes(16 * LOCATION_BYTES)
 
 
 def cell_bytes(length: i64) -> i64:
@@ -55,11 +55,11 @@ def cell_bytes(length: i64) -> i64:
 
 def charged_bytes(length: i64) -> i64:
     """The bytes that a value of this length occupies in an arena."""
-    return cell_bytes(length) + PLACE_BYTES
+    return cell_bytes(length) + LOCATION_BYTES
 
 
-def cell_start(place: i64) -> i64:
-    return (place >> OFFSET_SHIFT & OFFSET_MASK) - HANDLE_BYTES
+def cell_start(location: i64) -> i64:
+    return (location >> OFFSET_SHIFT & OFFSET_MASK) - HANDLE_BYTES
 
 
 @final
@@ -69,7 +69,7 @@ class SizeClass:
     def __init__(self) -> None:
         self.numbers: list[int] = []  # indexes of its pages in the arena
         self.count: i64 = 0  # number of cells in use, with the hole
-        self.hole: i64 = -1  # the place of one freed cell, or -1; reusing it avoids moving a cell
+        self.hole: i64 = -1  # the location of one freed cell, or -1; reusing it avoids moving a cell
         self.last: i64 = 0  # the number of the last page
         self.filled: i64 = 0  # bytes in use of the last page
         self.capacity: i64 = 0  # size of the last page
@@ -86,62 +86,64 @@ class Arena:
         self.free_numbers: list[int] = []
         self.classes: list[SizeClass | None] = []  # by the size of a cell / 8
         self.count: i64 = 0
-        self.places: bytearray = bytearray()
+        self.locations: bytearray = bytearray()
         self.handles: i64 = 0  # number of handles ever allocated
         self.free_handle: i64 = -1
 
     def location_of(self, handle: i64) -> i64:
-        return load(self.places, handle * PLACE_BYTES, PLACE_BYTES)
+        return load(self.locations, handle * LOCATION_BYTES, LOCATION_BYTES)
 
     def length(self, handle: i64) -> i64:
         return self.location_of(handle) & VALUE_MAX_BYTES
 
     def get(self, handle: i64) -> bytes:
         """A copy of a value."""
-        place = self.location_of(handle)
-        start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
-        return cut(self.pages[place >> 32], start, start + (place & VALUE_MAX_BYTES))
+        location = self.location_of(handle)
+        start: i64 = location >> OFFSET_SHIFT & OFFSET_MASK
+        return cut(self.pages[location >> 32], start, start + (location & VALUE_MAX_BYTES))
 
     def part(self, handle: i64, start: i64, end: i64) -> bytes:
         """A copy of a range that is within a value."""
-        place = self.location_of(handle)
-        at: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
-        return cut(self.pages[place >> 32], at + start, at + end)
+        location = self.location_of(handle)
+        at: i64 = location >> OFFSET_SHIFT & OFFSET_MASK
+        return cut(self.pages[location >> 32], at + start, at + end)
 
     def number(self, handle: i64, at: i64, width: i64) -> i64:
         """The number at an offset that is within a value."""
-        place = self.location_of(handle)
-        return load(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, width)
+        location = self.location_of(handle)
+        return load(self.pages[location >> 32], (location >> OFFSET_SHIFT & OFFSET_MASK) + at, width)
 
     def view(self, handle: i64) -> tuple[bytearray, i64]:
         """The page of a value and its offset there, valid until the arena changes."""
-        place = self.location_of(handle)
-        return self.pages[place >> 32], place >> OFFSET_SHIFT & OFFSET_MASK
+        location = self.location_of(handle)
+        return self.pages[location >> 32], location >> OFFSET_SHIFT & OFFSET_MASK
 
     def overwrite(self, handle: i64, at: i64, piece: bytes) -> None:
         """Overwrite a range that is within a value."""
-        place = self.location_of(handle)
-        copy_span(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, piece, 0, len(piece))
+        location = self.location_of(handle)
+        copy_span(
+            self.pages[location >> 32], (location >> OFFSET_SHIFT & OFFSET_MASK) + at, piece, 0, len(piece)
+        )
 
     def write(self, handle: i64, out: BytesWriter) -> None:
         """Append a value to a buffer."""
-        place = self.location_of(handle)
-        start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
-        write_span(out, self.pages[place >> 32], start, start + (place & VALUE_MAX_BYTES))
+        location = self.location_of(handle)
+        start: i64 = location >> OFFSET_SHIFT & OFFSET_MASK
+        write_span(out, self.pages[location >> 32], start, start + (location & VALUE_MAX_BYTES))
 
     def prefetch_location(self, handle: i64) -> None:
-        prefetch_span(self.places, handle * PLACE_BYTES, handle * PLACE_BYTES + 1)
+        prefetch_span(self.locations, handle * LOCATION_BYTES, handle * LOCATION_BYTES + 1)
 
     def prefetch_page(self, handle: i64) -> None:
         prefetch_item(self.pages, self.location_of(handle) >> 32, 48)
 
     def prefetch_value(self, handle: i64) -> None:
-        place = self.location_of(handle)
-        start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
-        length: i64 = place & VALUE_MAX_BYTES
+        location = self.location_of(handle)
+        start: i64 = location >> OFFSET_SHIFT & OFFSET_MASK
+        length: i64 = location & VALUE_MAX_BYTES
         if length > PREFETCH_MAX_BYTES:
             length = PREFETCH_MAX_BYTES
-        prefetch_span(self.pages[place >> 32], start, start + length)
+        prefetch_span(self.pages[location >> 32], start, start + length)
 
     def add(self, value: bytes) -> i64:
         """Keep a copy of a value of at most VALUE_MAX_BYTES; returns its handle."""
@@ -152,27 +154,27 @@ class Arena:
         else:
             handle = self.handles
             if handle & 15 == 0:
-                self.places += _NEW_PLACES
+                self.locations += _NEW_LOCATIONS
             self.handles += 1
         self.fill(handle, self.allocate_cell(handle, cell_bytes(len(value))), value)
         return handle
 
     def replace(self, handle: i64, value: bytes) -> i64:
         """Give a handle another value; returns by how many bytes its cell grew."""
-        place = self.location_of(handle)
-        old = cell_bytes(place & VALUE_MAX_BYTES)
+        location = self.location_of(handle)
+        old = cell_bytes(location & VALUE_MAX_BYTES)
         new = cell_bytes(len(value))
         if new == old:
-            self.fill(handle, place & ~VALUE_MAX_BYTES, value)
+            self.fill(handle, location & ~VALUE_MAX_BYTES, value)
         else:
             self.fill(handle, self.allocate_cell(handle, new), value)
-            self.free_cell(place, old)
+            self.free_cell(location, old)
         return new - old
 
     def remove(self, handle: i64) -> None:
-        place = self.location_of(handle)
-        self.free_cell(place, cell_bytes(place & VALUE_MAX_BYTES))
-        store(self.places, handle * PLACE_BYTES, PLACE_BYTES, self.free_handle + 1)
+        location = self.location_of(handle)
+        self.free_cell(location, cell_bytes(location & VALUE_MAX_BYTES))
+        store(self.locations, handle * LOCATION_BYTES, LOCATION_BYTES, self.free_handle + 1)
         self.free_handle = handle
         self.count -= 1
         if self.count == 0 and self.handles > FEW_HANDLES:
@@ -183,7 +185,7 @@ class Arena:
         self.free_numbers = []
         self.classes = []
         self.count = 0
-        self.places = bytearray()
+        self.locations = bytearray()
         self.handles = 0
         self.free_handle = -1
 
@@ -198,7 +200,7 @@ class Arena:
     def fill(self, handle: i64, cell: i64, value: bytes) -> None:
         length: i64 = len(value)
         copy_span(self.pages[cell >> 32], cell >> OFFSET_SHIFT & OFFSET_MASK, value, 0, length)
-        store(self.places, handle * PLACE_BYTES, PLACE_BYTES, cell | length)
+        store(self.locations, handle * LOCATION_BYTES, LOCATION_BYTES, cell | length)
 
     def size_class(self, size: i64) -> SizeClass:
         index: i64 = size >> 3
@@ -211,7 +213,7 @@ class Arena:
         return row
 
     def allocate_cell(self, handle: i64, size: i64) -> i64:
-        """The next free cell of a class, as a place without a length."""
+        """The next free cell of a class, as a location without a length."""
         row = self.size_class(size)
         hole: i64 = row.hole
         if hole >= 0:
@@ -226,29 +228,29 @@ class Arena:
         store(self.pages[row.last], start, HANDLE_BYTES, handle)
         return row.last << 32 | (start + HANDLE_BYTES) << OFFSET_SHIFT
 
-    def free_cell(self, place: i64, size: i64) -> None:
+    def free_cell(self, location: i64, size: i64) -> None:
         row = self.size_class(size)
         hole: i64 = row.hole
         if hole < 0 and row.count > 1:
-            row.hole = place
+            row.hole = location
             return
         if hole >= 0:
             row.hole = -1
-            if place >> 32 == row.last and cell_start(place) == row.filled - size:
-                hole, place = place, hole  # a free cell must not be the one that moves
+            if location >> 32 == row.last and cell_start(location) == row.filled - size:
+                hole, location = location, hole  # a free cell must not be the one that moves
             self.close_hole(row, hole, size)
-        self.close_hole(row, place, size)
+        self.close_hole(row, location, size)
 
-    def close_hole(self, row: SizeClass, place: i64, size: i64) -> None:
+    def close_hole(self, row: SizeClass, location: i64, size: i64) -> None:
         """Move the last cell of a class into a free one."""
         row.filled -= size
         row.count -= 1
-        hole: i64 = cell_start(place)
-        if place >> 32 != row.last or hole != row.filled:
+        hole: i64 = cell_start(location)
+        if location >> 32 != row.last or hole != row.filled:
             moved = load(self.pages[row.last], row.filled, HANDLE_BYTES)
-            copy_span(self.pages[place >> 32], hole, self.pages[row.last], row.filled, row.filled + size)
-            new_place: i64 = place & ~VALUE_MAX_BYTES | self.length(moved)
-            store(self.places, moved * PLACE_BYTES, PLACE_BYTES, new_place)
+            copy_span(self.pages[location >> 32], hole, self.pages[row.last], row.filled, row.filled + size)
+            new_location: i64 = location & ~VALUE_MAX_BYTES | self.length(moved)
+            store(self.locations, moved * LOCATION_BYTES, LOCATION_BYTES, new_location)
         if row.filled == 0:
             self.drop_page(row, size)
 

@@ -57,43 +57,43 @@ class Slice:
             return min(max(offset - self.start, 0), len(self.values))
         return rank_in(self.offsets, offset)
 
-    def offset_at(self, place: int) -> int:
-        return self.start + place if self.is_dense else self.offsets[place]
+    def offset_at(self, position: int) -> int:
+        return self.start + position if self.is_dense else self.offsets[position]
 
-    def at(self, place: int) -> bytes | None:
-        if self.values[place] is None:
+    def at(self, position: int) -> bytes | None:
+        if self.values[position] is None:
             return None
         elements = cast(list[bytes], self.values)
-        return detached(elements[place])
+        return detached(elements[position])
 
-    def size_at(self, place: i64) -> i64:
+    def size_at(self, position: i64) -> i64:
         elements = cast(list[bytes], self.values)
-        return len(elements[place])
+        return len(elements[position])
 
     def find(self, offset: int) -> i64:
         """The position in `values` of the element at an offset; -1 if there is none."""
         if self.is_dense:
-            place: i64 = offset - self.start
+            position: i64 = offset - self.start
             size: i64 = len(self.values)
-            if 0 <= place < size and (self.count == size or self.values[place] is not None):
-                return place
+            if 0 <= position < size and (self.count == size or self.values[position] is not None):
+                return position
             return -1
-        place = rank_in(self.offsets, offset)
-        if place < len(self.offsets) and self.offsets[place] == offset:
-            return place
+        position = rank_in(self.offsets, offset)
+        if position < len(self.offsets) and self.offsets[position] == offset:
+            return position
         return -1
 
     def get(self, offset: int) -> bytes | None:
-        place = self.find(offset)
-        return None if place < 0 else self.at(place)
+        position = self.find(offset)
+        return None if position < 0 else self.at(position)
 
     def add(self, offset: int, value: bytes) -> None:
         """Fill a gap."""
         self.count += 1
         if not self.is_dense:
-            place = self.position_of(offset)
-            self.offsets.insert(place, offset)
-            self.values.insert(place, value)
+            position = self.position_of(offset)
+            self.offsets.insert(position, offset)
+            self.values.insert(position, value)
             return
         if offset < self.start:
             start = max(min(offset, self.start - len(self.values)), 0)
@@ -107,22 +107,22 @@ class Slice:
     def remove(self, offset: int) -> None:
         """Remove an element that exists."""
         self.count -= 1
-        place = self.position_of(offset)
+        position = self.position_of(offset)
         if self.is_dense:
-            self.values[place] = None
+            self.values[position] = None
             while self.values and self.values[-1] is None:
                 self.values.pop()
         else:
-            del self.offsets[place]
-            del self.values[place]
+            del self.offsets[position]
+            del self.values[position]
 
     def rebuilt(self, is_dense: bool) -> "Slice":
         other = Slice()
         other.is_dense = is_dense
         other.start = self.offset_at(0)
-        for place, value in enumerate(self.values):
+        for position, value in enumerate(self.values):
             if value is not None:
-                other.add(self.offset_at(place), value)
+                other.add(self.offset_at(position), value)
         return other
 
     def overhead_bytes(self) -> i64:
@@ -210,9 +210,9 @@ class Array(Value):
             return
         first = number * self.slice_size + part.start
         for index in indexes:
-            place = index - first
-            if 0 <= place < len(part.values):
-                prefetch_item(part.values, place, PREFETCH_BYTES)
+            position = index - first
+            if 0 <= position < len(part.values):
+                prefetch_item(part.values, position, PREFETCH_BYTES)
 
     def put(self, index: int, value: bytes) -> bool:
         """Set an element; True if the index was empty."""
@@ -223,10 +223,10 @@ class Array(Value):
             part = Slice()
             self.slices[number] = part
             self.numbers.insert(rank_in(self.numbers, number), number)
-        place = part.find(offset)
-        if place >= 0:
-            self.size_bytes += len(value) - part.size_at(place)
-            part.values[place] = value
+        position = part.find(offset)
+        if position >= 0:
+            self.size_bytes += len(value) - part.size_at(position)
+            part.values[position] = value
             return False
         before = part.overhead_bytes()
         part.add(offset, value)
@@ -266,10 +266,10 @@ class Array(Value):
         part = self.slices.get(number)
         if part is None:
             return False
-        place = part.find(index % self.slice_size)
-        if place < 0:
+        position = part.find(index % self.slice_size)
+        if position < 0:
             return False
-        size = part.size_at(place)
+        size = part.size_at(position)
         before = part.overhead_bytes()
         part.remove(index % self.slice_size)
         if part.count == 0:
@@ -312,7 +312,7 @@ class ArrayWalk:
         self.part: Slice = _NO_SLICE
         self.base: int = 0
         self.position: i64 = 0  # index of the current element in `part.values`
-        self.places_left: i64 = 0
+        self.positions_left: i64 = 0
         self.elements: list[bytes] = cast(
             list[bytes], _NO_SLICE.values
         )  # `part.values`; any item but the one at `position` may be a gap (None)
@@ -321,10 +321,10 @@ class ArrayWalk:
 
     def advance(self) -> bool:
         """Move to the next element, which is then elements[position]; False where there is none."""
-        while self.places_left > 0 or self._open_slice():
+        while self.positions_left > 0 or self._open_slice():
             self.position += self.step
-            self.places_left -= 1
-            if self.places_left >= PREFETCH_DISTANCE:
+            self.positions_left -= 1
+            if self.positions_left >= PREFETCH_DISTANCE:
                 prefetch_item(self.elements, self.position + PREFETCH_DISTANCE * self.step, PREFETCH_BYTES)
             if self.part.values[self.position] is not None:
                 return True
@@ -346,12 +346,12 @@ class ArrayWalk:
         count: i64 = 0
         while self._open_slice():
             part = self.part
-            if self.places_left == len(part.values):
+            if self.positions_left == len(part.values):
                 count += part.count
             elif part.count == len(part.values):
-                count += self.places_left
+                count += self.positions_left
             else:
-                for _ in range(self.places_left):
+                for _ in range(self.positions_left):
                     self.position += self.step
                     if part.values[self.position] is not None:
                         count += 1
@@ -368,10 +368,10 @@ class ArrayWalk:
             self.base = number * self.array.slice_size
             begin: i64 = self.part.position_of(self.low - self.base)
             end: i64 = self.part.position_of(self.high - self.base + 1)
-            self.places_left = end - begin
+            self.positions_left = end - begin
             self.position = begin - 1 if self.step > 0 else end
             if end > begin:
-                for ahead in range(min(self.places_left, i64(PREFETCH_DISTANCE))):
+                for ahead in range(min(self.positions_left, i64(PREFETCH_DISTANCE))):
                     prefetch_item(self.elements, self.position + (ahead + 1) * self.step, PREFETCH_BYTES)
                 return True
         return False

@@ -1043,15 +1043,15 @@ def find_random(table: PackedTable, rng: Random64) -> None:
     points: i64 = 2 * mask + 2
     # Hashing spreads the entries randomly over the points: allow four standard deviations above the mean.
     density = float(table.count) / float(points)
-    places: i64 = i64(int(density + 4.0 * sqrt(density))) + 4
+    positions: i64 = i64(int(density + 4.0 * sqrt(density))) + 4
     while True:
         index: i64 = rng.next_u32() & (points - 1)
         nth: i64 = 0
         if index & mask < split:
-            nth = rng.below(places)
+            nth = rng.below(positions)
         else:
             index &= mask
-            nth = rng.below(2 * places)
+            nth = rng.below(2 * positions)
         if cursor_to_nth(table, index, lent(table.buckets[index]), nth):
             return
 

@@ -88,8 +88,8 @@ class Opener:
 
     def store(self, text: bytes) -> None:
         if not self.is_stored(text):
-            place = self.directory.path_of
-            replace_file(SystemDisk(), place("settings.conf"), place("settings.tmp"), text)
+            path_of = self.directory.path_of
+            replace_file(SystemDisk(), path_of("settings.conf"), path_of("settings.tmp"), text)
 
     def is_stored(self, text: bytes) -> bool:
         return sorted(text.splitlines()) == sorted(self.directory.settings().splitlines())

@@ -671,9 +671,9 @@ class Database:
         """Find a key, live or expired. Leaves the cursor on its entry."""
         return self.table_of(key).find(key)
 
-    def scan_slot(self, slot: i64, place: i64, keys: list[bytes]) -> i64:
+    def scan_slot(self, slot: i64, slot_cursor: i64, keys: list[bytes]) -> i64:
         """scan() for one hash slot in cluster mode; returns the next cursor, or 0 at the end."""
-        return 0 if self.by_slot is None else self.by_slot.scan_slot(slot, place, keys)
+        return 0 if self.by_slot is None else self.by_slot.scan_slot(slot, slot_cursor, keys)
 
     def is_hidden(self, key: bytes) -> bool:
         """Whether a key belongs to a slot that is still being imported, and so is hidden from clients."""

@@ -35,12 +35,12 @@ class ReplicaWrittenExpiries:
 
     def record_written(self, key: bytes, db_index: i64, by_client: bool) -> None:
         """Record a write to a key by a client or by the primary."""
-        place = (int(db_index), key)
+        db_key = (int(db_index), key)
         if by_client:
-            self.written[place] = True
+            self.written[db_key] = True
         else:
-            self.written.pop(place, None)
-            self.tracked.pop(place, None)
+            self.written.pop(db_key, None)
+            self.tracked.pop(db_key, None)
 
     def forget(self) -> None:
         """Stop tracking all keys: the data set was replaced, or this server became a primary."""
@@ -52,11 +52,11 @@ class ReplicaWrittenExpiries:
         """Track those written keys that have an expire time."""
         if not self.written:
             return
-        for place in self.written:
-            if self.expire_ms(place) > 0:
-                self.tracked[place] = True
+        for db_key in self.written:
+            if self.expire_ms(db_key) > 0:
+                self.tracked[db_key] = True
             else:
-                self.tracked.pop(place, None)
+                self.tracked.pop(db_key, None)
         self.written = {}
 
     def count(self) -> i64:
@@ -64,13 +64,13 @@ class ReplicaWrittenExpiries:
         self.track_written()
         return i64(len(self.tracked))
 
-    def expire_ms(self, place: tuple[int, bytes]) -> i64:
+    def expire_ms(self, db_key: tuple[int, bytes]) -> i64:
         """A key's expire time (Unix ms), even if past; 0 if it has none or does not exist."""
         databases = self.keyspace.databases
-        if place[0] >= len(databases):
+        if db_key[0] >= len(databases):
             return 0
-        database = databases[place[0]]
-        return database.table.at_expire if database.locate(place[1]) else 0
+        database = databases[db_key[0]]
+        return database.table.at_expire if database.locate(db_key[1]) else 0
 
     def sweep(self) -> None:
         """Remove expired keys for about a millisecond; an unfinished round continues in the next call."""
@@ -85,14 +85,14 @@ class ReplicaWrittenExpiries:
             step: i64 = STEP_KEYS
             while self.round and step > 0:
                 step -= 1
-                place = self.round.pop()
-                if place not in self.tracked:
+                db_key = self.round.pop()
+                if db_key not in self.tracked:
                     continue
-                expire_ms: i64 = self.expire_ms(place)
+                expire_ms: i64 = self.expire_ms(db_key)
                 if expire_ms > 0 and expire_ms >= now_ms:
                     continue
-                del self.tracked[place]
+                del self.tracked[db_key]
                 if expire_ms > 0:
-                    self.keyspace.databases[place[0]].expire_found(place[1])
+                    self.keyspace.databases[db_key[0]].expire_found(db_key[1])
             if self.clock.now_us() >= until_us:
                 return

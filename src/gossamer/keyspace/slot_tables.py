@@ -171,7 +171,7 @@ class SlotTables:
         that position, and the table with the fewest buckets determines how far one call advances.
         """
         group: i64 = cursor & (GROUP_COUNT - 1)
-        place: i64 = cursor >> CURSOR_BITS
+        slot_cursor: i64 = cursor >> CURSOR_BITS
         first: i64 = group << GROUP_BITS
         coarsest = self.tables[first]
         is_divided: bool = self.tables[first + 1] is not coarsest
@@ -179,17 +179,17 @@ class SlotTables:
             for table in self.tables[first : first + GROUP_SLOTS]:
                 if table.bucket_count() < coarsest.bucket_count():
                     coarsest = table
-        following: i64 = coarsest.scan_next(place)
-        keys_in(coarsest, coarsest.scan_bucket(place), keys)
+        following: i64 = coarsest.scan_next(slot_cursor)
+        keys_in(coarsest, coarsest.scan_bucket(slot_cursor), keys)
         if is_divided:
             for table in self.tables[first : first + GROUP_SLOTS]:
                 if table is not coarsest:
-                    scan_until(table, place, following, keys)
+                    scan_until(table, slot_cursor, following, keys)
         if following:
             return following << CURSOR_BITS | group
         return self.next_group(group)
 
-    def scan_slot(self, slot: i64, place: i64, keys: list[bytes]) -> i64:
+    def scan_slot(self, slot: i64, slot_cursor: i64, keys: list[bytes]) -> i64:
         """Append a slot's next keys and return the next cursor, or 0 at the end.
 
         If the slot shares its table, all its keys are appended at once.
@@ -199,8 +199,8 @@ class SlotTables:
             if table.count:
                 keys += self.keys_in_slot(slot, -1)
             return 0
-        keys_in(table, table.scan_bucket(place), keys)
-        return table.scan_next(place)
+        keys_in(table, table.scan_bucket(slot_cursor), keys)
+        return table.scan_next(slot_cursor)
 
     def next_group(self, group: i64) -> i64:
         """The next group with a table, as a cursor; 0 if there is none."""
@@ -212,13 +212,13 @@ class SlotTables:
         return 0
 
 
-def scan_until(table: PackedTable, place: i64, end: i64, keys: list[bytes]) -> None:
-    """Append the keys from hash-space position `place` up to but excluding `end` (0: to the very end)."""
+def scan_until(table: PackedTable, slot_cursor: i64, end: i64, keys: list[bytes]) -> None:
+    """Append the keys from hash-space position `slot_cursor` up to but excluding `end` (0: to the very end)."""
     end_mark: i64 = reversed_bits(end) if end else 1 << 62
     while True:
-        keys_in(table, table.scan_bucket(place), keys)
-        place = table.scan_next(place)
-        if place == 0 or reversed_bits(place) >= end_mark:
+        keys_in(table, table.scan_bucket(slot_cursor), keys)
+        slot_cursor = table.scan_next(slot_cursor)
+        if slot_cursor == 0 or reversed_bits(slot_cursor) >= end_mark:
             return
 
 

@@ -88,8 +88,8 @@ class KeyspaceState:
         return not (self.expires_now or self.hides_expired)
 
     def record_unnamed_write(self, db_index: i64, key: bytes) -> None:
-        for places in self.unnamed_writes:
-            places.add((int(db_index), key))
+        for db_keys in self.unnamed_writes:
+            db_keys.add((int(db_index), key))
 
     def forget_changes(self, changes: i64) -> None:
         """Take changes out of `dirty`: they were saved, or the data set was replaced."""

@@ -55,10 +55,10 @@ def crc_table() -> bytes:
     if _TABLES:
         return _TABLES[0]
     out = BytesWriter()
-    for place in range(8):
+    for bit_index in range(8):
         rows = [0]
         for bit in range(8):
-            row = crc64(bytes([1 << bit]) + bytes(7 - place))
+            row = crc64(bytes([1 << bit]) + bytes(7 - bit_index))
             rows += [row ^ other for other in rows]  # a CRC is linear
         out.write(b"".join([each.to_bytes(8, "little") for each in rows]))
     _TABLES.append(out.getvalue())

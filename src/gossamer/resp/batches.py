@@ -111,11 +111,11 @@ class Batch:
             if index > 1 or length > REMEMBERED_MAX_BYTES:
                 push(argv, cut(data, start, start + length))
             elif index == 0:
-                place: i64 = name_hash(data, start, length) & 31
-                name = self.names[place]
+                cache_index: i64 = name_hash(data, start, length) & 31
+                name = self.names[cache_index]
                 if length != len(name) or not same_bytes(data, start, name, 0, length):
                     name = cut(data, start, start + length)
-                    self.names[place] = name
+                    self.names[cache_index] = name
                 push(argv, name)
             else:
                 if length != len(self.key) or not same_bytes(data, start, self.key, 0, length):

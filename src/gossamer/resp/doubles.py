@@ -9,7 +9,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.decimals import digit_count, ten_to, write_padded
 from gossamer.base.intrinsics import truncated, write_number
 from gossamer.base.numbers import is_integral_double, write_shortest
-from gossamer.base.shortest import few_places
+from gossamer.base.shortest import few_decimals
 
 _LINE_END: Final = 0x0A0D
 
@@ -24,7 +24,7 @@ def write_double(out: BytesWriter, value: float, protocol: i64, compat: Compat) 
     if magnitude >= 1e17 or not is_integral_double(value):
         if not compat.since_72 or magnitude >= 1e17:
             return False
-        digits, places = few_places(magnitude)
+        digits, places = few_decimals(magnitude)
         if places == 0:
             return _write_long(out, value, protocol)
     whole = truncated(magnitude)

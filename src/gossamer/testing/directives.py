@@ -134,23 +134,25 @@ class Options:
             self.copy_data(self.data, directory.path_of(""))
         return directory
 
-    def copy_data(self, data: Path, place: str) -> None:
+    def copy_data(self, data: Path, destination: str) -> None:
         """Copy the data files to where the server will load them."""
         snapshot = self.text("dbfilename", "dump.rdb")
         aof = self.text("appenddirname", "appendonlydir"), self.text("appendfilename", "appendonly.aof")
         names = os.listdir(data) if data.is_dir() else []
-        if any(os.path.exists(os.path.join(place, name)) for name in (*names, snapshot, *aof)):
-            raise ValueError(f"data= would overwrite files in {place}")
+        if any(os.path.exists(os.path.join(destination, name)) for name in (*names, snapshot, *aof)):
+            raise ValueError(f"data= would overwrite files in {destination}")
         if data.is_dir():
-            target = os.path.join(place, aof[0]) if f"{aof[1]}.manifest" in names else place
+            target = os.path.join(destination, aof[0]) if f"{aof[1]}.manifest" in names else destination
             ignored = shutil.ignore_patterns(EmbeddedDirectory.NAME)
             shutil.copytree(data, target, dirs_exist_ok=True, ignore=ignored, copy_function=shutil.copyfile)
         else:
-            shutil.copyfile(data, os.path.join(place, aof[1] if data.suffix == ".aof" else snapshot))
+            shutil.copyfile(data, os.path.join(destination, aof[1] if data.suffix == ".aof" else snapshot))
         is_embedded = EmbeddedDirectory.NAME in names  # a snapshot there is older than the AOF
-        if has_aof(place, *aof) and (is_embedded or not os.path.exists(os.path.join(place, snapshot))):
+        if has_aof(destination, *aof) and (
+            is_embedded or not os.path.exists(os.path.join(destination, snapshot))
+        ):
             self.directives.setdefault("appendonly", True)
         if self.has("appendonly"):
-            import_snapshot(place, snapshot, *aof)
+            import_snapshot(destination, snapshot, *aof)
         if self.dir is not None:
             self.data = None  # later starts load the copy

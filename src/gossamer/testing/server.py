@@ -45,7 +45,7 @@ watch_forks()
 class Server(Startable):
     """One server in this process. `with Server(maxmemory="10mb") as server: ...`, or start() and stop()."""
 
-    def __new__(cls, *place: Any, process: bool = False, **options: Any) -> Self:
+    def __new__(cls, *positional: Any, process: bool = False, **options: Any) -> Self:
         """`process=True`: run the server in its own process."""
         if process and cls is Server:
             subclass = import_module("gossamer.testing.process.server").ProcessServer

@@ -158,24 +158,24 @@ class MonitorRequest(PageRequest):
             self.get()
 
     def get(self) -> None:
-        place = urlsplit(self.path)
+        url = urlsplit(self.path)
         page = self.page
-        if place.path == "/":
+        if url.path == "/":
             policy = {"Content-Security-Policy": page.policy}
             self.answer(HTTPStatus.OK, page.document, policy, "text/html")
-        elif place.path == "/events":
+        elif url.path == "/events":
             self.stream()
-        elif place.path == "/metrics":
+        elif url.path == "/metrics":
             _, reading = self.feed().after(0, REQUEST_TIMEOUT_S)
             text = "" if reading is None else exposition(reading)
             self.answer(HTTPStatus.OK, text.encode("utf-8", "replace"), kind="text/plain; version=0.0.4")
-        elif place.path in ("/slowlog", "/clients"):
-            node = parse_qs(place.query).get("node", [""])[0]
-            tool = node_actions.slow_log if place.path == "/slowlog" else node_actions.clients
+        elif url.path in ("/slowlog", "/clients"):
+            node = parse_qs(url.query).get("node", [""])[0]
+            tool = node_actions.slow_log if url.path == "/slowlog" else node_actions.clients
             self.act(lambda monitor: tool(monitor, node))
-        elif place.path == "/doctor":
+        elif url.path == "/doctor":
             self.act(node_actions.advice)
-        elif place.path == "/backups" and page.options.backups:
+        elif url.path == "/backups" and page.options.backups:
             self.act(lambda _: node_actions.backups(page.options.backups))
         else:
             self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")

@@ -273,10 +273,10 @@ def refusal(
 
 def first_denied_channel(selector: Selector, command: Command, argv: list[bytes]) -> i64:
     """Position of the first denied channel, or -1."""
-    places = CHANNEL_COMMANDS.get(command.full_name)
-    if places is None:
+    channel_spec = CHANNEL_COMMANDS.get(command.full_name)
+    if channel_spec is None:
         return -1
-    first, all_that_follow, are_patterns = places
+    first, all_that_follow, are_patterns = channel_spec
     for position in range(first, len(argv) if all_that_follow else first + 1):
         if not selector.allows_channel(argv[position], are_patterns):
             return position
@@ -400,31 +400,33 @@ class Acl:
             line = raw.strip(b" \t\r\n")
             if not line or line.startswith(b"#"):
                 continue
-            place = path + b":%d" % number
+            location = path + b":%d" % number
             words = line.split(b" ")
             if b"\t" in words[0]:
                 words = line.split()  # in other lines a tab may be part of a password
             if words[0].lower() != b"user" or len(words) < 2:
-                errors.append(place + b" should start with user keyword followed by the username. ")
+                errors.append(location + b" should start with user keyword followed by the username. ")
             elif has_blanks(words[1]):
-                errors.append(b"'" + place + b": username '" + words[1] + b"' contains invalid characters. ")
+                errors.append(
+                    b"'" + location + b": username '" + words[1] + b"' contains invalid characters. "
+                )
             elif words[1] in users:
                 errors.append(b"WARNING: Duplicate user '%s' found on line %d. " % (words[1], number))
             else:
-                users[words[1]] = self.declared(words[1], words[2:], place, errors)
+                users[words[1]] = self.declared(words[1], words[2:], location, errors)
         if errors:
             errors.append(NOTHING_CHANGED)
         if DEFAULT_USER not in users:
             users[DEFAULT_USER] = self.initial_default_user()
         return users, b"".join(errors)
 
-    def declared(self, name: bytes, words: list[bytes], place: bytes, errors: list[bytes]) -> User:
+    def declared(self, name: bytes, words: list[bytes], location: bytes, errors: list[bytes]) -> User:
         """Parse one line into a user, appending any problems to `errors`."""
         user = self.new_user(name)
         try:
             rules = merged_selectors(words, self.catalogue.merges_open_selectors)
         except OpenParenthesis:
-            errors.append(place + b": Unmatched parenthesis in selector definition.")
+            errors.append(location + b": Unmatched parenthesis in selector definition.")
             return user
         has_reported = False
         for rule in rules:
@@ -433,11 +435,11 @@ class Acl:
             except RuleError as error:
                 if is_missing(error):
                     errors.append(
-                        place + b": Error in applying operation '" + rule + b"': " + error.reason + b". "
+                        location + b": Error in applying operation '" + rule + b"': " + error.reason + b". "
                     )
                 elif not has_reported:
                     # Report only the first error: later ones may follow from it, and could reveal a password.
-                    errors.append(place + b": " + error.reason + b". ")
+                    errors.append(location + b": " + error.reason + b". ")
                     has_reported = True
         return user
 

@@ -35,9 +35,9 @@ class CommandTable:
     def find(self, argv: list[bytes]) -> Command | None:
         """The command or subcommand that a request names (case-insensitive), or None."""
         name = argv[0]
-        place = name_hash(name, 0, len(name)) & (RECENT_NAMES - 1)
-        if name == self.recent_names[place]:
-            return self.recent[place]
+        cache_index = name_hash(name, 0, len(name)) & (RECENT_NAMES - 1)
+        if name == self.recent_names[cache_index]:
+            return self.recent[cache_index]
         command = self.spelled.get(name)
         if command is None:
             command = self.by_name.get(name.lower())
@@ -48,8 +48,8 @@ class CommandTable:
             self.mark_requested(command)
         if command.subcommands:
             return command if len(argv) < 2 else self.find_subcommand(command, argv[1])
-        self.recent_names[place] = name
-        self.recent[place] = command
+        self.recent_names[cache_index] = name
+        self.recent[cache_index] = command
         return command
 
     def find_subcommand(self, container: Command, name: bytes) -> Command | None:

@@ -141,14 +141,14 @@ class InfoFields:
         return slot.value if slot.generation == self.generation else None
 
     def slot_of(self, name: bytes) -> Slot:
-        place: i64 = address_of(name) >> 4 & (RECENT_SLOTS - 1)
-        if place < len(self.recent):
-            slot = self.recent[place]
+        cache_index: i64 = address_of(name) >> 4 & (RECENT_SLOTS - 1)
+        if cache_index < len(self.recent):
+            slot = self.recent[cache_index]
             if slot.name is name:
                 return slot
-        return self.find_slot(name, place)
+        return self.find_slot(name, cache_index)
 
-    def find_slot(self, name: bytes, place: i64) -> Slot:
+    def find_slot(self, name: bytes, cache_index: i64) -> Slot:
         slot = self.slots.get(name)
         if slot is None:
             slot = Slot(name)
@@ -156,7 +156,7 @@ class InfoFields:
         if not self.recent:
             self.recent = [slot] * RECENT_SLOTS
         slot.name = name
-        self.recent[place] = slot
+        self.recent[cache_index] = slot
         return slot
 
     def layout_of(self, section: bytes, compat: Compat) -> list[Line]:

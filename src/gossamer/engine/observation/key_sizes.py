@@ -75,14 +75,14 @@ class KeySizes:
             return
         value = b"" if kind == 0 else database.found_value(key)
         size: i64 = database.found_string_length(key) if isinstance(value, bytes) else value.length()
-        place: i64 = kind * _BIT_LENGTHS
+        bin_index: i64 = kind * _BIT_LENGTHS
         while size > 0:
             size >>= 1
-            place += 1
+            bin_index += 1
         if len(self.counts) == 0:
             self.counts = vec[i64]([0] * (len(_NAMES) * _BIT_LENGTHS))
         counts = self.counts
-        counts[place] = counts[place] + 1
+        counts[bin_index] = counts[bin_index] + 1
 
     def finish_database(self) -> None:
         counts = self.counts

@@ -46,9 +46,9 @@ _READS: Final = (
     rb"(?<![A-Za-z0-9_.])%b\s*(?:\[|\.\s*[A-Za-z_])|(?<=#)%b(?![A-Za-z0-9_])|(?<=[A-Za-z0-9_]\()%b(?=\))"
 )
 _WORDS: Final = (b"KEYS", b"ARGV")
-# Detect libraries that a script only calls. For each name, _PLACES matches all occurrences, and _CALLS those that only
-# call one of its functions.
-_PLACES: Final = rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])"
+# Detect libraries that a script only calls. For each name, _OCCURRENCES matches all occurrences, and _CALLS those
+# that only call one of its functions.
+_OCCURRENCES: Final = rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])"
 _CALLS: Final = rb"(?<![A-Za-z0-9_])%b\s*\.\s*[A-Za-z_][A-Za-z0-9_]*\s*[({\"']"
 _LIBRARIES: Final = (b"redis", b"string", b"table", b"cjson", b"cmsgpack", b"math", b"bit", b"struct")
 _REPEATED: Final = re.compile(rb"\b(?:for|while|repeat|function)\b")
@@ -83,7 +83,7 @@ def opening(text: bytes) -> tuple[bytes, bytes] | None:
     for name in _LIBRARIES:
         if name not in text:
             continue
-        if is_plain and _count(_PLACES, name, text) == _count(_CALLS, name, text):
+        if is_plain and _count(_OCCURRENCES, name, text) == _count(_CALLS, name, text):
             given.append(name)
             continue
         count = _count(_USES, name, text)

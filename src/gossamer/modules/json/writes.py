@@ -196,17 +196,17 @@ def _outermost(edit: Edit) -> list[Match]:
     """The distinct matches that are not nested in another, ordered so that removing one does not move a later one."""
     if len(edit.matches) < 2:
         return edit.matches
-    by_place: dict[bytes, Match] = {}
+    by_sort_key: dict[bytes, Match] = {}
     for match in edit.matches:
-        place = _sort_key(match)
-        edit.selection.spend(len(place) >> 6)
-        by_place[place] = match
+        sort_key = _sort_key(match)
+        edit.selection.spend(len(sort_key) >> 6)
+        by_sort_key[sort_key] = match
     kept: list[Match] = []
     outer = b""
-    for place in sorted(by_place):
-        if not kept or not place.startswith(outer):
-            kept.append(by_place[place])
-            outer = place
+    for sort_key in sorted(by_sort_key):
+        if not kept or not sort_key.startswith(outer):
+            kept.append(by_sort_key[sort_key])
+            outer = sort_key
     return kept
 
 

@@ -26,7 +26,7 @@ class Hits:
         self.docs: vec[i64] = vec[i64]([0] * capacity)
         self.scores: vec[float] = vec[float]([0.0] * capacity)
         self.count: i64 = 0
-        # Equals `Documents.last_mark` while `Documents.places` holds the positions of these hits.
+        # Equals `Documents.last_mark` while `Documents.marked_positions` holds the positions of these hits.
         self.mark: i64 = -1
 
     def add(self, doc: i64, score: float) -> None:
@@ -54,7 +54,8 @@ class Documents:
         self.lengths: vec[float] = vec[float]()  # the weighted word count
         self.peaks: vec[float] = vec[float]()  # the highest frequency of a term
         self.scores: vec[float] = vec[float]()
-        self.places: vec[i64] = vec[i64]()  # each document's position in the hits last given to mark()
+        # each document's position in the hits last given to mark()
+        self.marked_positions: vec[i64] = vec[i64]()
         self.free: vec[i64] = vec[i64]()
         self.count: i64 = 0
         self.expiring: i64 = 0
@@ -87,7 +88,7 @@ class Documents:
         self.lengths = append(self.lengths, 0.0)
         self.peaks = append(self.peaks, 0.0)
         self.scores = append(self.scores, 0.0)
-        self.places = append(self.places, 0)
+        self.marked_positions = append(self.marked_positions, 0)
 
     def remove(self, doc: i64) -> None:
         key = self.keys[doc]
@@ -135,18 +136,18 @@ class Documents:
         return kept
 
     def mark(self, hits: Hits) -> None:
-        """Prepare position_in() for these hits. `places` is a sparse set, so it is never cleared."""
+        """Prepare position_in() for these hits. `marked_positions` is a sparse set, so it is never cleared."""
         if hits.mark != self.last_mark:
             self.last_mark += 1
             hits.mark = self.last_mark
-            places = self.places
+            marked_positions = self.marked_positions
             docs = hits.docs
             for at in range(hits.count):
-                places[docs[at]] = at
+                marked_positions[docs[at]] = at
 
     def position_in(self, hits: Hits, doc: i64) -> i64:
         """The position of a document in the hits that were marked last, or -1."""
-        at: i64 = self.places[doc]
+        at: i64 = self.marked_positions[doc]
         return at if at < hits.count and hits.docs[at] == doc else -1
 
     def merge(self, target: Hits, source: Hits, best_only: bool) -> None:
@@ -155,20 +156,20 @@ class Documents:
         for at in range(source.count):
             doc: i64 = source.docs[at]
             score = source.scores[at]
-            place: i64 = self.position_in(target, doc)
-            if place < 0:
-                self.places[doc] = target.count
+            position: i64 = self.position_in(target, doc)
+            if position < 0:
+                self.marked_positions[doc] = target.count
                 target.add(doc, score)
             elif not best_only:
-                target.scores[place] = target.scores[place] + score
-            elif score > target.scores[place]:
-                target.scores[place] = score
+                target.scores[position] = target.scores[position] + score
+            elif score > target.scores[position]:
+                target.scores[position] = score
 
     def intersect(self, left: Hits, right: Hits) -> Hits:
         both = Hits(min(left.count, right.count))
         self.mark(left)
         for at in range(right.count):
-            place: i64 = self.position_in(left, right.docs[at])
-            if place >= 0:
-                both.add(right.docs[at], left.scores[place] + right.scores[at])
+            position: i64 = self.position_in(left, right.docs[at])
+            if position >= 0:
+                both.add(right.docs[at], left.scores[position] + right.scores[at])
         return both

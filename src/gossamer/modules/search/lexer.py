@@ -35,8 +35,8 @@ class Lexer:
         self.star_after: bool = False
 
     def error(self, reason: bytes) -> CommandError:
-        place = b"Syntax error at offset %d near " % int(self.start)
-        return CommandError(place + self.value[:64] + b": " + reason)
+        error_prefix = b"Syntax error at offset %d near " % int(self.start)
+        return CommandError(error_prefix + self.value[:64] + b": " + reason)
 
     def unexpected(self) -> CommandError:
         if self.kind == END:

@@ -39,9 +39,9 @@ class _Chunk:
     def insert(self, value: float, doc: i64) -> None:
         values = self.values
         docs = self.docs
-        place: i64 = self.rank(value, doc)
+        position: i64 = self.rank(value, doc)
         at: i64 = self.count
-        while at > place:
+        while at > position:
             values[at] = values[at - 1]
             docs[at] = docs[at - 1]
             at -= 1

@@ -219,9 +219,9 @@ class Term(Operator):
         for at in range(self.postings.count):
             stamp: i64 = entries[2 * at]
             doc: i64 = stamp & ID_MASK
-            place: i64 = documents.position_in(among, doc)
-            if place >= 0 and documents.stamps[doc] == stamp and self.in_scope(doc, entries[2 * at + 1]):
-                hits.add(doc, among.scores[place] + self.score(doc, entries[2 * at + 1]))
+            position: i64 = documents.position_in(among, doc)
+            if position >= 0 and documents.stamps[doc] == stamp and self.in_scope(doc, entries[2 * at + 1]):
+                hits.add(doc, among.scores[position] + self.score(doc, entries[2 * at + 1]))
 
     def probe(self, doc: i64, scoped: bool, positions: list[int]) -> bool:
         details: i64 = self.details_of(doc)
@@ -446,11 +446,11 @@ class Modifier(Operator):
         self.documents.mark(matches)
         hits = Hits(among.count)
         for at in range(among.count):
-            place: i64 = self.documents.position_in(matches, among.docs[at])
-            if place < 0:
+            position: i64 = self.documents.position_in(matches, among.docs[at])
+            if position < 0:
                 hits.add(among.docs[at], among.scores[at])
             elif not self.negates:
-                hits.add(among.docs[at], matches.scores[place])
+                hits.add(among.docs[at], matches.scores[position])
         return hits
 
     def probe(self, doc: i64, scoped: bool, positions: list[int]) -> bool:

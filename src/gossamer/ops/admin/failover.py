@@ -216,10 +216,10 @@ def direct_failover(
     ):
         return declined(session)
     started_s = time.monotonic()
-    place = successor.node.address
+    address = successor.node.address
     try:
         timeout_ms = int(session.options.wait_s * 1000)
-        primary.call("FAILOVER", "TO", place.host, place.port, "TIMEOUT", timeout_ms)
+        primary.call("FAILOVER", "TO", address.host, address.port, "TIMEOUT", timeout_ms)
     except Refused as error:
         if error.is_denial():
             reason = "that needs Redis 6.2 or later, and the right to send FAILOVER"
@@ -236,7 +236,7 @@ def direct_failover(
         )
     if quorum_of(successor).group:
         for other in others:  # the successor needs their votes
-            other.call("REPLICAOF", place.host, place.port)
+            other.call("REPLICAOF", address.host, address.port)
         wait_until_serving(session, successor)
     session.print_line(f"[OK] {successor} is the primary, after {time.monotonic() - started_s:.1f} s.")
     follow(session, successor, [primary, *others])
@@ -247,9 +247,9 @@ def direct_failover(
 
 def follow(session: ClusterSession, successor: InspectedServer, others: list[InspectedServer]) -> None:
     """Make all others replicas of the new primary. Each server then writes its role to its file."""
-    place = successor.node.address
+    address = successor.node.address
     for other in others:
-        other.call("REPLICAOF", place.host, place.port)
+        other.call("REPLICAOF", address.host, address.port)
 
     def all_linked() -> bool:
         return all(other.info("replication").get("master_link_status") == "up" for other in others)
@@ -377,10 +377,10 @@ def sentinel_of(session: ClusterSession, target: Target, primary: InspectedServe
     return replace(target, seeds=(hello.sentinel,), sentinel_name=hello.name)
 
 
-def misses_replicas(session: ClusterSession, target: Target, place: Address) -> bool:
+def misses_replicas(session: ClusterSession, target: Target, address: Address) -> bool:
     """Whether the Sentinel knows none of the primary's replicas yet: it asks for them only every ten seconds."""
     with open_system(target, session.connect) as opened:
-        primary = opened.find(place)
+        primary = opened.find(address)
         if primary is None or opened.system.shards[0].replicas:
             return False
         return bool(list(replicas_in(primary.info("replication"))))
@@ -421,7 +421,7 @@ def by_sentinels(session: ClusterSession, target: Target, request: FailoverReque
             members = eligible(replicas, opened.primaries())
             unfit = [s.node.address for s in replicas if s not in members or not is_in_sync(s)]
         # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
-        needs_preference = request.to is not None or any(priorities[place] for place in unfit)
+        needs_preference = request.to is not None or any(priorities[address] for address in unfit)
         if request.to is not None and not priorities[successor]:
             raise Stop(f"[ERR] {successor} has replica-priority 0: the Sentinels never promote it.")
         plan = f"promote {successor}, which" if request.to else f"choose a replica of {name} that"
@@ -452,12 +452,12 @@ def by_sentinels(session: ClusterSession, target: Target, request: FailoverReque
         return 0
 
 
-def confirm_serving(session: ClusterSession, target: Target, place: Address) -> None:
+def confirm_serving(session: ClusterSession, target: Target, address: Address) -> None:
     """Run `wait_until_serving` on a new connection. Retries if that is lost: a Sentinel may close all connections."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
-            with session.connect(place, target.access) as connection:
-                wait_until_serving(session, InspectedServer(DiscoveredNode(place), connection))
+            with session.connect(address, target.access) as connection:
+                wait_until_serving(session, InspectedServer(DiscoveredNode(address), connection))
             return
         except Unreachable:
             if attempt == ATTEMPTS:
@@ -478,11 +478,11 @@ def preferred(
     """
     wanted = dict(priorities)
     if successor is not None and any(
-        0 < value <= priorities[successor] for place, value in priorities.items() if place != successor
+        0 < value <= priorities[successor] for address, value in priorities.items() if address != successor
     ):
         wanted = {
-            place: 1 if place == successor else 2 if value == 1 else value
-            for place, value in priorities.items()
+            address: 1 if address == successor else 2 if value == 1 else value
+            for address, value in priorities.items()
         }
 
     def is_known() -> bool:
@@ -491,18 +491,18 @@ def preferred(
             address_in(each.get("ip"), each.get("port")): text_of(each.get("slave-priority"))
             for each in entries
         }
-        return all(seen.get(place) == str(value) for place, value in wanted.items())
+        return all(seen.get(address) == str(value) for address, value in wanted.items())
 
-    def put_back(place: Address) -> None:
-        send_with_retry(session, target, place, "CONFIG", "SET", "replica-priority", priorities[place])
+    def put_back(address: Address) -> None:
+        send_with_retry(session, target, address, "CONFIG", "SET", "replica-priority", priorities[address])
         with suppress(Refused):  # then the Sentinels could not write the temporary value either
-            send_with_retry(session, target, place, "CONFIG", "REWRITE")
+            send_with_retry(session, target, address, "CONFIG", "REWRITE")
 
     with ExitStack() as stack:
-        for place, value in wanted.items():
-            if value != priorities[place]:
-                send_with_retry(session, target, place, "CONFIG", "SET", "replica-priority", value)
-                stack.callback(put_back, place)
+        for address, value in wanted.items():
+            if value != priorities[address]:
+                send_with_retry(session, target, address, "CONFIG", "SET", "replica-priority", value)
+                stack.callback(put_back, address)
         if not wait_for(is_known, session.options.wait_s):
             raise Stop(f"[ERR] {sentinel.address} has not read the replicas' priorities in time (--wait).")
         yield
@@ -536,10 +536,10 @@ def switch(session: ClusterSession, target: Target, sentinel: Connection, before
 
 
 @contextmanager
-def writes_held(session: ClusterSession, target: Target, place: Address) -> Iterator[None]:
+def writes_held(session: ClusterSession, target: Target, address: Address) -> Iterator[None]:
     """Pause writes, and wait until the replicas that are in sync have all data: Sentinels do not do this."""
     with open_system(target, session.connect) as opened:
-        primary = opened.find(place)
+        primary = opened.find(address)
         if primary is None:
             raise Stop("[ERR] The primary does not answer: the Sentinels replace it by themselves.")
         replicas = [server for server in opened.servers if server is not primary and is_in_sync(server)]
@@ -557,14 +557,14 @@ def writes_held(session: ClusterSession, target: Target, place: Address) -> Iter
                 raise Stop(f"[ERR] The replicas of {primary} did not catch up within {limit_s:.0f} s.")
             yield
         finally:
-            send_with_retry(session, target, place, "CLIENT", "UNPAUSE")
+            send_with_retry(session, target, address, "CLIENT", "UNPAUSE")
 
 
-def send_with_retry(session: ClusterSession, target: Target, place: Address, *words: str | int) -> None:
+def send_with_retry(session: ClusterSession, target: Target, address: Address, *words: str | int) -> None:
     """Send a command on a new connection. Retries if that is lost: a Sentinel may close all connections at any time."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
-            with session.connect(place, target.access) as connection:
+            with session.connect(address, target.access) as connection:
                 connection.call(*words)
             return
         except Unreachable:

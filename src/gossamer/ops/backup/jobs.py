@@ -110,16 +110,16 @@ def follow_until(
     return 0
 
 
-def list_all(place: str, key: bytes | None, max_age_s: float | None, form: str, system: str = "") -> int:
-    return 0 if list_backups(open_location(place), key, system, max_age_s, form) else UNHEALTHY
+def list_all(location: str, key: bytes | None, max_age_s: float | None, form: str, system: str = "") -> int:
+    return 0 if list_backups(open_location(location), key, system, max_age_s, form) else UNHEALTHY
 
 
-def prune(place: str, options: BackupOptions) -> int:
+def prune(location: str, options: BackupOptions) -> int:
     """Apply retention without making a backup."""
-    store, now = open_location(place), datetime.now(UTC)
+    store, now = open_location(location), datetime.now(UTC)
     backups = [each for each in backups_in(store, options.key, options.system) if each.begun() <= now]
     if not backups:
-        raise StoreError(f"{place}: no backup")
+        raise StoreError(f"{location}: no backup")
     stored = newest_snapshot(states_of(store, backups)).backup
     newest = replace(stored, is_baseline=stored.is_baseline or options.allows_shrink)
     try:

@@ -71,7 +71,7 @@ def newest_times_s(entries: list[ListedBackup]) -> tuple[float, float]:
 
 def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float | None, form: str) -> bool:
     """Print the backups as "text", "json" or "metrics". Returns whether the store is healthy."""
-    place = without_passwords(store.location)
+    location = without_passwords(store.location)
     catalog = read_catalog(store)
     backups = catalog.of_system(system) if system else catalog.backups
     entries = [inspect(store, authenticated(store, backup, key)) for backup in backups]
@@ -87,18 +87,20 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
         states = states_of(store, catalog.of_system(name))
         if found := collapse_at(states, states[-1]):
             collapses[name] = (
-                f"{place}: {shown_name(name)}: {found}; if that is intended, make a backup with --allow-shrink"
+                f"{location}: {shown_name(name)}: {found}; if that is intended, make a backup with --allow-shrink"
             )
     if form == "json":
         print(json.dumps([each.document() for each in entries], indent=1))
     elif form == "metrics":
-        print_metrics(place, systems or {system: []}, len(catalog.unreadable), collapses)
+        print_metrics(location, systems or {system: []}, len(catalog.unreadable), collapses)
     else:
-        for line in [each.line() for each in entries] or [f"{place}: no backup{system and ' of ' + system}"]:
+        for line in [each.line() for each in entries] or [
+            f"{location}: no backup{system and ' of ' + system}"
+        ]:
             print_line(line)
     damage = [str(error) for error in catalog.unreadable.values()]
-    damage += [f"{place}/{each.backup.name}: {text}" for each in entries for text in each.damage]
-    stale = [] if max_age_s is None else too_old(place, systems or {system: []}, max_age_s)
+    damage += [f"{location}/{each.backup.name}: {text}" for each in entries for text in each.damage]
+    stale = [] if max_age_s is None else too_old(location, systems or {system: []}, max_age_s)
     for line in [*damage, *collapses.values(), *stale]:
         print_error(line)
     # A failure status would stop the metrics file from being updated.
@@ -107,19 +109,19 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
     return not stale and (is_reported or not (is_empty or damage or collapses))
 
 
-def too_old(place: str, systems: dict[str, list[ListedBackup]], max_age_s: float) -> list[str]:
+def too_old(location: str, systems: dict[str, list[ListedBackup]], max_age_s: float) -> list[str]:
     lines = []
     for name, entries in systems.items():
         newest_s = max(newest_times_s(entries))
         if time.time() - newest_s > max_age_s or not newest_s:
             age = duration_text(time.time() - newest_s) + " old" if newest_s else "absent"
-            where = f"{place}: {name}" if name else place
+            where = f"{location}: {name}" if name else location
             lines.append(f"{where}: the newest backup is {age}; the limit is {duration_text(max_age_s)}")
     return lines
 
 
 def print_metrics(
-    place: str, systems: dict[str, list[ListedBackup]], unreadable: int, collapsed: Container[str]
+    location: str, systems: dict[str, list[ListedBackup]], unreadable: int, collapsed: Container[str]
 ) -> None:
     """One series for each system. The label `system` appears only if there are several."""
     metrics = {
@@ -133,7 +135,7 @@ def print_metrics(
     rows = {}
     for system, entries in systems.items():
         intact = [each.backup for each in entries if not each.damage]
-        labels = label("store", place) + ("," + label("system", system) if len(systems) > 1 else "")
+        labels = label("store", location) + ("," + label("system", system) if len(systems) > 1 else "")
         size_bytes = intact[-1].stored_bytes() if intact else 0
         rows[labels] = (
             *newest_times_s(entries),

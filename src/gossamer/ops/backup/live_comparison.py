@@ -52,9 +52,9 @@ class LiveComparer:
                 time.sleep(RETRY_S)
 
     def side(self, sides: ExitStack, router: SystemRouter, scope: Scope, scans: bool) -> Side:
-        place = with_nodes(router.target, router.system)
+        location = with_nodes(router.target, router.system)
         side = sides.enter_context(
-            live_side(place, scope, router.connect, self.print_line, pins_replica=False, scans=scans)
+            live_side(location, scope, router.connect, self.print_line, pins_replica=False, scans=scans)
         )
         side.router = router
         return side

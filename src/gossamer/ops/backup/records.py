@@ -256,11 +256,11 @@ def backups_at(word: str, key: bytes | None = None, system: str = "") -> tuple[S
     """The store and the backups that STORE or STORE/NAME refers to. Raises StoreError, as `backups_in`."""
     if os.path.isfile(os.path.join(word, MANIFEST)) and not is_name(os.path.basename(word.rstrip("/"))):
         word = os.path.realpath(word)  # a link such as `latest`, or `.`
-    place, slash, name = word.rstrip("/").rpartition("/")
+    location, slash, name = word.rstrip("/").rpartition("/")
     if not is_name(name):
         store = open_location(word)
         return store, backups_in(store, key, system)
-    store = open_location(place or slash or ".")
+    store = open_location(location or slash or ".")
     manifest = read_manifest(store, name, key)
     if system and name not in [backup.name for backup in read_catalog(store).of_system(system)]:
         raise StoreError(f"{store.where(name)} is not a backup of {system}")

@@ -108,11 +108,11 @@ class Agent:
         }
         self.members = self.answers(self.listed | gossiped | set(self.members))
         members: dict[str, Member] = {}
-        for place, member in self.members.items():
-            if member.node_id not in members or place in self.listed:
+        for address, member in self.members.items():
+            if member.node_id not in members or address in self.listed:
                 members[member.node_id] = member  # one node may have two addresses
         self.state.members = list(members.values())
-        self.state.places = {place: member.node_id for place, member in self.members.items()}
+        self.state.node_ids = {address: member.node_id for address, member in self.members.items()}
         self.state.with_keys = frozenset(m.node_id for m in members.values() if is_foreign_with_keys(m))
         self.state.has_lived = self.state.has_lived or any(
             node.slots for m in members.values() for node in m.known
@@ -147,26 +147,26 @@ class Agent:
         """
         if self.state.is_translated:
             return False
-        place = Address(fields.get("master_host", ""), int(fields.get("master_port", 0)))
-        return self.state.places.get(place) != member.me.primary
+        address = Address(fields.get("master_host", ""), int(fields.get("master_port", 0)))
+        return self.state.node_ids.get(address) != member.me.primary
 
-    def answers(self, places: Iterable[Address]) -> dict[Address, Member]:
+    def answers(self, addresses: Iterable[Address]) -> dict[Address, Member]:
         """The nodes that answer in time. New addresses get less time: the next round collects their answers."""
-        for place in places:
-            if place not in self.asked:
-                self.asked[place] = self.pool.submit(self.ask, place)
-        wait([future for place, future in self.asked.items() if place in self.members], ANSWER_S)
+        for address in addresses:
+            if address not in self.asked:
+                self.asked[address] = self.pool.submit(self.ask, address)
+        wait([future for address, future in self.asked.items() if address in self.members], ANSWER_S)
         wait(self.asked.values(), NEW_ANSWER_S)
-        done = [place for place, future in self.asked.items() if future.done()]
-        found = {place: self.asked.pop(place).result() for place in done}
-        return {place: member for place, member in found.items() if member is not None}
+        done = [address for address, future in self.asked.items() if future.done()]
+        found = {address: self.asked.pop(address).result() for address in done}
+        return {address: member for address, member in found.items() if member is not None}
 
-    def ask(self, place: Address) -> Member | None:
+    def ask(self, address: Address) -> Member | None:
         """Ask a node how it sees the cluster; None if no cluster node answers there."""
-        member = self.members.get(place)
+        member = self.members.get(address)
         try:
             if member is None:
-                member = join_member(place, self.session.options.access, self.session.connect)
+                member = join_member(address, self.session.options.access, self.session.connect)
                 member.call("CLIENT", "SETNAME", NAME)
                 member.named_machine = machine_of(member)
             else:
@@ -174,7 +174,7 @@ class Agent:
             member.connection.set_timeout(ANSWER_S)
             return member
         except (Unreachable, Refused, NoCluster, StopIteration, ValueError) as error:
-            self.problems[place] = (
+            self.problems[address] = (
                 "is not a cluster node" if isinstance(error, NoCluster) else reason_of(error)
             )
             if member is not None:
@@ -184,8 +184,8 @@ class Agent:
     def remember(self) -> None:
         """Record how long nodes have been absent, and slots open."""
         grace_s = self.joining.wanted.grace_s
-        silent = self.lasting("silent", [place for place in self.listed if place not in self.members])
-        self.state.silent = [place for place, for_s in silent.items() if for_s < grace_s]
+        silent = self.lasting("silent", [address for address in self.listed if address not in self.members])
+        self.state.silent = [address for address, for_s in silent.items() if for_s < grace_s]
         self.state.absent_s = self.lasting("absent", absent_nodes(self.state.members))
         for node_id in self.state.absent_s:  # the nodes may have noticed the absence before the agent started
             last_received_ms = max(
@@ -277,10 +277,10 @@ class Agent:
     def reasons(self) -> str:
         """Why nodes listed in DNS do not answer, so that a wrong password is not mistaken for an unready pod."""
         missing = sorted(
-            place for place in self.listed if place not in self.members and place in self.problems
+            address for address in self.listed if address not in self.members and address in self.problems
         )
         return self.silence + "".join(
-            f"; {place}: {self.problems[place]}" for place in missing[:REASONS_SHOWN]
+            f"; {address}: {self.problems[address]}" for address in missing[:REASONS_SHOWN]
         )
 
     def removable(self) -> str:

@@ -14,7 +14,7 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, refusal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, place, wait_for
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, format_address, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.quorum import MEMBERS_MIN
@@ -45,7 +45,7 @@ def run_create(session: ClusterSession) -> int:
     with ClusterView([], options.access, session.connect) as view:
         begun = journal.read()
         for seed in options.seeds:
-            member = connect_node(session, view, place_of=str(seed), index=len(view.members))
+            member = connect_node(session, view, address_text=str(seed), index=len(view.members))
             known = begun.get("ids")
             is_ours = isinstance(known, dict) and known.get(str(member)) == member.node_id
             if not is_ours and not is_empty(member):
@@ -79,7 +79,7 @@ def run_create(session: ClusterSession) -> int:
         return 0 if check(session, view).is_healthy() else 1
 
 
-def connect_node(session: ClusterSession, view: ClusterView, place_of: str, index: int) -> Member:
+def connect_node(session: ClusterSession, view: ClusterView, address_text: str, index: int) -> Member:
     """Connect to one of the nodes on the command line, and add it to the view."""
     address = session.options.seeds[index]
     try:
@@ -88,9 +88,9 @@ def connect_node(session: ClusterSession, view: ClusterView, place_of: str, inde
         session.print_error_for(error)
         raise Stop() from None
     except NoCluster:
-        raise Stop(f"[ERR] Node {place(address)} is not configured as a cluster node.") from None
+        raise Stop(f"[ERR] Node {format_address(address)} is not configured as a cluster node.") from None
     except Refused as error:
-        raise Stop(f"[ERR] {place_of}: {refusal(error)}") from None
+        raise Stop(f"[ERR] {address_text}: {refusal(error)}") from None
     view.members.append(member)
     return member
 
@@ -208,31 +208,31 @@ def spread(
 
     Where possible, a replica is on another host and in another zone than its primary.
     """
-    places = [(other, primaries[index % len(primaries)]) for index, other in enumerate(others)]
+    assignments = [(other, primaries[index % len(primaries)]) for index, other in enumerate(others)]
 
     def cost(index: int, replica: Member) -> int:
-        primary = places[index][1]
+        primary = assignments[index][1]
         host = replica.machine
         near = SAME_HOST if host == primary.machine else 0
         zone = zones[replica.node_id]
         near += SAME_ZONE if zone and zone == zones[primary.node_id] else 0
-        siblings = [r for i, (r, p) in enumerate(places) if p is primary and i != index]
+        siblings = [r for i, (r, p) in enumerate(assignments) if p is primary and i != index]
         return near + SAME_HOST_AS_SIBLING * sum(sibling.machine == host for sibling in siblings)
 
-    for _ in range(len(places)):
+    for _ in range(len(assignments)):
         improved = False
-        for a in range(len(places)):
+        for a in range(len(assignments)):
             for b in range(a):
-                one, other = places[a][0], places[b][0]
+                one, other = assignments[a][0], assignments[b][0]
                 before = cost(a, one) + cost(b, other)
-                places[a], places[b] = (other, places[a][1]), (one, places[b][1])
+                assignments[a], assignments[b] = (other, assignments[a][1]), (one, assignments[b][1])
                 if cost(a, other) + cost(b, one) < before:
                     improved = True
                 else:
-                    places[a], places[b] = (one, places[a][1]), (other, places[b][1])
+                    assignments[a], assignments[b] = (one, assignments[a][1]), (other, assignments[b][1])
         if not improved:
             break
-    return places
+    return assignments
 
 
 def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Member]]) -> None:

@@ -14,7 +14,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, place
+from gossamer.ops.cluster.view import ClusterView, Member, format_address
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
@@ -51,7 +51,7 @@ def run_call(session: ClusterSession, words: Sequence[str]) -> int:
 
 def report_skipped(session: ClusterSession, view: ClusterView) -> None:
     for node in view.absent:
-        session.print_error(f"warning: {place(node.address)} is unreachable and was skipped")
+        session.print_error(f"warning: {format_address(node.address)} is unreachable and was skipped")
 
 
 def raw_text(reply: Reply) -> str:

@@ -45,12 +45,12 @@ class Lookup:
             resolver = Resolver(configure=False)
         resolver.lifetime = LIFETIME_S
         if given:
-            place = parse_address(given, DNS_PORT)
+            address = parse_address(given, DNS_PORT)
             try:
-                resolver.nameservers = [str(ipaddress.ip_address(place.host))]
+                resolver.nameservers = [str(ipaddress.ip_address(address.host))]
             except ValueError:
                 raise TargetError(f"--resolver {given}: an IP address is needed") from None
-            resolver.port = place.port
+            resolver.port = address.port
         return resolver
 
     def addresses(self) -> set[Address]:

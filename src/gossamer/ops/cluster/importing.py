@@ -17,7 +17,7 @@ from typing import Final
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.search_warnings import warn
 from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import place
+from gossamer.ops.cluster.view import format_address
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, SeveralPrimaries, discover
 from gossamer.ops.common.progress import Progress
@@ -42,7 +42,9 @@ ATTEMPTS: Final = 20
 def run_import(session: ClusterSession, source: Target) -> int:
     """Run the import. Keys that an earlier run has copied do not count as conflicts."""
     options, address = session.options, source.seeds[0]
-    session.print_line(f">>> Importing data from {place(address)} to cluster {place(options.seeds[0])}")
+    session.print_line(
+        f">>> Importing data from {format_address(address)} to cluster {format_address(options.seeds[0])}"
+    )
     with session.view() as view:
         if not check(session, view).is_healthy():
             return 1
@@ -117,7 +119,9 @@ class Import:
                 for _, names in groupby(batch, lambda name: name[0]) if not options.copy else ():
                     self.remove(list(names))
                 for _, key in batch:
-                    session.print_line(f"Migrating {text_of(key)} to {place(self.writing.owner_of(key))}: OK")
+                    session.print_line(
+                        f"Migrating {text_of(key)} to {format_address(self.writing.owner_of(key))}: OK"
+                    )
         if reason := failover():
             raise DataError(
                 f"in the source, {reason}; the new primary may still have the keys, or newer values: "

@@ -144,12 +144,12 @@ def unconnected_pairs(state: State, members: Sequence[Member]) -> list[tuple[str
 
 def is_stale(state: State, node: DiscoveredNode) -> bool:
     """Whether the known address of a node is wrong: another node answers there, or none."""
-    return not state.is_translated and state.places.get(node.address) != node.node_id
+    return not state.is_translated and state.node_ids.get(node.address) != node.node_id
 
 
 def assumes_nat(state: State, meeting_s: float) -> bool:
     """Whether the nodes' addresses cannot be checked. A slow meeting alone may be due to a busy machine."""
-    is_elsewhere = any(state.places.get(member.me.address) != member.node_id for member in state.members)
+    is_elsewhere = any(state.node_ids.get(member.me.address) != member.node_id for member in state.members)
     return (is_elsewhere or not state.members) and (state.is_translated or meeting_s > TRANSLATED_S)
 
 

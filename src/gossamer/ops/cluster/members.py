@@ -24,7 +24,7 @@ from gossamer.ops.cluster.quorum_checks import (
 )
 from gossamer.ops.cluster.search_warnings import warn_before_new_shard
 from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, join_member, place
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, format_address, join_member
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Address
@@ -43,13 +43,13 @@ def run_add_node(session: ClusterSession) -> int:
     options = session.options
     new, existing = options.seeds
     journal = Journal("add-node", [str(new), str(existing), options.primary_id], options.journal)
-    session.print_line(f">>> Adding node {place(new)} to cluster {place(existing)}")
+    session.print_line(f">>> Adding node {format_address(new)} to cluster {format_address(existing)}")
     options.seeds = [existing]
     with session.settled_view() as view:
         begun = journal.read()
         if not check(session, view).is_healthy() and not begun:
             return 1
-        others = [member for member in view.members if place(member.address) != place(new)]
+        others = [member for member in view.members if format_address(member.address) != format_address(new)]
         primary = chosen_primary(session, view, others, str(begun.get("primary") or ""))
         if primary is None:
             warn_before_new_shard(session, view)
@@ -101,9 +101,9 @@ def connect_new(session: ClusterSession, view: ClusterView, new: Address) -> Mem
         return join_member(new, view.access, view.connect)
     except Unreachable as error:
         session.print_error_for(error)
-        raise Stop(f"[ERR] Sorry, can't connect to node {place(new)}") from None
+        raise Stop(f"[ERR] Sorry, can't connect to node {format_address(new)}") from None
     except NoCluster:
-        raise Stop(f"[ERR] Node {place(new)} is not configured as a cluster node.") from None
+        raise Stop(f"[ERR] Node {format_address(new)} is not configured as a cluster node.") from None
 
 
 def admit_node(session: ClusterSession, others: list[Member], new: Member, primary: Member | None) -> None:
@@ -164,7 +164,7 @@ def give_functions(session: ClusterSession, member: Member, new: Member) -> None
 
 def run_del_node(session: ClusterSession, node_id: str) -> int:
     options = session.options
-    session.print_line(f">>> Removing node {node_id} from cluster {place(options.seeds[0])}")
+    session.print_line(f">>> Removing node {node_id} from cluster {format_address(options.seeds[0])}")
     journal = Journal("del-node", [node_id], options.journal)
     with session.settled_view() as view:
         begun = journal.read()
@@ -173,7 +173,9 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
         if member is None and absent is None and not begun:
             raise Stop(f"[ERR] No such node ID {node_id}")
         if (member is not None and member.me.slots) or (absent is not None and absent.slots):
-            name = str(member) if member is not None else place(absent.address) if absent else node_id
+            name = (
+                str(member) if member is not None else format_address(absent.address) if absent else node_id
+            )
             raise Stop(f"[ERR] Node {name} is not empty! Reshard data away and try again.")
         if member is not None and member.is_primary and member.databases():
             raise Stop(
@@ -186,7 +188,7 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
         if options.dry_run:
             return 0
         full_id = member.node_id if member is not None else str(begun.get("id") or node_id)
-        address = place(member.address) if member is not None else str(begun.get("address") or "")
+        address = format_address(member.address) if member is not None else str(begun.get("address") or "")
         problem = journal.write({"id": full_id, "address": address})
         if problem:
             session.print_error(problem)
@@ -260,7 +262,7 @@ def run_forget(session: ClusterSession, node_ids: list[str]) -> int:
             refuse_needed(session, view, node)
             if (member := view.find(node.node_id)) is not None:
                 refuse_needed_member(session, view, member)
-            session.print_line(f">>> Forgetting {node.node_id} {place(node.address)}")
+            session.print_line(f">>> Forgetting {node.node_id} {format_address(node.address)}")
         session.document["forgotten"] = [node.node_id for node in doomed]
         if not doomed:
             session.print_line("[OK] There is no dead node.")
@@ -304,11 +306,11 @@ def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNo
     """Refuse to forget a node that is still needed: it has slots, or running replicas."""
     if node.slots:
         raise Stop(
-            f"[ERR] Node {place(node.address)} still owns {node.slot_count()} slots: gossamer cluster fix first"
+            f"[ERR] Node {format_address(node.address)} still owns {node.slot_count()} slots: gossamer cluster fix first"
         )
     if view.find(node.node_id) is None and view.replicas_of(node.node_id):
         replicas = ", ".join(map(str, view.replicas_of(node.node_id)))
-        raise Stop(f"[ERR] Node {place(node.address)} is still the {session.primary} of {replicas}")
+        raise Stop(f"[ERR] Node {format_address(node.address)} is still the {session.primary} of {replicas}")
 
 
 def confirm_forgotten(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
@@ -322,7 +324,7 @@ def confirm_forgotten(session: ClusterSession, view: ClusterView, node_ids: list
     if watch_s < 0:
         watch_s = BLACKLIST_S + QUIET_S if untold else QUIET_S
     if untold and watch_s > QUIET_S:
-        names = ", ".join(place(node.address) for node in untold)
+        names = ", ".join(format_address(node.address) for node in untold)
         session.print_line(
             f"*** {names} is unreachable and may bring the node back: watching for {watch_s:.0f} s"
         )

@@ -32,7 +32,7 @@ from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
-from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
+from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, format_address, join_member
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.quorum import MEMBERS_MIN
@@ -73,7 +73,7 @@ def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
                 shards = plan(session, view, new)
                 if options.dry_run or not session.agreed("Can I do this? (type 'yes' to accept): "):
                     return 0 if options.dry_run else 1
-                ids = {member.node_id: place(member.address) for member in view.members}
+                ids = {member.node_id: format_address(member.address) for member in view.members}
                 problem = journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})
                 if problem:
                     session.print_error(problem)

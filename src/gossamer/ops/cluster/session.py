@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, TextIO
 
-from gossamer.ops.cluster.view import ClusterView, NoCluster, place, view_cluster, wait_for
+from gossamer.ops.cluster.view import ClusterView, NoCluster, format_address, view_cluster, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import Connect
@@ -118,7 +118,9 @@ class ClusterSession:
         sys.stderr.flush()
 
     def print_error_for(self, error: Unreachable) -> None:
-        self.print_error(f"Could not connect to {self.product} at {place(error.address)}: {error.reason}")
+        self.print_error(
+            f"Could not connect to {self.product} at {format_address(error.address)}: {error.reason}"
+        )
 
     def finish(self) -> None:
         """Print the JSON document, if it was requested."""

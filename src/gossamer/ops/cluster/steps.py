@@ -30,7 +30,7 @@ class State:
     """Everything that is known about the nodes at one moment."""
 
     members: Sequence[Member]  # the nodes that answer
-    places: dict[Address, str] = field(default_factory=dict)  # address that answers -> id of its node
+    node_ids: dict[Address, str] = field(default_factory=dict)  # address that answers -> id of its node
     is_translated: bool = False  # the nodes use addresses that the agent cannot reach (NAT)
     silent: Sequence[Address] = ()  # in DNS, but not answering yet
     with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys

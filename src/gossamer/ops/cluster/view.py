@@ -31,13 +31,13 @@ class NoCluster(Exception):
     """The server is not a cluster node."""
 
 
-def place(address: Address) -> str:
+def format_address(address: Address) -> str:
     """An address as HOST:PORT, in redis-cli's form."""
     return f"{address.host}:{address.port}"
 
 
 def address_at(text: str) -> Address:
-    """Parse HOST:PORT, as `place` formats it."""
+    """Parse HOST:PORT, as `format_address` formats it."""
     host, _, port = text.rpartition(":")
     return Address(host, int(port))
 
@@ -98,7 +98,7 @@ class Member:
         return self.me.role == "primary"
 
     def __str__(self) -> str:
-        return place(self.address)
+        return format_address(self.address)
 
     def call(self, *words: Word) -> Reply:
         return self.connection.call(*words)
@@ -177,7 +177,7 @@ def join_member(address: Address, access: Access, connect: Connect) -> Member:
     try:
         connection.set_timeout(REPLY_TIMEOUT_S)
         if info_fields(text_of(connection.call("INFO", "cluster"))).get("cluster_enabled") != "1":
-            raise NoCluster(place(address))
+            raise NoCluster(format_address(address))
         member = Member(address, connection, DiscoveredNode(address))
         member.read()
     except BaseException:

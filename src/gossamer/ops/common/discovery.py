@@ -177,10 +177,10 @@ def parse_nodes(text: str, asked: Address) -> list[DiscoveredNode]:
 
 def parse_node(line: str, asked: Address) -> DiscoveredNode:
     """Parse one line of CLUSTER NODES. Raises ValueError."""
-    node_id, place, flags, primary, _ping, pong, epoch, link, *slots = line.split(" ")
-    place, _, names = place.partition(",")
-    place, _, bus = place.partition("@")
-    host, _, port = place.rpartition(":")
+    node_id, endpoint, flags, primary, _ping, pong, epoch, link, *slots = line.split(" ")
+    endpoint, _, names = endpoint.partition(",")
+    endpoint, _, bus = endpoint.partition("@")
+    host, _, port = endpoint.rpartition(":")
     node = DiscoveredNode(
         Address(host or asked.host, int(port or 0), hostname=names.partition(",")[0]),
         "replica" if "slave" in flags.split(",") or "replica" in flags.split(",") else "primary",

@@ -194,9 +194,9 @@ def target_of_text(text: str, given: Access) -> Target:
         )
     if text.startswith("/"):
         return Target((Address("", 0, text),), given)
-    login, _, place = text.rpartition("@")
-    place, _, tail = place.partition("/")
-    target = Target((parse_address(place),), with_login(given, login))
+    login, _, host_port = text.rpartition("@")
+    host_port, _, tail = host_port.partition("/")
+    target = Target((parse_address(host_port),), with_login(given, login))
     if login or re.fullmatch("[0-9]{0,2}", tail):
         return with_database(target, tail)
     return replace(target, access=replace(given, password=tail))

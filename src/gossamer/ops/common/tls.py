@@ -35,9 +35,9 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
         load_with_suites(tls.cipher_suites)
     import ssl
 
-    for place in (tls.ca_file, tls.ca_directory, tls.cert_file, tls.key_file):
-        if place:
-            os.stat(place)  # OpenSSL does not name a missing file, and ignores a missing directory
+    for file_path in (tls.ca_file, tls.ca_directory, tls.cert_file, tls.key_file):
+        if file_path:
+            os.stat(file_path)  # OpenSSL does not name a missing file, and ignores a missing directory
     context = ssl.create_default_context(cafile=tls.ca_file or None, capath=tls.ca_directory or None)
     if not tls.verifies:
         context.check_hostname = False

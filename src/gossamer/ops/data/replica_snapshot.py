@@ -137,13 +137,13 @@ class ReplicaSnapshot:
     def read_marked(self, size: int) -> bytes:
         """Read data that ends with a mark. The last 40 bytes are held back: they may be part of the mark."""
         while True:
-            place = self.buffer.find(self.mark)
-            ready = place if place >= 0 else len(self.buffer) - MARK_BYTES + 1
+            position = self.buffer.find(self.mark)
+            ready = position if position >= 0 else len(self.buffer) - MARK_BYTES + 1
             if ready > 0:
                 data = self.buffer[: min(size, ready)]
                 self.buffer = self.buffer[len(data) :]
                 return data
-            if place == 0:
+            if position == 0:
                 self.finish(self.buffer[MARK_BYTES:])
                 return b""
             self.buffer += self.connection.receive_bytes(READ_BYTES)

@@ -321,10 +321,10 @@ def find_commands(file: BinaryIO, start: int, size_bytes: int) -> Found:
     """Search for commands from an offset on. Skips what cannot be read."""
     found = Found()
     budget_bytes = SEARCH_PASSES * (size_bytes - start)
-    place = find_item(file, start)
-    while place >= 0 and budget_bytes > 0:
-        file.seek(place)
-        scanner = AofScanner(place, size_bytes)
+    position = find_item(file, start)
+    while position >= 0 and budget_bytes > 0:
+        file.seek(position)
+        scanner = AofScanner(position, size_bytes)
         try:
             while not scanner.is_past_end:
                 kind = scanner.next()
@@ -343,7 +343,7 @@ def find_commands(file: BinaryIO, start: int, size_bytes: int) -> Found:
             pass
         if scanner.offset == size_bytes:
             break
-        place = find_item(file, int(scanner.offset) + 1)
+        position = find_item(file, int(scanner.offset) + 1)
     return found
 
 

@@ -95,19 +95,21 @@ def is_manifest(head: bytes) -> bool:
 
 def manifest_in(directory: str) -> str:
     """The only manifest of a directory, or of its `appendonlydir`. Raises CheckError."""
-    places = [directory, os.path.join(directory, DEFAULT_DIRECTORY)]
-    for place in places:
+    directories = [directory, os.path.join(directory, DEFAULT_DIRECTORY)]
+    for candidate in directories:
         try:
-            names = sorted(os.listdir(place))
+            names = sorted(os.listdir(candidate))
         except FileNotFoundError:
             continue
         except OSError as error:
-            raise CheckError(f"cannot read {place}: {error.strerror}") from error
+            raise CheckError(f"cannot read {candidate}: {error.strerror}") from error
         found = [name for name in names if name.endswith(MANIFEST_SUFFIX) and not name.startswith("temp-")]
         if len(found) > 1:
-            raise CheckError(f"{place} holds {len(found)} manifests, name one of them: {', '.join(found)}")
+            raise CheckError(
+                f"{candidate} holds {len(found)} manifests, name one of them: {', '.join(found)}"
+            )
         if found:
-            return os.path.join(place, found[0])
+            return os.path.join(candidate, found[0])
     raise CheckError(f"{directory} holds no manifest of an append only file")
 
 
@@ -469,8 +471,8 @@ def run(path: str, options: CheckAofOptions, show_progress: bool | None = None) 
     try:
         return 0 if check(path, options, Progress(sys.stderr, show_progress), print_line, ask) else 1
     except ManifestError as fault:
-        place = f", line {fault.line_number}" if fault.line_number else ""
-        print_line(f"{path}: manifest DAMAGED{place}: {fault.reason}")
+        line_suffix = f", line {fault.line_number}" if fault.line_number else ""
+        print_line(f"{path}: manifest DAMAGED{line_suffix}: {fault.reason}")
         if fault.line:
             print_line(f"{INDENT}{fault.line.decode('utf-8', 'backslashreplace')}")
     except CheckError as error:

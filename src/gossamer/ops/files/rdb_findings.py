@@ -157,10 +157,10 @@ def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: 
     end_offset = int(source.offset())
     rest = source.data[source.position : source.end]
     if findings.complete and findings.version >= VERSION_WITH_CHECKSUM and not findings.is_compressed:
-        place = file.tell()
+        position = file.tell()
         file.seek(end_offset - CHECKSUM_BYTES)
         findings.checksum = int.from_bytes(file.read(CHECKSUM_BYTES), "little")
-        file.seek(place)
+        file.seek(position)
     return RdbScan(findings, end_offset, rest)
 
 

@@ -121,10 +121,10 @@ class KeySampler:
 
     def continue_scan(self, what: str, walk: Walk, node: NodeSample, budget: int) -> None:
         """Continue a scan for about `budget` keys."""
-        place = self.address_of(walk.address)
-        own = self.monitor.links[place].own
+        node_address = self.address_of(walk.address)
+        own = self.monitor.links[node_address].own
         if walk.connection is None:
-            walk.connection = self.monitor.connect(place, self.monitor.links[place].access)
+            walk.connection = self.monitor.connect(node_address, self.monitor.links[node_address].access)
             walk.databases, walk.selected = [], 0
             walk.cursor = b"0"
             if node.fields.get("cluster_enabled") == "1" and node.role == REPLICA:
@@ -168,8 +168,8 @@ class KeySampler:
     def hot_slots(self, address: str) -> list[KeyRow]:
         """The slots that use most processor time; none if the server does not count it."""
         try:
-            place = self.address_of(address)
-            with self.monitor.connect(place, self.monitor.links[place].access) as connection:
+            node_address = self.address_of(address)
+            with self.monitor.connect(node_address, self.monitor.links[node_address].access) as connection:
                 reply = connection.call(
                     "CLUSTER", "SLOT-STATS", "ORDERBY", "CPU-USEC", "LIMIT", SLOTS_SHOWN, "DESC"
                 )
@@ -189,9 +189,9 @@ class KeySampler:
         )  # fmt: skip
 
     def address_of(self, address: str) -> Address:
-        for place in list(self.monitor.links):
-            if str(place) == address:
-                return place
+        for node_address in list(self.monitor.links):
+            if str(node_address) == address:
+                return node_address
         raise Unreachable(Address(address), "it left the system")
 
 

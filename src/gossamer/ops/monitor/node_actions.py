@@ -84,14 +84,14 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
         raise ActionError(f"{system.name} is read-only in the targets file")
     if node.role != REPLICA:
         raise ActionError(f"{address} is not a replica: select the replica to promote")
-    place = address_of(monitor, address)
-    target = replace(system.target, seeds=tuple(system.sentinels) or (place,))
+    node_address = address_of(monitor, address)
+    target = replace(system.target, seeds=tuple(system.sentinels) or (node_address,))
     output = io.StringIO()
     try:
         run_failover(
             ClusterSession(ClusterOptions(yes=True, dry_run=is_dry_run()), output=output),
             target,
-            FailoverRequest(place),
+            FailoverRequest(node_address),
         )
     except (Stop, Unreachable, Refused) as error:
         raise ActionError(printable(str(error) or f"{address} does not answer")) from None
@@ -115,14 +115,14 @@ def advice(monitor: Monitor) -> Table:
     ]
 
 
-def backups(place: str) -> Table:
+def backups(location: str) -> Table:
     """The newest backup of each system in a store."""
     from gossamer.ops.backup.listing import inspect, newest_times_s
     from gossamer.ops.backup.records import read_catalog
     from gossamer.ops.stores.stores import open_location
 
     try:
-        store = open_location(place)
+        store = open_location(location)
         store.retries.period_s, store.retries.report = 0.0, lambda _: None  # the next refresh asks again
         newest = {backup.system: backup for backup in read_catalog(store).backups}
         entries = [inspect(store, backup) for backup in newest.values()]
@@ -143,13 +143,15 @@ def backups(place: str) -> Table:
 
 def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str, str]]:
     """Arguments and environment for `gossamer cli`, with the monitor's login, TLS, route and restrictions."""
-    place = address_of(monitor, address)
-    access = monitor.links[place].access
+    node_address = address_of(monitor, address)
+    access = monitor.links[node_address].access
     user, password = access.user, access.password
-    if access.sentinel_password and any(place in system.sentinels for system in monitor.systems):
+    if access.sentinel_password and any(node_address in system.sentinels for system in monitor.systems):
         user, password = access.sentinel_user, access.sentinel_password
     values = (
-        {"-s": place.path} if place.path else {"-h": place.host, "-p": str(place.port), "--via": access.via}
+        {"-s": node_address.path}
+        if node_address.path
+        else {"-h": node_address.host, "-p": str(node_address.port), "--via": access.via}
     )
     values["--user"] = user
     flags = {"--read-only": access.read_only, "--dry-run": is_dry_run()}
@@ -160,7 +162,7 @@ def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str
             "--cacertdir": tls.ca_directory,
             "--cert": tls.cert_file,
             "--key": tls.key_file,
-            "--sni": tls.accepted_names.get(place, tls.server_name),
+            "--sni": tls.accepted_names.get(node_address, tls.server_name),
             "--tls-ciphers": tls.ciphers,
             "--tls-ciphersuites": tls.cipher_suites,
         }
@@ -179,17 +181,19 @@ def node_of(sample: Sample, address: str) -> NodeSample:
 
 
 def address_of(monitor: Monitor, address: str) -> Address:
-    place = next((place for place in list(monitor.links) if str(place) == address), None)
-    if place is None:
+    node_address = next(
+        (node_address for node_address in list(monitor.links) if str(node_address) == address), None
+    )
+    if node_address is None:
         raise ActionError(f"{printable(address)} is not a server of this system")
-    return place
+    return node_address
 
 
 def ask(monitor: Monitor, address: str, *words: bytes | str | int) -> object:
     """Send a request to one member over a new connection, and return the reply."""
-    place = address_of(monitor, address)
+    node_address = address_of(monitor, address)
     try:
-        with monitor.connect(place, monitor.links[place].access) as connection:
+        with monitor.connect(node_address, monitor.links[node_address].access) as connection:
             return connection.call(*words)
     except (Unreachable, Refused) as error:
         raise ActionError(printable(str(error))) from None

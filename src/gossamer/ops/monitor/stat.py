@@ -186,11 +186,11 @@ class LinePrinter:
             )
             width = max([len(row.address) for row in rows], default=0)
             for row in rows:
-                place = f"shard {row.shard}" if row.shard else ""
+                shard_label = f"shard {row.shard}" if row.shard else ""
                 words = [
                     f"  {row.address:{width}}",
                     f"{row.role:8}",
-                    f"{place:9}",
+                    f"{shard_label:9}",
                     row.version or row.problem,
                     row.slots,
                     row.quorum and f"(quorum: {row.quorum})",

@@ -324,8 +324,8 @@ class StatScreen(App[None]):
             table.clear()
             for line in lines:
                 table.add_row(*(cell_text(value) for value in line))
-            place = next((i for i, line in enumerate(lines) if line[1] == chosen), 0)
-            table.move_cursor(row=place)
+            position = next((i for i, line in enumerate(lines) if line[1] == chosen), 0)
+            table.move_cursor(row=position)
         else:
             for y, (line, before) in enumerate(zip(lines, self.shown, strict=True)):
                 for x, value in enumerate(line):

@@ -358,8 +358,8 @@ class ClusterNode:
         myself = self.state.myself
         is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
         if myself.votes() and not is_complete:
-            places = [endpoint_of(node) for node in myself.replicas]
-            self.replication.replicas.safe_start.expected = frozenset(places)
+            replica_endpoints = [endpoint_of(node) for node in myself.replicas]
+            self.replication.replicas.safe_start.expected = frozenset(replica_endpoints)
 
     def keep_arriving(self, slots: list[int]) -> None:
         """Record the slots being imported in a file next to nodes.conf. Raises OSError."""

@@ -50,7 +50,7 @@ DUMP_VERSION: Final = 11  # the latest that both Redis and Valkey read
 BETWEEN_DATABASES: Final = frozenset((b"move", b"copy"))
 FLUSHING: Final = frozenset((b"flushall", b"flushdb", b"swapdb"))
 
-Place = tuple[int, bytes]  # database and key
+DbKey = tuple[int, bytes]  # database and key
 
 
 @final
@@ -133,9 +133,9 @@ class SlotExport(OutgoingHandler):
         self.database: int = 0  # the database that is selected on the connection
         self.queued_slots: list[int] = []  # slots not started yet, the next one last
         self.unstarted: set[int] = set()
-        self.pending: dict[Place, None] = {}  # unsent keys of the current slot
-        self.changed: dict[Place, None] = {}  # keys to resend with their latest value
-        self.unnamed: set[Place] = set()  # keys that this iteration wrote without naming them as keys
+        self.pending: dict[DbKey, None] = {}  # unsent keys of the current slot
+        self.changed: dict[DbKey, None] = {}  # keys to resend with their latest value
+        self.unnamed: set[DbKey] = set()  # keys that this iteration wrote without naming them as keys
         self.has_left_out: bool = False  # a command of this iteration was not forwarded
 
     # -- the connection -----------------------------------------------------------------------------------
@@ -210,7 +210,7 @@ class SlotExport(OutgoingHandler):
             self.links.engine.effects.switch_feed(self.feed, False)
         self.feed = None
         state = self.links.engine.state
-        state.unnamed_writes = [places for places in state.unnamed_writes if places is not self.unnamed]
+        state.unnamed_writes = [db_keys for db_keys in state.unnamed_writes if db_keys is not self.unnamed]
         self.has_left_out = False
         self.queued_slots = []
         self.pending = {}
@@ -250,8 +250,8 @@ class SlotExport(OutgoingHandler):
         until_us: i64 = clock.now_us() + ITERATION_US
         while clock.now_us() < until_us:
             if self.pending:
-                place = self.pending.popitem()[0]  # popping the first item gets slower each time
-                self.send_group(place, False)
+                db_key = self.pending.popitem()[0]  # popping the first item gets slower each time
+                self.send_group(db_key, False)
             elif self.queued_slots:
                 self.begin_slot(self.queued_slots.pop())
             else:
@@ -268,7 +268,7 @@ class SlotExport(OutgoingHandler):
             for key in database.keys_in_slot(slot, -1):
                 self.pending[int(database.index), key] = None
 
-    def send_group(self, first: Place, may_be_there: bool) -> None:
+    def send_group(self, first: DbKey, may_be_there: bool) -> None:
         """Send a key, and every key of the same slot that is linked to it, directly or indirectly."""
         index, first_key = first
         linked = self.send_key(first, may_be_there)
@@ -280,14 +280,14 @@ class SlotExport(OutgoingHandler):
                 self.pending.pop((index, key), None)
                 linked += self.send_key((index, key), True)
 
-    def send_key(self, place: Place, may_be_there: bool) -> list[bytes]:
+    def send_key(self, db_key: DbKey, may_be_there: bool) -> list[bytes]:
         """Send a key's current value, replacing the target's. Returns the keys that it links to."""
-        index, key = place
+        index, key = db_key
         database = self.links.engine.keyspace.databases[index]
         self.select(index)
         if may_be_there:
             write_request(self.out, [b"DEL", key])
-        self.changed.pop(place, None)
+        self.changed.pop(db_key, None)
         if not database.locate(key):
             return []
         expire_ms: i64 = database.found_expire(key)
@@ -332,19 +332,19 @@ class SlotExport(OutgoingHandler):
         if not keys or not self.has_started(keys[0]):
             return
         indices = range(len(engine.keyspace.databases)) if name in BETWEEN_DATABASES else [index]
-        places = [(i, key) for i in indices for key in keys]
+        db_keys = [(i, key) for i in indices for key in keys]
         is_mixed: bool = name in BETWEEN_DATABASES
         if name == b"sort":  # BY and GET read undeclared keys: send the stored result instead
-            places = places[-1:]
+            db_keys = db_keys[-1:]
             is_mixed = True
-        for place in places:
-            if place in self.pending or place in self.changed:
+        for db_key in db_keys:
+            if db_key in self.pending or db_key in self.changed:
                 is_mixed = True
         if is_mixed:
             self.has_left_out = True
-            for place in places:
-                self.pending.pop(place, None)
-                self.changed[place] = None
+            for db_key in db_keys:
+                self.pending.pop(db_key, None)
+                self.changed[db_key] = None
         else:
             self.select(index)
             write_request(self.out, argv)
@@ -360,9 +360,9 @@ class SlotExport(OutgoingHandler):
     def settle(self) -> None:
         """At the end of the event loop iteration, resend changed keys and flush the output."""
         if self.has_left_out:
-            for place in self.unnamed:
-                if self.has_started(place[1]) and place not in self.pending:
-                    self.changed[place] = None
+            for db_key in self.unnamed:
+                if self.has_started(db_key[1]) and db_key not in self.pending:
+                    self.changed[db_key] = None
         self.has_left_out = False
         self.unnamed.clear()
         while self.changed:

@@ -17,7 +17,7 @@ from gossamer.server.network.listener import Listener, ListenError, listen_unix,
 from gossamer.server.network.tcp_options import tune_listener
 
 Welcome = Callable[[socket.socket, bytes, bytes, bool], None]
-Place = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
+BindPoint = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
 
 
 class Listening:
@@ -29,7 +29,7 @@ class Listening:
         self.log = log
         self.accept_connection = accept_connection
         self.listeners: list[Listener] = []
-        self.places: dict[Place, list[Listener]] = {}
+        self.by_bind_point: dict[BindPoint, list[Listener]] = {}
         self.unix_path = ""
 
     def open(self) -> None:
@@ -53,41 +53,43 @@ class Listening:
             self.loop.remove(listener.descriptor)
             listener.close()
         self.listeners.clear()
-        self.places.clear()
+        self.by_bind_point.clear()
         if self.unix_path:
             try:
                 os.unlink(self.unix_path)
             except FileNotFoundError:
                 return
 
-    def wanted(self) -> list[Place]:
+    def wanted(self) -> list[BindPoint]:
         """Every configured TCP address, including duplicates."""
-        places: list[Place] = []
+        bind_points: list[BindPoint] = []
         for name, over_tls in (("port", False), ("tls-port", True)):
             port = self.config.number(name)
             if port:
-                places += [(os.fsdecode(address), port, over_tls) for address in self.config.addresses()]
-        return places
+                bind_points += [(os.fsdecode(address), port, over_tls) for address in self.config.addresses()]
+        return bind_points
 
     def move(self) -> None:
         """Close what is no longer wanted, then open what is missing; raises ListenError."""
         wanted = self.wanted()
-        for place in list(self.places):
-            if place not in wanted:
-                for listener in self.places.pop(place):
+        for bind_point in list(self.by_bind_point):
+            if bind_point not in wanted:
+                for listener in self.by_bind_point.pop(bind_point):
                     self.drop(listener)
-        seen: set[Place] = set()
-        for place in wanted:
-            address, port, over_tls = place
-            if place in self.places and place not in seen:
-                seen.add(place)
+        seen: set[BindPoint] = set()
+        for bind_point in wanted:
+            address, port, over_tls = bind_point
+            if bind_point in self.by_bind_point and bind_point not in seen:
+                seen.add(bind_point)
                 continue
             # As in Redis, a duplicate address is bound twice, which the system rejects.
             sockets = self.loop.host.listen([address], port, self.config.settings.tcp_backlog)
             for sock in sockets:
                 tune_listener(sock, self.config.settings.tcp_keepalive)
-            seen.add(place)
-            self.places.setdefault(place, []).extend([self.add(sock, over_tls) for sock in sockets])
+            seen.add(bind_point)
+            self.by_bind_point.setdefault(bind_point, []).extend(
+                [self.add(sock, over_tls) for sock in sockets]
+            )
 
     def add(self, sock: socket.socket, over_tls: bool) -> Listener:
         listener = Listener(sock, over_tls, self.accept_connection)
@@ -101,7 +103,7 @@ class Listening:
         listener.close()
 
     def apply_keepalive(self) -> None:
-        for listeners in self.places.values():
+        for listeners in self.by_bind_point.values():
             for listener in listeners:
                 tune_listener(listener.socket, self.config.settings.tcp_keepalive)
 

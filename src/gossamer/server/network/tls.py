@@ -80,12 +80,12 @@ def set_protocols(context: ssl.SSLContext, wanted: list[bytes]) -> None:
             "Invalid tls-protocols specified. "
             "Use a combination of 'TLSv1', 'TLSv1.1', 'TLSv1.2' and 'TLSv1.3'."
         )
-    places = [known.index(name) for name in wanted]
-    context.minimum_version = _PROTOCOLS[min(places)][1]
-    context.maximum_version = _PROTOCOLS[max(places)][1]
-    for place in range(min(places), max(places)):
-        if place not in places:
-            context.options |= _PROTOCOLS[place][2]
+    version_indexes = [known.index(name) for name in wanted]
+    context.minimum_version = _PROTOCOLS[min(version_indexes)][1]
+    context.maximum_version = _PROTOCOLS[max(version_indexes)][1]
+    for version_index in range(min(version_indexes), max(version_indexes)):
+        if version_index not in version_indexes:
+            context.options |= _PROTOCOLS[version_index][2]
 
 
 def set_ciphersuites(context: ssl.SSLContext, suites: str) -> None:

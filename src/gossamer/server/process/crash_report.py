@@ -64,8 +64,8 @@ class CrashReport:
         if enabled:
             if self.descriptor >= 0:
                 faulthandler.enable(self.descriptor)
-            place = ctypes.cast(self.stack, ctypes.c_void_p).value
-            self.library.sigaltstack(ctypes.byref(SignalStack(place, 0, STACK_BYTES)), None)
+            stack_address = ctypes.cast(self.stack, ctypes.c_void_p).value
+            self.library.sigaltstack(ctypes.byref(SignalStack(stack_address, 0, STACK_BYTES)), None)
 
     def reopen(self) -> None:
         """Point faulthandler's descriptor at the current log file."""

@@ -68,15 +68,15 @@ def file_problem(config: Config) -> str:
     path = os.fsdecode(config.config_file)
     if not path:
         return "Sentinel needs config file on disk to save state. Exiting..."
-    for place in (path, os.path.dirname(path)):
+    for file_path in (path, os.path.dirname(path)):
         try:
-            writable = os.access(place, os.W_OK)
-            reason = "" if writable else os.strerror(13 if os.path.exists(place) else 2)
+            writable = os.access(file_path, os.W_OK)
+            reason = "" if writable else os.strerror(13 if os.path.exists(file_path) else 2)
         except OSError as error:
             reason = error.strerror or str(error)
         if reason:
             # The directory must be writable too, because the file is replaced by a rename.
-            return f"Sentinel config file {path} is not writable: {place}: {reason}. Exiting..."
+            return f"Sentinel config file {path} is not writable: {file_path}: {reason}. Exiting..."
     return ""
 
 

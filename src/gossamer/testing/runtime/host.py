@@ -112,16 +112,16 @@ class InProcessDisk(Disk):
         return self.disk.open(path)
 
     def rename(self, name: str, new_name: str) -> None:
-        place = self.directory.path_of
+        path_of = self.directory.path_of
         file = None if IS_POSIX else self.writing.get(name)  # Windows cannot rename an open file
         if file is not None:
             file.close()
         try:
-            self.disk.rename(place(name), place(new_name))
+            self.disk.rename(path_of(name), path_of(new_name))
             name = new_name
         finally:
             if file is not None:
-                file.name, file.file, self.writing[name] = name, self.disk.append(place(name)), file
+                file.name, file.file, self.writing[name] = name, self.disk.append(path_of(name)), file
 
     def remove(self, name: str) -> None:
         self.disk.remove(os.path.join(self.directory.path, name))
@@ -282,12 +282,12 @@ class InProcessConfigBackend(FileSystemBackend):
         return os.fsencode(self.directory.path)
 
     def change_directory(self, path: bytes) -> None:
-        place = os.path.join(self.directory.path, os.fsdecode(path))
-        if os.path.abspath(place) == self.directory.path:
+        new_directory = os.path.join(self.directory.path, os.fsdecode(path))
+        if os.path.abspath(new_directory) == self.directory.path:
             return
-        os.listdir(place)  # raises the same error as chdir
+        os.listdir(new_directory)  # raises the same error as chdir
         self.directory.remove()
-        self.directory.path = os.path.abspath(place)
+        self.directory.path = os.path.abspath(new_directory)
         self.directory.is_own = False
 
     def read_file(self, path: bytes) -> bytes:

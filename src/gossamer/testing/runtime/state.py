@@ -15,7 +15,7 @@ from gossamer.server.server import Server
 from gossamer.testing.runtime.host import Bytes
 
 Execute = Callable[..., Any]  # runs a command without a client; the reply is bytes, numbers and lists
-PLACES = ("bind", "port", "dir")  # the server's location is not restored
+LOCATION_DIRECTIVES = ("bind", "port", "dir")  # the server's location is not restored
 
 
 class Snapshot:
@@ -44,7 +44,7 @@ def settings_of(inside: Server) -> dict[bytes, bytes]:
     return {
         name: value
         for name, value in found
-        if not config.names[name.decode()].flags & IMMUTABLE and name.decode() not in PLACES
+        if not config.names[name.decode()].flags & IMMUTABLE and name.decode() not in LOCATION_DIRECTIVES
     }
 
 

@@ -147,11 +147,11 @@ def _to_number(value: Value) -> float:
     return number
 
 
-def _geodistance(*places: Value) -> float:
+def _geodistance(*coordinates: Value) -> float:
     """The distance in meters. Each of the two points is "longitude,latitude" or two numbers."""
     parts: list[Value] = []
-    for place in places:
-        parts += place.replace(b",", b" ").split(None, 2) if type(place) is bytes else [place]
+    for coordinate in coordinates:
+        parts += coordinate.replace(b",", b" ").split(None, 2) if type(coordinate) is bytes else [coordinate]
     degrees = [number for number in map(number_or_none, parts) if number is not None and abs(number) <= 180]
     if len(parts) != 4 or len(degrees) != 4 or abs(degrees[1]) > 90 or abs(degrees[3]) > 90:
         raise CommandError(b"Invalid geo string")
