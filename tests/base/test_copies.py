@@ -53,11 +53,11 @@ def test_a_conflict_persists_while_the_other_copy_grows_and_fails_over():
 
 def test_the_longest_history_fits_an_annotation_and_is_read_back():
     copy = Copy(1 << 40, A, 1 << 62)
-    copy.began_empty = True
+    copy.started_empty = True
     for number in range(30):
         copy.add_ancestor(f"{number:040}", 1 << 62, number % 2 == 0)
         copy.add_rival(f"{number:040}")
-    assert len(copy.ancestors) == ANCESTORS_MAX and not copy.began_empty
+    assert len(copy.ancestors) == ANCESTORS_MAX and not copy.started_empty
     assert len(b"#HISTORY:" + encode(copy) + b"\r\n") < 1023
     assert encode(decode(encode(copy))) == encode(copy)
 

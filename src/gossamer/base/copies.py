@@ -44,7 +44,7 @@ class Copy:
         self.ancestors: dict[str, i64] = {}  # earlier replication ID -> last shared offset; oldest first
         self.restarts: list[str] = []  # the ancestors that ended in a restart rather than a failover
         self.rivals: list[str] = []  # histories that were found to conflict with this one
-        self.began_empty: bool = False  # it has no history but its own and `ancestors`
+        self.started_empty: bool = False  # it has no history but its own and `ancestors`
 
     def at(self, keys: i64, replication_id: str, offset: i64) -> Copy:
         """A Copy with the same earlier history, but this key count, replication ID and offset."""
@@ -52,7 +52,7 @@ class Copy:
         other.ancestors = self.ancestors.copy()
         other.restarts = self.restarts.copy()
         other.rivals = self.rivals.copy()
-        other.began_empty = self.began_empty
+        other.started_empty = self.started_empty
         return other
 
     def add_ancestor(self, replication_id: str, end: i64, by_restart: bool) -> None:
@@ -60,7 +60,7 @@ class Copy:
         self.ancestors[replication_id] = end
         if len(self.ancestors) > ANCESTORS_MAX:
             del self.ancestors[next(iter(self.ancestors))]
-            self.began_empty = False
+            self.started_empty = False
         self.restarts = [each for each in self.restarts if each in self.ancestors and each != replication_id]
         if by_restart:
             self.restarts.append(replication_id)

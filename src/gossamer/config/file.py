@@ -133,7 +133,7 @@ def start(
         text += (b"\n" if text[-1:].strip() else b"") + plain_text(backend.read_standard_input())
     if arguments.options:
         text += b"\n" + arguments.options
-    began_in = backend.current_directory()
+    initial_directory = backend.current_directory()
     config = Config(find_compat(text, compat), backend)
     config.config_file = path
     if sentinel_lines is not None:
@@ -144,7 +144,7 @@ def start(
         Loader(config).load(text)
         defaults = backend.directory_defaults(config) if sentinel_lines is None else b""
         if defaults:  # these depend on `dir`, so load the text again on top of them
-            backend.change_directory(began_in)
+            backend.change_directory(initial_directory)
             config = Config(find_compat(text, find_compat(defaults, compat)), backend)
             config.config_file = path
             lines = [line for line in defaults.split(b"\n") if not line.startswith(b"compat ")]

@@ -162,10 +162,10 @@ class LoopState:
             self.unit_unix_us = self.unix_us()
         self.depth += 1
 
-    def leave_unit(self, begun_us: i64) -> i64:
+    def leave_unit(self, started_us: i64) -> i64:
         """End the command that enter_unit() began; returns the elapsed microseconds."""
         self.depth -= 1
-        return self.now_us - begun_us
+        return self.now_us - started_us
 
 
 class Client(Session):

@@ -403,11 +403,11 @@ class Persistence:
     def request_rewrite(self, may_run_now: bool) -> bool:
         """BGREWRITEAOF: True if it started, False if it was scheduled. Raises CommandError."""
         self.watch_children()
-        began = self.rewrites.request(may_run_now)
+        outcome = self.rewrites.request(may_run_now)
         self.watch_children()
         if self.rewrites.catching_up:
             self.call_soon(self.begin_rewrite_when_synced)
-        return began
+        return outcome
 
     def begin_rewrite_when_synced(self) -> int:
         """Timer callback: fork for a rewrite as soon as earlier writes are durable, without waiting for cron."""

@@ -32,7 +32,7 @@ def encode(copy: Copy) -> bytes:
     for name, end in copy.ancestors.items():
         words.append(f"{'restart' if name in copy.restarts else 'failover'}:{name}:{int(end)}")
     words += [f"rival:{name}" for name in copy.rivals]
-    if copy.began_empty:
+    if copy.started_empty:
         words.append("empty")
     return " ".join(words).encode()
 
@@ -48,7 +48,7 @@ def decode(text: bytes) -> Copy | None:
     for word in words[3:]:
         parts = word.split(b":")
         if word == b"empty":
-            copy.began_empty = True
+            copy.started_empty = True
         elif len(parts) == 2 and parts[0] == b"rival" and is_replication_id(parts[1]):
             copy.add_rival(parts[1].decode())
         elif len(parts) == 3 and parts[0] in (b"restart", b"failover"):
@@ -107,7 +107,7 @@ class History(WriteFeed):
             return
         if loaded is None:
             loaded = Copy(0, stream.replication_id.decode(), 0)
-            loaded.began_empty = self.engine.keyspace.size() == 0
+            loaded.started_empty = self.engine.keyspace.size() == 0
             stream.past = loaded.at(0, "", 0)
         else:
             self.move_stream(stream.replication_id, loaded.offset)
@@ -180,7 +180,7 @@ def sync_objection(primary: Copy, replica: Copy, is_reassigned: bool) -> str:
     primary is assumed to have lost its disk, unless a command has just pointed the replica to it.
     """
     reason = objection(primary, replica)
-    if reason or is_reassigned or not primary.began_empty or relation(primary, replica) != UNRELATED:
+    if reason or is_reassigned or not primary.started_empty or relation(primary, replica) != UNRELATED:
         return reason
     if replica.keys > (0 if replica.offset > 0 else primary.keys):
         return f"it began empty, and never had the replica's {replica.keys:,} keys"

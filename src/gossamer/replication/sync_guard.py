@@ -37,7 +37,7 @@ def copy_in_info(fields: dict[bytes, bytes], keys: i64) -> Copy | None:
         copy.add_ancestor(previous_id.decode(), fork - 1, was_never_replica and backlog_start >= fork)
     elif was_never_replica:
         counters = [fields.get(name) for name in (b"rdb_last_load_keys_loaded", b"aof_enabled", b"sync_full")]
-        copy.began_empty = counters == [b"0", b"0", b"0"]
+        copy.started_empty = counters == [b"0", b"0", b"0"]
     return copy
 
 

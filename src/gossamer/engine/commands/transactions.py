@@ -60,7 +60,7 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
     client.deny_blocking = True
     client.executing = i64(len(queued))
     engine.loop_state.enter_unit()
-    begun_us: i64 = engine.loop_state.now_us
+    started_us: i64 = engine.loop_state.now_us
     client.reply.array(i64(len(queued)))
     mark: i64 = len(client.reply.out)
     try:
@@ -80,7 +80,7 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
             else:
                 engine.calls.call(client, command, request)
     finally:
-        engine.statistics.nested_us += engine.loop_state.leave_unit(begun_us)
+        engine.statistics.nested_us += engine.loop_state.leave_unit(started_us)
         client.deny_blocking = False
         client.executing = 0
         client.last_command = itself

@@ -117,7 +117,7 @@ def list_all(location: str, key: bytes | None, max_age_s: float | None, form: st
 def prune(location: str, options: BackupOptions) -> int:
     """Apply retention without making a backup."""
     store, now = open_location(location), datetime.now(UTC)
-    backups = [each for each in backups_in(store, options.key, options.system) if each.begun() <= now]
+    backups = [each for each in backups_in(store, options.key, options.system) if each.start_time() <= now]
     if not backups:
         raise StoreError(f"{location}: no backup")
     stored = newest_snapshot(states_of(store, backups)).backup

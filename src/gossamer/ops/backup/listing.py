@@ -61,10 +61,10 @@ def inspect(store: Store, backup: Manifest) -> ListedBackup:
 def newest_times_s(entries: list[ListedBackup]) -> tuple[float, float]:
     """When the newest intact backup began, and where the newest archive ends; 0 if there is none."""
     limit_s = time.time() + CLOCKS_DIFFER_S
-    begun = [each.backup.begun_ms / 1000 for each in entries if not each.damage]
+    started_s = [each.backup.begun_ms / 1000 for each in entries if not each.damage]
     ends = [each.window.periods()[-1][1] / 1000 for each in entries if each.window]
     return (
-        max((at for at in begun if at <= limit_s), default=0.0),
+        max((at for at in started_s if at <= limit_s), default=0.0),
         max((at for at in ends if at <= limit_s), default=0.0),
     )
 

@@ -72,7 +72,7 @@ class Manifest:
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
     order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
 
-    def begun(self) -> datetime:
+    def start_time(self) -> datetime:
         return datetime.fromtimestamp(self.begun_ms / 1000, UTC)
 
     def position_ms(self) -> int:
@@ -134,7 +134,7 @@ def checked(manifest: Manifest) -> Manifest:
             kind = str(each.type).partition("[")[0]
             if type(getattr(record, each.name)).__name__ != kind:
                 raise TypeError(f"{each.name} must be of type {kind}")
-    manifest.begun()  # fails for a time outside the calendar
+    manifest.start_time()  # fails for a time outside the calendar
     if not manifest.shards or not manifest.is_whole() or manifest.key_count() < 0:
         raise ValueError("its list of shards is incomplete")
     return manifest

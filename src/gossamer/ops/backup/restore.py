@@ -194,22 +194,24 @@ class ServerRestore:
         marker = self.on_marker("GET")
         is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
-            begun = marked(marker)
-            if {name: begun.get(name) for name in self.plan} == self.plan:
+            marker_state = marked(marker)
+            if {name: marker_state.get(name) for name in self.plan} == self.plan:
                 self.is_resumed = True
                 self.replaces = self.replaces or not options.is_selective()
-                self.done = begun["done"] if all(part.taken_ms for part in self.parts) else 0
+                self.done = marker_state["done"] if all(part.taken_ms for part in self.parts) else 0
                 self.print_line(
                     f"{self.target}: resuming; {self.done} of {len(self.parts)} parts are already written"
                 )
                 return True
-            is_unfinished = options.if_empty and begun.get("scope") in (None, self.plan["scope"])
-            if (is_unfinished or not (begun.get("scope") or options.is_selective())) and not options.replaces:
+            is_unfinished = options.if_empty and marker_state.get("scope") in (None, self.plan["scope"])
+            if (
+                is_unfinished or not (marker_state.get("scope") or options.is_selective())
+            ) and not options.replaces:
                 raise DataError(
                     f"{self.target}: another restore or copy is running there or was interrupted; "
                     "finish that one, use --replace, or empty it first"
                 )
-            if options.is_selective() and not begun.get("scope"):
+            if options.is_selective() and not marker_state.get("scope"):
                 self.marks = False  # the other job still needs its marker
         if count and options.if_empty and not is_unfinished:
             self.print_line(f"{self.target} holds {count:,} keys: nothing to do")
@@ -317,10 +319,12 @@ class ServerRestore:
 def marked(marker: bytes) -> dict[str, Any]:
     """What an earlier run recorded in the marker; empty if the value is not from a restore."""
     try:
-        begun = json.loads(marker)
+        marker_state = json.loads(marker)
     except ValueError:
         return {}
-    return begun if isinstance(begun, dict) and isinstance(begun.get("done"), int) else {}
+    return (
+        marker_state if isinstance(marker_state, dict) and isinstance(marker_state.get("done"), int) else {}
+    )
 
 
 def holds_data(destination: Target | str, options: BackupRestoreOptions, connect: Connect) -> bool:

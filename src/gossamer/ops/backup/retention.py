@@ -64,7 +64,7 @@ def collapse(before: Manifest, after: Manifest) -> str:
 def newest_by_period(backups: Iterable[Manifest], period: str, count: int) -> dict[tuple[int, ...], str]:
     """The newest backup in each of the last `count` periods that have one."""
     oldest_first = sorted(backups, key=lambda backup: backup.begun_ms)
-    newest = {PERIODS[period](backup.begun()): backup.name for backup in oldest_first}
+    newest = {PERIODS[period](backup.start_time()): backup.name for backup in oldest_first}
     return dict(sorted(newest.items(), reverse=True)[:count])
 
 
@@ -104,7 +104,7 @@ def kept_archives(
     names = {states[-1].backup.name}
     for backup in (each for each in backups if each.follows):
         state = ends.get(backup.name)
-        end = datetime.fromtimestamp(state.at_ms / 1000, UTC) if state else backup.begun()
+        end = datetime.fromtimestamp(state.at_ms / 1000, UTC) if state else backup.start_time()
         is_recent = (backup is last or state is None) and now - end < ABANDONED_AFTER
         is_growing = state is not None and may_be_growing(state, snapshots, now)
         if is_recent or is_growing or any(PERIODS[period](end) >= first for period, first in oldest.items()):

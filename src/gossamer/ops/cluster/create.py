@@ -43,17 +43,17 @@ def run_create(session: ClusterSession) -> int:
     options = session.options
     journal = Journal("create", [*map(str, options.seeds), str(options.replicas)], options.journal)
     with ClusterView([], options.access, session.connect) as view:
-        begun = journal.read()
+        journaled = journal.read()
         for seed in options.seeds:
             member = connect_node(session, view, address_text=str(seed), index=len(view.members))
-            known = begun.get("ids")
+            known = journaled.get("ids")
             is_ours = isinstance(known, dict) and known.get(str(member)) == member.node_id
             if not is_ours and not is_empty(member):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         has_quorum = check_durability(session, view)
-        design = role_plan_of(begun, view)
+        design = role_plan_of(journaled, view)
         if design is not None:
-            session.print_line(f">>> Resuming the run of {begun.get('begun')}")
+            session.print_line(f">>> Resuming the run of {journaled.get('begun')}")
         else:
             design = plan_roles(session, view)
             report_role_plan(session, view, design)
@@ -136,9 +136,9 @@ def is_empty(member: Member) -> bool:
     return len(member.known) == 1 and not member.databases()
 
 
-def role_plan_of(begun: dict[str, object], view: ClusterView) -> RolePlan | None:
-    """The planned roles from `begun`, the journal of an earlier run, if that run had exactly the same nodes."""
-    slots, primary_of = begun.get("slots"), begun.get("primary_of")
+def role_plan_of(journaled: dict[str, object], view: ClusterView) -> RolePlan | None:
+    """The planned roles from `journaled`, the journal of an earlier run, if that run had exactly the same nodes."""
+    slots, primary_of = journaled.get("slots"), journaled.get("primary_of")
     if not isinstance(slots, dict) or not isinstance(primary_of, dict):
         return None
     if {*slots, *primary_of} != {member.node_id for member in view.members}:

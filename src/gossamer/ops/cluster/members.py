@@ -46,16 +46,16 @@ def run_add_node(session: ClusterSession) -> int:
     session.print_line(f">>> Adding node {format_address(new)} to cluster {format_address(existing)}")
     options.seeds = [existing]
     with session.settled_view() as view:
-        begun = journal.read()
-        if not check(session, view).is_healthy() and not begun:
+        journaled = journal.read()
+        if not check(session, view).is_healthy() and not journaled:
             return 1
         others = [member for member in view.members if format_address(member.address) != format_address(new)]
-        primary = chosen_primary(session, view, others, str(begun.get("primary") or ""))
+        primary = chosen_primary(session, view, others, str(journaled.get("primary") or ""))
         if primary is None:
             warn_before_new_shard(session, view)
         member = connect_new(session, view, new)
         try:
-            if not is_empty(member) and begun.get("id") != member.node_id:
+            if not is_empty(member) and journaled.get("id") != member.node_id:
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
             session.document["node"] = {"id": member.node_id, "address": str(member)}
             if primary and mixed_releases.are_incompatible(primary.info("server"), member.info("server")):
@@ -79,14 +79,14 @@ def run_add_node(session: ClusterSession) -> int:
 
 
 def chosen_primary(
-    session: ClusterSession, view: ClusterView, others: list[Member], begun: str
+    session: ClusterSession, view: ClusterView, others: list[Member], journaled: str
 ) -> Member | None:
     """The primary for a new replica: the one that was named, or the one with the fewest replicas; or None."""
     options = session.options
-    if options.primary_id or begun:
-        member = view.find(options.primary_id or begun)
+    if options.primary_id or journaled:
+        member = view.find(options.primary_id or journaled)
         if member is None or not member.is_primary:
-            raise Stop(f"[ERR] No such {session.primary} ID {options.primary_id or begun}")
+            raise Stop(f"[ERR] No such {session.primary} ID {options.primary_id or journaled}")
         return member
     if not options.as_replica:
         return None
@@ -167,10 +167,10 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
     session.print_line(f">>> Removing node {node_id} from cluster {format_address(options.seeds[0])}")
     journal = Journal("del-node", [node_id], options.journal)
     with session.settled_view() as view:
-        begun = journal.read()
+        journaled = journal.read()
         member = view.find(node_id)
         absent = next((node for node in view.absent if node.node_id == node_id), None)
-        if member is None and absent is None and not begun:
+        if member is None and absent is None and not journaled:
             raise Stop(f"[ERR] No such node ID {node_id}")
         if (member is not None and member.me.slots) or (absent is not None and absent.slots):
             name = (
@@ -187,8 +187,10 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
         session.document["removed"] = node_id
         if options.dry_run:
             return 0
-        full_id = member.node_id if member is not None else str(begun.get("id") or node_id)
-        address = format_address(member.address) if member is not None else str(begun.get("address") or "")
+        full_id = member.node_id if member is not None else str(journaled.get("id") or node_id)
+        address = (
+            format_address(member.address) if member is not None else str(journaled.get("address") or "")
+        )
         problem = journal.write({"id": full_id, "address": address})
         if problem:
             session.print_error(problem)

@@ -56,19 +56,19 @@ class Shard:
 def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
     options = session.options
     journal = Journal("move", sorted(map(str, addresses)), options.journal)
-    begun = journal.read()
-    if begun:
+    journaled = journal.read()
+    if journaled:
         options.seeds = [living_seed(session, [*options.seeds, *addresses])]
     with session.settled_view() as view:
-        if not begun and not check(session, view, quiet=True).is_healthy():
+        if not journaled and not check(session, view, quiet=True).is_healthy():
             session.print_line("*** Please fix your cluster problems before moving it")
             return 1
-        if not begun:  # on a later run, nodes that are still joining look absent
+        if not journaled:  # on a later run, nodes that are still joining look absent
             refuse_absent(view)
         known = {member.address: member for member in view.members}
         new = [known.get(address) or connect_new(session, view, address) for address in addresses]
         try:
-            shards = shards_from(begun)
+            shards = shards_from(journaled)
             if not shards:
                 shards = plan(session, view, new)
                 if options.dry_run or not session.agreed("Can I do this? (type 'yes' to accept): "):
@@ -77,10 +77,10 @@ def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
                 problem = journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})
                 if problem:
                     session.print_error(problem)
-                begun = {"old": ids}
+                journaled = {"old": ids}
             else:
                 session.print_line(">>> Resuming the interrupted move")
-            carry_out(session, view, new, shards, begun)
+            carry_out(session, view, new, shards, journaled)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}; run the same command again to resume") from None
         finally:
@@ -111,8 +111,8 @@ def refuse_absent(view: ClusterView) -> None:
         raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
 
 
-def shards_from(begun: dict[str, object]) -> list[Shard]:
-    listed = begun.get("shards")
+def shards_from(journaled: dict[str, object]) -> list[Shard]:
+    listed = journaled.get("shards")
     return [Shard(**each) for each in listed] if isinstance(listed, list) else []
 
 
@@ -188,7 +188,7 @@ def carry_out(
     view: ClusterView,
     new: Sequence[Member],
     shards: Sequence[Shard],
-    begun: dict[str, object],
+    journaled: dict[str, object],
 ) -> None:
     """Take all steps. An earlier run may already have taken any of them."""
     by_id = {member.node_id: member for member in [*view.members, *new]}
@@ -217,7 +217,7 @@ def carry_out(
         for node_id in shard.replicas:
             wait_for_data(session, by_id[node_id], by_id[shard.heir])
             wait_for_membership(session, by_id[node_id], by_id[shard.heir])
-    retire(session, view, begun, {member.node_id for member in new})
+    retire(session, view, journaled, {member.node_id for member in new})
 
 
 def replace_primary(session: ClusterSession, view: ClusterView, old: Member, heir: Member) -> None:
@@ -266,12 +266,14 @@ def wait_for_data(session: ClusterSession, replica: Member, primary: Member) -> 
     refuse_diverged(replica)
 
 
-def retire(session: ClusterSession, view: ClusterView, begun: dict[str, object], new_ids: set[str]) -> None:
+def retire(
+    session: ClusterSession, view: ClusterView, journaled: dict[str, object], new_ids: set[str]
+) -> None:
     """Remove all old nodes at once: any one that stayed would bring the others back by gossip.
 
     They get new ids, so that they could join again at once: nodes refuse a forgotten id for a minute.
     """
-    old = begun.get("old")
+    old = journaled.get("old")
     assert isinstance(old, dict)
     gone = [member for member in view.members if member.node_id not in new_ids]
     for leaving in gone:

@@ -37,8 +37,8 @@ def run_rolling(session: ClusterSession) -> int:
         if view.absent:
             absent = ", ".join(str(node.address) for node in view.absent)
             raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
-        begun = journal.read().get("done")
-        done = [str(node_id) for node_id in begun] if isinstance(begun, list) else []
+        journaled = journal.read().get("done")
+        done = [str(node_id) for node_id in journaled] if isinstance(journaled, list) else []
         if not done and not check(session, view, quiet=True).is_healthy():
             return 1
         order = [m for m in view.members if not m.is_primary] + view.primaries()

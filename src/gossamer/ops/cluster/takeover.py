@@ -176,15 +176,15 @@ class Takeover:
         left_s = self.session.options.wait_s
         while True:
             started_s = time.monotonic()
-            has_begun = not self.successor.is_primary and self.ask()
-            if wait_for(self.is_done, min(MANUAL_FAILOVER_S if has_begun else ASK_AGAIN_S, left_s)):
+            has_started = not self.successor.is_primary and self.ask()
+            if wait_for(self.is_done, min(MANUAL_FAILOVER_S if has_started else ASK_AGAIN_S, left_s)):
                 return
-            if has_begun and left_s < MANUAL_FAILOVER_S and not self.successor.is_primary:
+            if has_started and left_s < MANUAL_FAILOVER_S and not self.successor.is_primary:
                 raise self.failure("see its log. Its last attempt may still run for up to 5 s.")
             left_s -= time.monotonic() - started_s
             if left_s <= 0:
                 raise self.failure(self.problem)
-            if has_begun and not self.is_forced and self.is_pending():
+            if has_started and not self.is_forced and self.is_pending():
                 if self.wait_for_election(election_delay_s(self.successor)):
                     return
 

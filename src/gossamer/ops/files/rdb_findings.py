@@ -167,13 +167,13 @@ def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: 
 def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: CorruptError) -> RdbDamage:
     """Describe the damage, and what was being read when it was found."""
     attributes = reader.attributes
-    begun = int(attributes.offset)
+    start_offset = int(attributes.offset)
     at_checksum = False
     if findings.version == 0:
         doing = "while reading the header"
-    elif begun > findings.last_offset and begun > 0:
-        doing = damaged_key(file, findings.size_bytes, begun, int(attributes.value_type))
-        doing += f", which begins at offset {begun:,}, in database {attributes.db_index}"
+    elif start_offset > findings.last_offset and start_offset > 0:
+        doing = damaged_key(file, findings.size_bytes, start_offset, int(attributes.value_type))
+        doing += f", which begins at offset {start_offset:,}, in database {attributes.db_index}"
     elif reader.source.offset() - error.offset == CHECKSUM_BYTES:
         doing = "while comparing the checksum at the end"
         at_checksum = True

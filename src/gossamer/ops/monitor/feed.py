@@ -93,15 +93,15 @@ def replayed(path: Path, start: str, speed: float, stopped: threading.Event) -> 
     """
     former = 0.0
     begin: float | None = None
-    has_begun = False  # then everything is shown, even if the clock was set back
+    has_started = False  # then everything is shown, even if the clock was set back
     last_before: Sample | None = None
     for sample in read_recording(path):
         if begin is None:
             begin = moment(start, sample.at) if start else sample.at
-        if sample.at < begin and not has_begun:
+        if sample.at < begin and not has_started:
             last_before = sample  # needed to compute the first rates
             continue
-        has_begun = True
+        has_started = True
         if last_before is not None:
             yield last_before
             last_before = None
