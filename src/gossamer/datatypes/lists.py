@@ -129,7 +129,7 @@ class List(Value):
 
     # -- forms --------------------------------------------------------------------------------------------
 
-    def ruled(self) -> bool:
+    def limits_apply(self) -> bool:
         """Whether the quicklist's size limits apply to the nodes."""
         return self.grown or not self.limits.compat.since_72
 
@@ -219,13 +219,13 @@ class List(Value):
             index += 1
         quick = self.prepare_growth(added_bytes, total - start)
         if quick is not None:
-            ruled: bool = self.ruled()
+            limits_apply: bool = self.limits_apply()
             index = start
             while index < total:
                 if at_front:
-                    quick.push_front(argv[index], ruled)
+                    quick.push_front(argv[index], limits_apply)
                 else:
-                    quick.push_back(argv[index], ruled)
+                    quick.push_back(argv[index], limits_apply)
                 index += 1
         elif total - start == 1:
             element = argv[start]
@@ -364,7 +364,7 @@ class List(Value):
         if quick is None:
             self.lp = listpack.replace_at(self.lp, listpack.seek(self.lp, index), element)
         else:
-            quick.replace(index, element, self.ruled())
+            quick.replace(index, element, self.limits_apply())
         self.shrink()
 
     def insert(self, pivot: bytes, element: bytes, after: bool) -> bool:
@@ -378,7 +378,7 @@ class List(Value):
             return pos >= 0
         found = self.positions(pivot, 1, 1, 0)
         if found:
-            quick.insert(found[0], element, after, self.ruled())
+            quick.insert(found[0], element, after, self.limits_apply())
         return len(found) > 0
 
     def delete_range(self, start: i64, n: i64) -> None:

@@ -88,7 +88,7 @@ class Quicklist:
             return False
         return self.max_count < 0 or node.count < self.max_count
 
-    def stands_alone(self, size: i64) -> bool:
+    def needs_own_node(self, size: i64) -> bool:
         """Whether DEBUG QUICKLIST-PACKED-THRESHOLD always gives an element of that size its own node."""
         threshold: i64 = self.limits.list_packed_threshold_bytes
         return threshold != 0 and size >= threshold
@@ -96,7 +96,7 @@ class Quicklist:
     def splits_for(self, size: i64) -> bool:
         """Whether an element of that size gets a plain node between others."""
         if self.limits.list_packed_threshold_bytes != 0:
-            return self.stands_alone(size)
+            return self.needs_own_node(size)
         return self.limits.compat.plain_list_nodes and size > self.max_bytes
 
     def add_first_node(self, node: QuicklistNode) -> None:
@@ -189,7 +189,7 @@ class Quicklist:
         node = QuicklistNode(b"", 0, 0, False)  # the one that `out` is collected for
         for element in elements:
             size: i64 = len(element)
-            alone: bool = self.stands_alone(size) or size > self.max_bytes
+            alone: bool = self.needs_own_node(size) or size > self.max_bytes
             if node.count > 0 and (alone or not self.allows(node, size)):
                 self.add_last_node(packed_node(listpack.finish(out, node.count)))
                 node.count = 0
@@ -207,13 +207,17 @@ class Quicklist:
 
     # -- the ends -----------------------------------------------------------------------------------------
 
-    def push_front(self, element: bytes, ruled: bool) -> None:
-        """Add a first element. If `ruled` is false, the size limits of a node are ignored."""
+    def push_front(self, element: bytes, limits_apply: bool) -> None:
+        """Add a first element. If `limits_apply` is false, the size limits of a node are ignored."""
         size: i64 = len(element)
-        alone: bool = ruled and self.stands_alone(size)
-        if alone or self.node_count() == 0 or (ruled and not self.allows(self.nodes[self.first], size)):
+        alone: bool = limits_apply and self.needs_own_node(size)
+        if (
+            alone
+            or self.node_count() == 0
+            or (limits_apply and not self.allows(self.nodes[self.first], size))
+        ):
             self.seal_front(0)
-            if alone or (ruled and size > self.max_bytes):
+            if alone or (limits_apply and size > self.max_bytes):
                 self.add_first_node(raw_node(element))
                 return
             self.add_first_node(packed_node(listpack.EMPTY))
@@ -228,17 +232,17 @@ class Quicklist:
         if len(self.front) >= open_max:
             self.seal_front(open_max // 4)
 
-    def push_back(self, element: bytes, ruled: bool) -> None:
-        """Add a last element. If `ruled` is false, the size limits of a node are ignored."""
+    def push_back(self, element: bytes, limits_apply: bool) -> None:
+        """Add a last element. If `limits_apply` is false, the size limits of a node are ignored."""
         size: i64 = len(element)
-        alone: bool = ruled and self.stands_alone(size)
+        alone: bool = limits_apply and self.needs_own_node(size)
         if (
             alone
             or self.node_count() == 0
-            or (ruled and not self.allows(self.nodes[len(self.nodes) - 1], size))
+            or (limits_apply and not self.allows(self.nodes[len(self.nodes) - 1], size))
         ):
             self.seal_back(0)
-            if alone or (ruled and size > self.max_bytes):
+            if alone or (limits_apply and size > self.max_bytes):
                 self.add_last_node(raw_node(element))
                 return
             self.add_last_node(packed_node(listpack.EMPTY))
@@ -481,15 +485,15 @@ class Quicklist:
         if stop > at:
             self.drop_nodes(at, stop)
 
-    def insert(self, index: i64, element: bytes, after: bool, ruled: bool) -> None:
-        """Add an element beside the one at `index`. If `ruled` is false, the size limits of a node are ignored."""
+    def insert(self, index: i64, element: bytes, after: bool, limits_apply: bool) -> None:
+        """Add an element beside the one at `index`. If `limits_apply` is false, the size limits of a node are ignored."""
         self.settle()
         at, offset = self.locate(index)
         node = self.nodes[at]
         size: i64 = len(element)
         # The index in the node before which the new element goes.
         before: i64 = offset + 1 if after else offset
-        if not ruled or (self.allows(node, size) and not self.stands_alone(size)):
+        if not limits_apply or (self.allows(node, size) and not self.needs_own_node(size)):
             self.insert_into(at, before, element)
             return
         at_edge: bool = before == (node.count if after else 0)
@@ -555,19 +559,19 @@ class Quicklist:
         self.put_data(at, lp, count)
         return True
 
-    def replace(self, index: i64, element: bytes, ruled: bool) -> None:
+    def replace(self, index: i64, element: bytes, limits_apply: bool) -> None:
         """Replace the element at `index`."""
         self.settle()
         at, offset = self.locate(index)
         node = self.nodes[at]
-        large: bool = ruled and (len(element) > self.max_bytes or self.stands_alone(len(element)))
+        large: bool = limits_apply and (len(element) > self.max_bytes or self.needs_own_node(len(element)))
         splits: bool = self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
         if node.raw and large:
             self.nodes_bytes += len(element) - node.size
             node.data = element
             node.size = len(element)
         elif node.raw and splits:
-            self.insert(index, element, True, ruled)
+            self.insert(index, element, True, limits_apply)
             self.drop_nodes(at, at + 1)
         elif node.raw:
             self.put_data(at, listpack.encode([element]), 1)
