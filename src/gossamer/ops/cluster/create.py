@@ -51,12 +51,12 @@ def run_create(session: ClusterSession) -> int:
             if not is_ours and not is_empty(member):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         has_quorum = check_durability(session, view)
-        design = role_plan_of(journaled, view)
-        if design is not None:
+        role_plan = role_plan_of(journaled, view)
+        if role_plan is not None:
             session.print_line(f">>> Resuming the run of {journaled.get('begun')}")
         else:
-            design = plan_roles(session, view)
-            report_role_plan(session, view, design)
+            role_plan = plan_roles(session, view)
+            report_role_plan(session, view, role_plan)
             if options.dry_run or not session.agreed(
                 "Can I set the above configuration? (type 'yes' to accept): "
             ):
@@ -64,15 +64,15 @@ def run_create(session: ClusterSession) -> int:
             problem = journal.write(
                 {
                     "ids": {str(member): member.node_id for member in view.members},
-                    "slots": design.slots,
-                    "primary_of": design.primary_of,
+                    "slots": role_plan.slots,
+                    "primary_of": role_plan.primary_of,
                 }
             )
             if problem:
                 session.print_error(problem)
         for member in view.members if options.durability else ():
             set_durability(session, member)
-        build(session, view, design)
+        build(session, view, role_plan)
         for primary in view.primaries() if has_quorum else ():
             wait_for_members(session, primary, 1 + len(view.replicas_of(primary.node_id)))
         journal.end()
@@ -143,10 +143,10 @@ def role_plan_of(journaled: dict[str, object], view: ClusterView) -> RolePlan | 
         return None
     if {*slots, *primary_of} != {member.node_id for member in view.members}:
         return None
-    design = RolePlan()
-    design.slots = {node_id: (int(first), int(last)) for node_id, (first, last) in slots.items()}
-    design.primary_of = dict(primary_of)
-    return design
+    role_plan = RolePlan()
+    role_plan.slots = {node_id: (int(first), int(last)) for node_id, (first, last) in slots.items()}
+    role_plan.primary_of = dict(primary_of)
+    return role_plan
 
 
 # -- the role plan ------------------------------------------------------------------------------------------
@@ -166,20 +166,20 @@ def plan_roles(session: ClusterSession, view: ClusterView) -> RolePlan:
     session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
     ordered = interleave_hosts(view.members)
     primaries, others = ordered[:count], ordered[count:]
-    design = RolePlan()
+    role_plan = RolePlan()
     first = 0
     for index, member in enumerate(primaries):
         last = SLOTS - 1 if index == count - 1 else round(SLOTS / count * (index + 1) - 1)
-        design.slots[member.node_id] = (first, last)
+        role_plan.slots[member.node_id] = (first, last)
         session.print_line(f"{session.primary.capitalize()}[{index}] -> Slots {first} - {last}")
         first = last + 1
     zones = {member.node_id: zone_of(session, member) for member in view.members}
     attached = spread(primaries, others, zones)
     for replica, primary in attached:
         session.print_line(f"Adding replica {replica} to {primary}")
-        design.primary_of[replica.node_id] = primary.node_id
+        role_plan.primary_of[replica.node_id] = primary.node_id
     report_spread(session, attached)
-    return design
+    return role_plan
 
 
 def interleave_hosts(members: Sequence[Member]) -> list[Member]:
@@ -253,29 +253,29 @@ def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Memb
         )
 
 
-def report_role_plan(session: ClusterSession, view: ClusterView, design: RolePlan) -> None:
+def report_role_plan(session: ClusterSession, view: ClusterView, role_plan: RolePlan) -> None:
     plan = []
     for member in view.members:
         node_id = member.node_id
-        if node_id in design.slots:
-            first, last = design.slots[node_id]
+        if node_id in role_plan.slots:
+            first, last = role_plan.slots[node_id]
             session.print_line(f"M: {node_id} {member}")
             session.print_line(f"   slots:[{first}-{last}] ({last - first + 1} slots) master")
             plan.append({"address": str(member), "id": node_id, "slots": f"{first}-{last}"})
         else:
             session.print_line(f"S: {node_id} {member}")
-            session.print_line(f"   replicates {design.primary_of[node_id]}")
-            plan.append({"address": str(member), "id": node_id, "primary": design.primary_of[node_id]})
+            session.print_line(f"   replicates {role_plan.primary_of[node_id]}")
+            plan.append({"address": str(member), "id": node_id, "primary": role_plan.primary_of[node_id]})
     session.document["plan"] = plan
 
 
 # -- building the cluster -----------------------------------------------------------------------------------
 
 
-def build(session: ClusterSession, view: ClusterView, design: RolePlan) -> None:
+def build(session: ClusterSession, view: ClusterView, role_plan: RolePlan) -> None:
     """Carry out the role plan. An earlier run may already have taken any of the steps."""
     try:
-        for node_id, (first, last) in design.slots.items():
+        for node_id, (first, last) in role_plan.slots.items():
             member = view.find(node_id)
             assert member is not None
             lacking = sorted(set(range(first, last + 1)) - member.slots())
@@ -290,11 +290,11 @@ def build(session: ClusterSession, view: ClusterView, design: RolePlan) -> None:
                 if member.me.config_epoch == 0 and len(member.known) == 1:
                     raise
         introduce(session, view.members[0], view.members[1:], view.members)
-        for replica_id, primary_id in design.primary_of.items():
+        for replica_id, primary_id in role_plan.primary_of.items():
             replica = view.find(replica_id)
             assert replica is not None
             replicate(session, replica, primary_id)
-        roles = len(design.primary_of)
+        roles = len(role_plan.primary_of)
 
         def is_whole() -> bool:
             return view.settled() and all(replicas_known(m) == roles for m in view.members) and view.serves()
