@@ -176,11 +176,11 @@ def load_snapshot(
     keyspace: Keyspace,
     verify_checksum: bool = True,
     keeps_old: bool = False,
-    meanwhile: Callable[[], None] | None = None,
+    on_progress: Callable[[], None] | None = None,
 ) -> SnapshotLoading | None:
     """Load a whole file; None if it does not exist. Raises CorruptError, also for trailing bytes.
 
-    `meanwhile` is called between loading steps.
+    `on_progress` is called between loading steps.
     """
     file = disk.open(name)
     if file is None:
@@ -188,8 +188,8 @@ def load_snapshot(
     loading = SnapshotLoading(file, keyspace, True, verify_checksum, keeps_old)
     try:
         while not loading.step():
-            if meanwhile is not None:
-                meanwhile()
+            if on_progress is not None:
+                on_progress()
         if not loading.source.at_end():
             raise loading.source.fail("Bytes remain behind the end of the file")
     finally:

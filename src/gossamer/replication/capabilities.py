@@ -45,10 +45,10 @@ class Capabilities:
         self.environment: ReplicationEnvironment | None = None
         self.in_data: dict[bytes, i64] = {}  # requirement of a recent snapshot -> when the entry expires
 
-    def probe(self, replica: Replica, then: Callable[[Replica], None]) -> bool:
+    def probe(self, replica: Replica, on_done: Callable[[Replica], None]) -> bool:
         """Start probing a replica if a probe is due, and return whether one started.
 
-        `then` is called between commands once the probe has ended.
+        `on_done` is called between commands once the probe has ended.
         """
         environment = self.environment
         if environment is None or not replica.skips_errors() or replica.is_identified:
@@ -56,7 +56,7 @@ class Capabilities:
         if replica.is_being_probed or self.engine.loop_state.now_us < replica.next_probe_us:
             return False
         names = {*RELEASES_OF, REDIS_812, *MODULE_TYPES.values(), *self.guard_commands()}
-        attempt = ProbeAttempt(self.engine, replica, Probe(sorted(names)), then)
+        attempt = ProbeAttempt(self.engine, replica, Probe(sorted(names)), on_done)
         attempt.start(environment)
         return True
 
@@ -120,12 +120,12 @@ class ProbeAttempt:
     """A probe's connection and deadline, and the handling of its result."""
 
     def __init__(
-        self, engine: Engine, replica: Replica, probe: Probe, then: Callable[[Replica], None]
+        self, engine: Engine, replica: Replica, probe: Probe, on_done: Callable[[Replica], None]
     ) -> None:
         self.engine: Engine = engine
         self.replica: Replica = replica
         self.probe: Probe = probe
-        self.on_done: Callable[[Replica], None] = then
+        self.on_done: Callable[[Replica], None] = on_done
         self.close: Callable[[], None] | None = None
         self.steps: i64 = 0
         self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US

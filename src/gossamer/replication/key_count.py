@@ -54,10 +54,10 @@ def logins_for(engine: Engine, replica: Replica) -> list[list[bytes]]:
 class KeyCountRequest(OutgoingHandler):
     """Sets `replica.keys` or `replica.key_count_error`, and then calls `then` between commands."""
 
-    def __init__(self, engine: Engine, replica: Replica, then: Callable[[Replica], None]) -> None:
+    def __init__(self, engine: Engine, replica: Replica, on_done: Callable[[Replica], None]) -> None:
         self.engine: Engine = engine
         self.replica: Replica = replica
-        self.on_done: Callable[[Replica], None] = then
+        self.on_done: Callable[[Replica], None] = on_done
         self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
         self.send: Callable[[bytes], None] | None = None
         self.close: Callable[[], None] | None = None

@@ -126,7 +126,9 @@ class KeyCountsBefore:
     def check(self, session: ClusterSession, duplicates: int) -> None:
         """Raise Stop if the target evicted keys, or lacks some that neither expired nor were deleted by clients."""
         found = sum(counts(self.target, self.slots).values())
-        expired, evicted, calls = (now - then for now, then in zip(self.removals(), self.before, strict=True))
+        expired, evicted, calls = (
+            now - earlier for now, earlier in zip(self.removals(), self.before, strict=True)
+        )
         missing = self.expected - duplicates - expired - evicted - found
         slots = ranges_text(self.slots)
         if evicted > 0 and not session.options.allows_eviction:
