@@ -421,8 +421,8 @@ class IncomingSnapshot(LinkBackend):
         self.inherit_moves(report.aux)
         self.link.replicas.quorum.on_snapshot_loaded(report.aux)
         engine.state.primary_compat = primary_compat_of(report.aux)
-        stands = position_of(report.aux, len(engine.keyspace.databases))
-        self.link.snapshot_loaded(True, stands.database)
+        saved_position = position_of(report.aux, len(engine.keyspace.databases))
+        self.link.snapshot_loaded(True, saved_position.database)
         return True
 
     def remove_sync_file(self) -> None:

@@ -13,8 +13,8 @@ from gossamer.resp.errors import SHUTDOWN_REFUSED, SYNTAX
 
 def time(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
-    stands_still = engine.loop_state.depth > 0 and engine.limits.compat.since_72
-    now_us = engine.loop_state.unit_unix_us if stands_still else engine.clock.unix_us()
+    is_time_frozen = engine.loop_state.depth > 0 and engine.limits.compat.since_72
+    now_us = engine.loop_state.unit_unix_us if is_time_frozen else engine.clock.unix_us()
     client.reply.array(2)
     client.reply.bulk_integer(now_us // 1_000_000)
     client.reply.bulk_integer(now_us % 1_000_000)

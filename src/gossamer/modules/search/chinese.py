@@ -6,7 +6,7 @@ from typing import Final
 
 from gossamer.modules.search import syntax
 from gossamer.modules.search.syntax import QueryNode
-from gossamer.modules.search.tokenizer import characters, split_ideographs, stands_alone
+from gossamer.modules.search.tokenizer import characters, is_single_token, split_ideographs
 
 STAR_CHARACTERS: Final = 4  # what a `*` between characters may stand for: the rest of a word
 
@@ -24,9 +24,9 @@ def sequences(node: QueryNode) -> Iterator[tuple[list[bytes], int]]:
             gaps = b"".join(piece for piece in pieces[kept[0] : kept[-1]] if not piece.strip(b"*?"))
             yield [pieces[at] for at in kept], gaps.count(b"?") + STAR_CHARACTERS * gaps.count(b"*")
     else:
-        if node.kind != syntax.PREFIX and not stands_alone(characters(pieces[0])[0]):
+        if node.kind != syntax.PREFIX and not is_single_token(characters(pieces[0])[0]):
             pieces[0] = b"*" + pieces[0]
-        if node.kind != syntax.SUFFIX and not stands_alone(characters(pieces[-1])[-1]):
+        if node.kind != syntax.SUFFIX and not is_single_token(characters(pieces[-1])[-1]):
             pieces[-1] += b"*"
         yield pieces, 0
 

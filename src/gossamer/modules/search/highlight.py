@@ -12,8 +12,8 @@ from gossamer.modules.search.tokenizer import (
     characters,
     encoded,
     fold,
+    is_single_token,
     spellings,
-    stands_alone,
     token_spans,
     unescape,
 )
@@ -127,7 +127,7 @@ def _characters(text: bytes, spans: list[Match]) -> Iterator[Match]:
         at = start
         for letter in characters(text[start:end]):
             after = at + len(encoded(letter))
-            if stands_alone(letter):
+            if is_single_token(letter):
                 if at > start:
                     yield fold(unescape(text[start:at], True)), start, at
                 if letter.isalnum():

@@ -134,7 +134,7 @@ def token_spans(text: bytes, splits_lines: bool) -> list[tuple[bytes, int, int]]
     return spans
 
 
-def stands_alone(letter: str) -> bool:
+def is_single_token(letter: str) -> bool:
     """Whether a character of Chinese text is never a part of a longer word: an ideograph or punctuation."""
     code: i64 = ord(letter)
     return code >= 0x2E80 or 0x2000 <= code < 0x2070 or code == 0xB7
@@ -144,7 +144,7 @@ def split_ideographs(words: list[bytes]) -> list[bytes]:
     """Split out each ideograph. Chinese has no spaces, so characters are indexed, and a word is matched as a phrase."""
     pieces: list[str] = []
     for letter in characters(b"\0".join(words)):
-        if not stands_alone(letter):
+        if not is_single_token(letter):
             pieces.append(letter)
         else:
             pieces.append("\0" + letter + "\0" if letter.isalnum() else "\0")

@@ -151,12 +151,12 @@ class QuorumService(QuorumHooks):
 
     def resume_log(self, fields: dict[bytes, bytes]) -> Membership | None:
         """Continue at the position of the AOF that was just loaded."""
-        stood = position_of(fields, len(self.engine.keyspace.databases))
-        membership = self.membership_in(fields) if stood.replication_id else None
+        saved_position = position_of(fields, len(self.engine.keyspace.databases))
+        membership = self.membership_in(fields) if saved_position.replication_id else None
         if membership is not None:
-            self.role.resume_history(stood)
-            self.log.last_offset = stood.offset
-            self.log.last_id = stood.replication_id
+            self.role.resume_history(saved_position)
+            self.log.last_offset = saved_position.offset
+            self.log.last_id = saved_position.replication_id
         return membership
 
     def membership_in(self, fields: dict[bytes, bytes]) -> Membership | None:

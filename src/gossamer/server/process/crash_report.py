@@ -141,10 +141,10 @@ class CrashReport:
             self.reopen()
         period = self.period_ms()
         if period:
-            stood_ms = now_ms - self.last_iteration_ms if self.last_iteration_ms else 0
-            if stood_ms > period:
+            stalled_ms = now_ms - self.last_iteration_ms if self.last_iteration_ms else 0
+            if stalled_ms > period:
                 self.log.warning(
-                    f"Watchdog: the server stood still for {stood_ms} ms. What took so long is in SLOWLOG."
+                    f"Watchdog: the server stood still for {stalled_ms} ms. What took so long is in SLOWLOG."
                 )
             self.watch()
         self.last_iteration_ms = now_ms if period else 0
