@@ -109,18 +109,18 @@ class Host:
         """A listening socket for each address; raises ListenError."""
         return listen_addresses(addresses, port, backlog)
 
-    def reach(self, host: bytes, port: int, source: bytes) -> socket.socket:
+    def start_connect(self, host: bytes, port: int, source: bytes) -> socket.socket:
         """A socket that is connecting to an address. Raises OSError on immediate failure.
 
         `source` is the local address to bind; if that fails, the system chooses one, as in Redis.
         """
         targets = resolve(host, port)
         try:
-            return reach(targets, resolve(source, 0) if source else [])
+            return connect_to_first(targets, resolve(source, 0) if source else [])
         except OSError:
             if not source:
                 raise
-            return reach(targets, [])
+            return connect_to_first(targets, [])
 
 
 def resolve(host: bytes, port: int) -> list[Target]:
@@ -132,7 +132,7 @@ def resolve(host: bytes, port: int) -> list[Target]:
     return [(family, address) for family, _, _, _, address in found]
 
 
-def reach(targets: list[Target], sources: list[Target]) -> socket.socket:
+def connect_to_first(targets: list[Target], sources: list[Target]) -> socket.socket:
     """A socket connecting to the first usable target, bound to one of `sources` if any are given. Raises OSError."""
     problem: OSError = OSError("no address")
     for family, address in targets:

@@ -45,7 +45,7 @@ class OutgoingConnection(Endpoint):
 
         `source` is the local address to bind; if that fails, the system chooses one, as in Redis.
         """
-        sock = self.loop.host.reach(host, port, source)
+        sock = self.loop.host.start_connect(host, port, source)
         transport: Transport | None = None
         if tls_context is not None:
             from gossamer.server.network import tls

@@ -303,7 +303,7 @@ class InProcessConfigBackend(FileSystemBackend):
 class InProcessEnvironment(Protocol):
     """Connects a server to the other servers in this process."""
 
-    def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
+    def start_connect(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
         """Connect the server that owns the poller to an address. Raises OSError."""
 
     def listen(
@@ -376,8 +376,8 @@ class InProcessHost(Host):
     def new_poller(self) -> Poller:
         return self.poller
 
-    def reach(self, host: bytes, port: int, source: bytes) -> socket.socket:
-        return self.environment.reach(self.poller, os.fsdecode(host), port)
+    def start_connect(self, host: bytes, port: int, source: bytes) -> socket.socket:
+        return self.environment.start_connect(self.poller, os.fsdecode(host), port)
 
     def listen(self, addresses: list[str], port: int, backlog: int) -> list[socket.socket]:
         return self.environment.listen(self.poller, addresses, port, backlog)

@@ -425,10 +425,10 @@ class Runtime:
 
     # -- connections --------------------------------------------------------------------------------------
 
-    def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
+    def start_connect(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
         """Connect one server to another."""
         if (host, port) in self.external_targets:
-            return Host().reach(host.encode(), port, b"")
+            return Host().start_connect(host.encode(), port, b"")
         sock = self.network.connect(poller, (host, port))
         poller.register_socket(sock)
         return sock
