@@ -147,12 +147,12 @@ class Quorum:
         self.lease_holder: bytes = b""
         self.promised_until_us: i64 = 0
         # As a candidate
-        self.is_asking: bool = False  # it is requesting votes in its current term
+        self.is_requesting_votes: bool = False  # it is requesting votes in its current term
         self.was_promoted: bool = False  # it became a primary by a failover, not by a restart
         self.grace_ticks: i64 = 0
         self.source: Member | None = None  # the member from which it fetches writes
         self.source_ticks: i64 = 0
-        self.passed_over: bytes = b""  # a source that did not deliver
+        self.failed_source: bytes = b""  # a source that did not deliver
         # As a leader
         self.is_serving: bool = False
         self.is_stalled: bool = False  # it has served in this term, and then lost its majority
@@ -209,7 +209,7 @@ class Quorum:
 
     def enter(self, state: i64) -> None:
         self.state = state
-        self.is_asking = False
+        self.is_requesting_votes = False
         self.is_serving = False
         self.is_stalled = False
         self.lease_until_us = 0
@@ -327,7 +327,7 @@ class Quorum:
             if peer.silent_ticks > TIMEOUT_TICKS:
                 del self.peers[member_id]
         self.source_ticks += 1
-        if self.is_asking:
+        if self.is_requesting_votes:
             self.grace_ticks += 1
         if self.state == LEADER:
             self.watch_progress()
@@ -401,12 +401,12 @@ class Quorum:
 
     def status(self) -> Status:
         status = Status(self.vote.member_id, self.state, self.position())
-        if self.state == LEADER or self.is_asking:
+        if self.state == LEADER or self.is_requesting_votes:
             status.term = self.vote.term
         status.committed = self.committed
         status.stamp_us = self.backend.now_us()
         status.origin = self.origin()
-        if self.is_asking and self.membership is None:
+        if self.is_requesting_votes and self.membership is None:
             status.proposal = self.current_proposal()
         return status
 
@@ -477,7 +477,7 @@ class Quorum:
         if len(founders) < MEMBERS_MIN - 1 or not self.backend.is_intact():
             return
         # The founders vote first. An older report may come from a node that has founded a group of its own since.
-        if not self.is_asking or any([self.is_promised_elsewhere(each) for each in founders]):
+        if not self.is_requesting_votes or any([self.is_promised_elsewhere(each) for each in founders]):
             self.ask_for_votes(reports)
             return
         proposal = self.current_proposal()
@@ -563,7 +563,7 @@ class Quorum:
         # Without a majority attached no term is raised, so a deposed primary does not disturb its successor.
         if i64(len(attached)) + own < membership.majority():
             return
-        if not self.is_asking or any(
+        if not self.is_requesting_votes or any(
             [self.is_promised_elsewhere(each) for each in [*reports, self.report()]]
         ):
             self.ask_for_votes(reports)
@@ -585,7 +585,7 @@ class Quorum:
 
     def ask_for_votes(self, reports: list[Report]) -> None:
         if self.store(self.next_term(reports), self.vote.member_id, self.vote.log_term):
-            self.is_asking = True
+            self.is_requesting_votes = True
             self.grace_ticks = 0
             self.broadcast()
 
@@ -619,10 +619,10 @@ class Quorum:
         if current is not None and any([each.sender.member_id == current.member_id for each in sources]):
             if self.backend.is_linked() or self.source_ticks < TIMEOUT_TICKS or len(sources) == 1:
                 return
-            self.passed_over = current.member_id
+            self.failed_source = current.member_id
         best: Report | None = None
         for report in sources:
-            if report.sender.member_id != self.passed_over or len(sources) == 1:
+            if report.sender.member_id != self.failed_source or len(sources) == 1:
                 if best is None or report.position.exceeds(best.position):
                     best = report
         self.stop_fetching()
