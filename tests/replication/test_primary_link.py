@@ -121,7 +121,7 @@ def test_an_impossible_reply_only_closes_the_connection(answer: bytes) -> None:
 
 def test_continue_is_rejected_without_a_history() -> None:
     scene = Scene()
-    scene.link.knows_history = False
+    scene.link.can_partial_resync = False
     scene.link.abort_link("to ask anew")
     scene.ask()
     assert b"$1\r\n?\r\n" in scene.backend.sent

@@ -64,7 +64,7 @@ class FakePrimary:
     def client(self, eof: bool = True, psync2: bool = True) -> Client:
         client = self.engine.new_client()
         replica = self.replicas.replica_of(client)
-        replica.knows_eof, replica.knows_psync2 = eof, psync2
+        replica.supports_eof, replica.supports_psync2 = eof, psync2
         return client
 
     def sent_to(self, client: Client) -> bytes:

@@ -131,7 +131,8 @@ class ReplayedNode(ClusterBackend):
         state.settings.node_timeout_ms = NODE_TIMEOUT_MS
         state.settings.repl_ping_period_ms = 10_000
         self.machine = Cluster(state, self, EventLog())
-        self.machine.core.pace.asks_again = False  # votes come when the real node had asked for them
+        # votes come when the real node had asked for them
+        self.machine.core.pace.retries_vote_request = False
         self.now_ms = START_MS
         for node in state.order:
             node.ping_sent_ms = 0

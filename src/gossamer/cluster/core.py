@@ -57,7 +57,7 @@ class FailoverStagger:
 
     def __init__(self) -> None:
         self.notifies_successors: bool = True  # notify a suspected primary's replicas at once
-        self.asks_again: bool = True  # with too few votes, retry before the attempt expires
+        self.retries_vote_request: bool = True  # with too few votes, retry before the attempt expires
         self.shard_delay_ms: i64 = 25  # time for one election: a request, a vote on disk, an answer
 
 

@@ -165,7 +165,7 @@ def advance(core: Core) -> None:
         ask_for_votes(core)
     elif has_won(core):
         win(core)
-    elif core.pace.asks_again and core.now_ms - election.start_ms > retry_timeout_ms(core):
+    elif core.pace.retries_vote_request and core.now_ms - election.start_ms > retry_timeout_ms(core):
         begin(core, election.tries + 1)
     else:
         explain(core, NEEDS_VOTES)

@@ -161,7 +161,7 @@ class Cluster:
         core.suspects = suspects
         for node in expired:
             membership.drop(core, node)
-            if node.meets_again:
+            if node.is_meet_repeated:
                 membership.meet(core, node.ip, node.port, node.bus_port)
         if core.new_suspects:
             gossip.notify_successors(core)

@@ -59,7 +59,7 @@ def meet(core: Core, ip: bytes, port: i64, bus_port: i64) -> bool:
     for node in core.state.order:
         if node.is_in_handshake() and (node.ip, node.port, node.bus_port) == (ip, port, bus_port):
             if node.link is not None and node.link.is_open:
-                node.meets_again = True
+                node.is_meet_repeated = True
                 return False
             drop(core, node)
             break

@@ -124,7 +124,7 @@ class Node:
         self.created_ms: i64 = created_ms
         self.connected_ms: i64 = 0  # when this node last tried to connect to it
         self.inbound: Link | None = None  # the link that the other node opened
-        self.meets_again: bool = False  # CLUSTER MEET was repeated during this handshake
+        self.is_meet_repeated: bool = False  # CLUSTER MEET was repeated during this handshake
         self.knows_me: bool = False  # it has opened a link to this node, now or before
         self.data_received_ms: i64 = 0
         self.failed_ms: i64 = 0  # when it was marked as failed

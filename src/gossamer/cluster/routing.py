@@ -108,7 +108,7 @@ class Router(ClusterRouting):
         self.endpoint_type: i64 = ENDPOINT_IP
         self.lost_kind: i64 = -1
         self.closes_where_lost: bool = False
-        self.caller_asks: bool = False  # the client running a script or transaction sent ASKING
+        self.caller_sent_asking: bool = False  # the client running a script or transaction sent ASKING
         self.bus_is_encrypted: bool = False  # if so, the port in replies depends on the client's TLS
 
     def info_text(self) -> bytes:
@@ -193,7 +193,7 @@ class Router(ClusterRouting):
         keys = self.keys_of(client, command, argv)
         self.request_slot = keys.slot
         if self.engine.scripts.running is None:
-            self.caller_asks = client.asks()
+            self.caller_sent_asking = client.is_asking()
         if keys.slot < 0:
             return None
         flags: i64 = request_flags(self.engine.functions, client, command, argv)
@@ -250,7 +250,7 @@ class Router(ClusterRouting):
             if leaves_for is not None and int(slot) in self.frozen_slots and not is_channel:
                 if writes or command.name in RUNNING_SCRIPTS:
                     return HANDING_OVER
-            if arrives and (client.asks() or "asking" in command.flag_names):
+            if arrives and (client.is_asking() or "asking" in command.flag_names):
                 return TRY_AGAIN if keys.several and missing else None
         if owner is myself:
             return None
@@ -370,7 +370,7 @@ class Router(ClusterRouting):
         if keys.slot < 0:
             return None
         client.reads_replica = running.caller.reads_replica
-        client.set_flag(CLIENT_ASKING, self.caller_asks)
+        client.set_flag(CLIENT_ASKING, self.caller_sent_asking)
         refusal = self.answer(client, command, keys, command.flags & WRITE != 0)
         client.set_flag(CLIENT_ASKING, False)
         if refusal is not None:

@@ -332,7 +332,7 @@ class Client(Session):
         """CLIENT NO-TOUCH: this client's reads do not update LRU/LFU data."""
         self.set_flag(CLIENT_NO_TOUCH, on)
 
-    def asks(self) -> bool:
+    def is_asking(self) -> bool:
         """Whether ASKING is in effect, so that the command may access a slot being imported."""
         return self.flags & CLIENT_ASKING != 0
 

@@ -205,9 +205,9 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
     elif name == b"capa":
         replica = replicas.replica_of(client)
         if value.lower() == b"eof":
-            replica.knows_eof = True
+            replica.supports_eof = True
         elif value.lower() == b"psync2":
-            replica.knows_psync2 = True
+            replica.supports_psync2 = True
         elif value.lower() == STOPS_AT_ERRORS:
             replica.stops_at_errors = True
     elif name == b"key-count" and client.engine.config.settings.safe_start_guard:

@@ -102,7 +102,7 @@ class Failover:
 
     def clear(self) -> None:
         self.state = NOTHING
-        self.link.asks_to_take_over = False
+        self.link.requests_failover = False
         self.replicas.engine.pausing.release_writes(BY_FAILOVER)
 
     def advance(self) -> None:
@@ -140,7 +140,7 @@ class Failover:
         # Serve any WAIT that the last ACK satisfied before the role changes.
         self.replicas.engine.blocking.serve_acknowledged()
         self.state = IN_PROGRESS
-        self.link.asks_to_take_over = True
+        self.link.requests_failover = True
         self.follow(self.host, self.port)
 
     def answered(self, succeeded: bool) -> None:

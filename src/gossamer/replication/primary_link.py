@@ -3,7 +3,7 @@
 Owns the states of the link (docs/design/replication.md) and its requests and replies; `incoming_stream.py` runs the
 writes that arrive. Must not know sockets or files: LinkBackend connects, sends, and stores and loads the snapshot.
 
-Invariants: while `knows_history` is set, this server holds exactly the data of `stream.replication_id` at
+Invariants: while `can_partial_resync` is set, this server holds exactly the data of `stream.replication_id` at
 `stream.offset()`; `engine.is_replica` is set exactly while there is a primary to follow.
 """
 
@@ -95,7 +95,7 @@ class PrimaryLink:
         self.is_fetching: bool = (
             False  # this is a quorum candidate, and the link leads to one of its replicas
         )
-        self.knows_history: bool = False  # a partial resync is possible
+        self.can_partial_resync: bool = False  # a partial resync is possible
         self.incoming: IncomingStream = IncomingStream(engine, replicas.stream)
         self.health: ReplicaHealth = ReplicaHealth(engine)
         self.guard: SyncGuard = SyncGuard(engine, replicas.safe_start.history)
@@ -105,7 +105,7 @@ class PrimaryLink:
         self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
         self.has_data: bool = False  # it has the primary's data, at least up to when the link was lost
-        self.asks_to_take_over: bool = False  # PSYNC ... FAILOVER
+        self.requests_failover: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
         self.take_over_answered: Callable[[bool], None] = no_failover_handler
         self.incoming_id: bytes = b""  # replication ID of the incoming snapshot
@@ -136,7 +136,7 @@ class PrimaryLink:
         self.enter(NO_PRIMARY)
         self.health.recover()
         self.engine.state.primary_compat = None
-        self.knows_history = False
+        self.can_partial_resync = False
 
     def await_election(self) -> None:
         """Become an unelected quorum primary, which cannot write yet and so keeps its replication history."""
@@ -172,7 +172,7 @@ class PrimaryLink:
 
         It fetches the writes that it lacks before it serves.
         """
-        return self.knows_history and self.replicas.quorum.has_group()
+        return self.can_partial_resync and self.replicas.quorum.has_group()
 
     def label(self) -> str:
         return f"{self.host.decode('utf-8', 'replace')}:{self.port}"
@@ -370,16 +370,16 @@ class PrimaryLink:
 
     def ask_for_stream(self) -> None:
         stream = self.replicas.stream
-        if not self.asks_to_take_over and self.is_guarded() and self.guard.refuses_primary():
+        if not self.requests_failover and self.is_guarded() and self.guard.refuses_primary():
             self.abort_link("safe-start-guard refuses the primary's data set")
             return
-        if not self.knows_history:
+        if not self.can_partial_resync:
             self.log.notice("Full resync requested: no replication history to resume")
             self.send_request(ASKED_PSYNC, [b"PSYNC", b"?", b"-1"])
             return
         offset: i64 = stream.offset() + 1
         request = [b"PSYNC", stream.replication_id, b"%d" % offset]
-        if self.asks_to_take_over:
+        if self.requests_failover:
             request.append(b"FAILOVER")
         self.log.notice(
             f"Trying a partial resynchronization (request {stream.replication_id.decode()}:{int(offset)})."
@@ -390,8 +390,8 @@ class PrimaryLink:
         """Handle the reply to PSYNC."""
         words = line.split()
         kind = words[0] if words else b""
-        if self.asks_to_take_over:
-            self.asks_to_take_over = False
+        if self.requests_failover:
+            self.requests_failover = False
             self.take_over_answered(kind == b"+FULLRESYNC" or kind == b"+CONTINUE")
             if self.state != HANDSHAKE:
                 return  # the failover was refused, and this server is the primary again
@@ -408,7 +408,7 @@ class PrimaryLink:
             self.taken_bytes = 0
             self.snapshot_bytes = -1
             self.enter(TRANSFER)
-        elif kind == b"+CONTINUE" and self.knows_history and self.is_valid_continue_reply(words):
+        elif kind == b"+CONTINUE" and self.can_partial_resync and self.is_valid_continue_reply(words):
             self.continue_stream(words[1] if len(words) > 1 and len(words[1]) == ID_BYTES else b"")
         elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
             self.guard.record_postponed(line)
@@ -501,7 +501,7 @@ class PrimaryLink:
 
     def drop_history(self) -> None:
         """Forget the history before the data set is replaced, so that no partial resync can use it."""
-        self.knows_history = False
+        self.can_partial_resync = False
         self.has_data = False
         self.replicas.abandon_stream()
         self.engine.own_expiring.forget()
@@ -522,7 +522,7 @@ class PrimaryLink:
         stream.restart(self.incoming_id, self.incoming_offset)
         self.guard.inherit_past()
         self.replicas.keep_stream()
-        self.knows_history = True
+        self.can_partial_resync = True
         self.incoming.start_over(database, self.incoming_offset)
         self.log.notice("MASTER <-> REPLICA sync: Finished with success")
         uses_mark: bool = len(self.mark) > 0
@@ -563,7 +563,7 @@ class PrimaryLink:
     def diverge(self, reason: str) -> None:
         """Drop a stream that cannot be applied. Only a full sync makes this server a copy of the primary again."""
         self.log.warning(f"This replica has diverged and needs a full sync: {reason}")
-        self.knows_history = False
+        self.can_partial_resync = False
         self.has_data = False
         self.health.record_divergence(reason)
         self.health.back_off(self.engine.loop_state.now_us)

@@ -31,7 +31,7 @@ class Probe(OutgoingHandler):
         self.send: Callable[[bytes], None] | None = None
         self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
         self.awaited: list[bytes] = []
-        self.unasked: list[bytes] = []
+        self.unsent: list[bytes] = []
         self.commands: set[bytes] = set()
         self.steps: i64 = 0  # counts the connect and each reply
         self.is_over: bool = False
@@ -58,9 +58,9 @@ class Probe(OutgoingHandler):
                 self.handle_reply(self.awaited.pop(0), reply)
         except ProtocolError:
             self.on_lost("the reply is not valid RESP")
-        if self.unasked:
-            self.ask([[name] for name in self.unasked[:NAMES_PER_BATCH]])
-            del self.unasked[:NAMES_PER_BATCH]
+        if self.unsent:
+            self.ask([[name] for name in self.unsent[:NAMES_PER_BATCH]])
+            del self.unsent[:NAMES_PER_BATCH]
         else:
             self.is_over = True
 
@@ -71,14 +71,14 @@ class Probe(OutgoingHandler):
             elif isinstance(reply, ErrorReply) and reply.code() == b"DENIED":
                 self.on_lost("it is in protected mode")
             elif isinstance(reply, ErrorReply):  # a long request would close an unauthenticated connection
-                self.unasked = [NO_SUCH_COMMAND, *self.names]
+                self.unsent = [NO_SUCH_COMMAND, *self.names]
             else:
                 self.ask([[_COMMAND, b"INFO", *self.names]])
         elif request == _COMMAND:
             if isinstance(reply, list) and len(reply) == len(self.names):
                 self.commands = {self.names[index] for index in range(len(reply)) if reply[index]}
             else:
-                self.unasked = [NO_SUCH_COMMAND, *self.names]
+                self.unsent = [NO_SUCH_COMMAND, *self.names]
         elif not (isinstance(reply, ErrorReply) and reply.message.startswith(b"ERR unknown command")):
             self.commands.add(request)
             if request == NO_SUCH_COMMAND:
@@ -89,4 +89,4 @@ class Probe(OutgoingHandler):
             self.is_over = True
             self.failure = reason
             self.awaited = []
-            self.unasked = []
+            self.unsent = []

@@ -30,8 +30,8 @@ class Replica:
     def __init__(self, client: Client) -> None:
         self.client: Client = client
         self.state: i64 = HANDSHAKE
-        self.knows_eof: bool = False
-        self.knows_psync2: bool = False
+        self.supports_eof: bool = False
+        self.supports_psync2: bool = False
         self.port: i64 = 0
         self.address: bytes = b""
         self.filter: i64 = 0

@@ -263,7 +263,7 @@ class Replicas(ReplicationBackend):
         self.engine.statistics.sync_partial += 1
         replica.position = offset
         answer = b"+CONTINUE"
-        if replica.knows_psync2:
+        if replica.supports_psync2:
             answer += b" " + stream.replication_id
         replica.client.reply.raw(answer + b"\r\n")
         replica.client.mark_pending()
@@ -326,8 +326,8 @@ class Replicas(ReplicationBackend):
         config = self.engine.config
         first = waiting[0]
         chosen = [r for r in waiting if r.shares_snapshot_with(first)]
-        to_disk = not config.settings.repl_diskless_sync or not all([r.knows_eof for r in chosen])
-        if first.filter and all([r.knows_eof for r in chosen]):
+        to_disk = not config.settings.repl_diskless_sync or not all([r.supports_eof for r in chosen])
+        if first.filter and all([r.supports_eof for r in chosen]):
             to_disk = False
         if not to_disk and not first.quorum_log:  # no delay for a member: commits may be waiting for it
             longest_us: i64 = max([self.engine.loop_state.now_us - replica.since_us for replica in chosen])

@@ -111,7 +111,7 @@ class Replication:
         """The aux fields that record the current replication ID, offset and selected database in a snapshot."""
         stream = self.replicas.stream
         fields = self.replicas.safe_start.history.aux()
-        if stream.backlog is None or (self.engine.is_replica and not self.link.knows_history):
+        if stream.backlog is None or (self.engine.is_replica and not self.link.can_partial_resync):
             return fields
         database = self.link.selected() if self.engine.is_replica else max(stream.database, 0)
         fields += [

@@ -65,7 +65,7 @@ class Role(RoleBackend):
         if not quorum.is_on():
             self.start_writing()
             return
-        if not quorum.has_group() and not link.knows_history:
+        if not quorum.has_group() and not link.can_partial_resync:
             link.health.recover()
             self.resume_history(Position(self.replicas.new_id(), self.replicas.offset(), 0))
         link.await_election()
@@ -75,7 +75,7 @@ class Role(RoleBackend):
         link = self.link
         if link.health.is_unpromotable():
             link.log.warning("Promoting a replica that lacks writes of its former primary")
-        continues_history: bool = link.knows_history
+        continues_history: bool = link.can_partial_resync
         link.clear_primary()
         self.engine.become_primary()
         former_id = self.replicas.stream.replication_id
@@ -85,7 +85,7 @@ class Role(RoleBackend):
         link.backend.role_changed()
 
     def stop_writing(self) -> None:
-        self.link.knows_history = True  # its data set matches its own replication ID and offset
+        self.link.can_partial_resync = True  # its data set matches its own replication ID and offset
         self.become_replica()
         self.link.incoming.database = max(self.replicas.stream.database, 0)
 
@@ -106,7 +106,7 @@ class Role(RoleBackend):
         link = self.link
         self.replicas.stream.restart(file_position.replication_id, file_position.offset)
         self.replicas.keep_stream()
-        link.knows_history = not link.health.divergence
+        link.can_partial_resync = not link.health.divergence
         link.incoming.database = file_position.database
 
     def begin_as_replica(self, host: bytes, port: i64, file_position: Position) -> None:
@@ -114,7 +114,7 @@ class Role(RoleBackend):
         link = self.link
         if file_position.replication_id and not link.health.divergence:
             self.replicas.stream.restart(file_position.replication_id, file_position.offset)
-            link.knows_history = True
+            link.can_partial_resync = True
             link.incoming.database = file_position.database
         self.become_replica()
         link.follow(host, port)

@@ -168,10 +168,10 @@ def config_values(core: SentinelCore) -> dict[bytes, bytes]:
 
 
 def config_get(
-    core: SentinelCore, patterns: list[bytes], reply: ReplyWriter, knows_loglevel: bool = True
+    core: SentinelCore, patterns: list[bytes], reply: ReplyWriter, supports_loglevel: bool = True
 ) -> None:
     values = config_values(core)
-    if knows_loglevel:
+    if supports_loglevel:
         values[b"loglevel"] = core.backend.loglevel()
     found: dict[bytes, bytes] = {}
     for pattern in patterns:

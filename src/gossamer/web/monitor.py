@@ -100,7 +100,7 @@ class Page(Site):
     def attach(self, feed: Feed, monitor: Monitor | None) -> None:
         self.feed, self.monitor = feed, monitor
         if monitor is not None:
-            monitor.asks_commands = monitor.asks_slow_log = True
+            monitor.collects_command_stats = monitor.collects_slow_log = True
 
     def run(self, options: StatOptions, is_daemon: bool) -> int:
         """Serve the page. Also print lines, unless the process goes into the background."""

@@ -42,7 +42,7 @@ def use_valkey_8_rules(simulator: ScaleSimulator) -> None:
     """
     for member in simulator.members:
         pace = member.machine.core.pace
-        pace.notifies_successors, pace.asks_again, pace.shard_delay_ms = False, False, 0
+        pace.notifies_successors, pace.retries_vote_request, pace.shard_delay_ms = False, False, 0
 
 
 def use_valkey_9_rules(simulator: ScaleSimulator) -> None:

@@ -479,7 +479,7 @@ class Node:
         if not self.alive or self.engine.server_flags.bits & SERVER_LOADING:
             return False
         if self.engine.is_replica:
-            return self.link.knows_history
+            return self.link.can_partial_resync
         return self.replicas.stream.backlog is not None
 
     def position(self) -> tuple[bytes, int]:

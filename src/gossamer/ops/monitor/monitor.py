@@ -130,8 +130,8 @@ class Monitor:
     ) -> None:
         self.timeout_s = timeout_s
         self.connect = connect
-        self.asks_commands = False  # also ask for calls and times of every command
-        self.asks_slow_log = False
+        self.collects_command_stats = False  # also ask for calls and times of every command
+        self.collects_slow_log = False
         self.request_lock = threading.Lock()  # keeps a poll from running inside a batch of key sampling
         self.links: dict[Address, MonitorLink] = {}
         self.pool = ThreadPoolExecutor(THREADS, "connect")
@@ -219,8 +219,8 @@ class Monitor:
 
     def requests(self, address: Address) -> list[tuple[Word, ...]]:
         """The requests for one server."""
-        words: list[tuple[Word, ...]] = [("INFO", "all") if self.asks_commands else ("INFO",)]
-        if self.asks_slow_log and self.links[address].has_slow_log:
+        words: list[tuple[Word, ...]] = [("INFO", "all") if self.collects_command_stats else ("INFO",)]
+        if self.collects_slow_log and self.links[address].has_slow_log:
             words.append(SLOWLOG_LEN)
         for system in self.systems:
             if system.kind == "cluster" and address in system.addresses():

@@ -261,7 +261,7 @@ class StatScreen(App[None]):
         self.feed, self.monitor = open_feed(self.options, self.stack)
         self.stack.callback(self.feed.stop)
         if self.monitor is not None:
-            self.monitor.asks_commands = True
+            self.monitor.collects_command_stats = True
         for start in self.options.outputs:
             start(self.feed, self.monitor)
 

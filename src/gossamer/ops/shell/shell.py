@@ -85,7 +85,7 @@ class Shell:
         self.connection: Connection | None = None
         self.in_transaction = False
         self.database_before = 0
-        self.is_asking = False
+        self.needs_asking = False
         self.escapes_controls = sys.stdout.isatty()  # escape terminal control bytes in replies
 
     # -- the connection -------------------------------------------------------------------------------------
@@ -206,8 +206,8 @@ class Shell:
             if connection.is_guarded() and not is_read(words) and not self.in_transaction:
                 self.ask_whether_read(connection, name)
             try:
-                if self.is_asking:
-                    self.is_asking = False
+                if self.needs_asking:
+                    self.needs_asking = False
                     connection.send(["ASKING"])
                     self.receive()
                 connection.send(words)
@@ -245,7 +245,7 @@ class Shell:
         kind, slot, host, port = found.groups()
         self.close()
         self.address = Address(host.decode() or self.address.host, int(port))
-        self.is_asking = kind == b"ASK"
+        self.needs_asking = kind == b"ASK"
         if self.interactive:
             self.write(
                 f"-> Redirected to slot [{int(slot)}] located at {self.address.host}:{int(port)}\n".encode()

@@ -36,7 +36,7 @@ class Log:
         self.written_id: bytes = b""
 
     def is_intact(self) -> bool:
-        return not self.engine.is_replica or self.link.knows_history
+        return not self.engine.is_replica or self.link.can_partial_resync
 
     def offset(self) -> i64:
         if self.is_intact():
