@@ -80,9 +80,13 @@ def stream_content(value: Stream) -> dict[str, Any]:
             "entries_read": None if group.entries_read < 0 else group.entries_read,
             "last_id": format_id(group.last_id).decode(),
             "pending": [
-                [format_id(row[:16]).decode(), group.owner_name(owed).decode(), owed.delivery_count]
+                [
+                    format_id(row[:16]).decode(),
+                    group.owner_name(pending_entry).decode(),
+                    pending_entry.delivery_count,
+                ]
                 for row in group.pending.rows()
-                for owed in [PendingEntry.of_row(row)]
+                for pending_entry in [PendingEntry.of_row(row)]
             ],
         }
     entries = []

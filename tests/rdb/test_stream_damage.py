@@ -43,9 +43,9 @@ def exercise(stream: Stream) -> None:
     assert commands_of_stream(b"k", stream)
     assert len(stream.copy().entries()) == stream.entry_count
     for group in stream.groups.values():
-        owed = group.pending.rows()
-        assert len(owed) == sum(consumer.pending.count for consumer in group.consumers.values())
-        for row in owed:
+        pending_rows = group.pending.rows()
+        assert len(pending_rows) == sum(consumer.pending.count for consumer in group.consumers.values())
+        for row in pending_rows:
             assert (
                 group.consumers[group.owner_name(PendingEntry.of_row(row))].pending.find(row[:16]) is not None
             )

@@ -7,7 +7,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import I64_MAX, format_int
 from gossamer.commands.session import Session
-from gossamer.datatypes.stream_groups import NEVER_MS, NOBODY, Consumer, ConsumerGroup, PendingEntry
+from gossamer.datatypes.stream_groups import NEVER_MS, NO_CONSUMER, Consumer, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import (
     ID_MAX,
     ID_MIN,
@@ -175,7 +175,7 @@ def propagate_claim(
 def next_delivery_count(session: Session, entry: PendingEntry) -> i64:
     """The delivery count after one more delivery. INT64_MAX, which XNACK FATAL sets, is not incremented."""
     if entry.delivery_count == I64_MAX and (
-        session.limits.compat.stream_nacks or entry.consumer_number == NOBODY
+        session.limits.compat.stream_nacks or entry.consumer_number == NO_CONSUMER
     ):
         return entry.delivery_count
     return plus_one(entry.delivery_count)

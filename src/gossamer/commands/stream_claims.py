@@ -27,7 +27,7 @@ from gossamer.commands.stream_arguments import (
     record_change,
 )
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.stream_groups import NOBODY, Consumer, ConsumerGroup, PendingEntry
+from gossamer.datatypes.stream_groups import NO_CONSUMER, Consumer, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import (
     ID_BYTES,
     ID_MAX,
@@ -101,7 +101,7 @@ class Claim:
 
     def forget(self, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry) -> None:
         """Drop a pending entry whose stream entry is gone."""
-        if entry.consumer_number == NOBODY:
+        if entry.consumer_number == NO_CONSUMER:
             self.changes += 1
             self.session.propagate([b"XACK", self.key, self.group_name, format_id(stream_id)])
         else:
@@ -128,7 +128,7 @@ class Claim:
         self.propagate(group, consumer.name, stream_id, entry)
 
     def is_idle(self, entry: PendingEntry) -> bool:
-        if self.min_idle_ms == 0 or entry.consumer_number == NOBODY:
+        if self.min_idle_ms == 0 or entry.consumer_number == NO_CONSUMER:
             return True
         return self.session.state.now_ms - entry.delivery_time_ms >= self.min_idle_ms
 
@@ -213,7 +213,7 @@ def xclaim(session: Session, argv: list[bytes]) -> None:
             if claim.is_idle(entry):
                 claim.claim_entry(cursor, group, stream_id, entry)
         elif options.forces:
-            claim.claim_entry(cursor, group, stream_id, PendingEntry(session.state.now_ms, 1, NOBODY))
+            claim.claim_entry(cursor, group, stream_id, PendingEntry(session.state.now_ms, 1, NO_CONSUMER))
     if moved and claim.changes == 0:
         propagate_group_id(session, argv[1], argv[2], group)
         claim.changes = 1
@@ -348,7 +348,7 @@ def xnack(session: Session, argv: list[bytes]) -> None:
         if entry is None:
             if not options.forces or not stream.contains(stream_id):
                 continue
-            entry = PendingEntry(0, 0, NOBODY)
+            entry = PendingEntry(0, 0, NO_CONSUMER)
         if options.delivery_count != _NOT_GIVEN:
             entry.delivery_count = options.delivery_count
         elif options.undoes_delivery and entry.delivery_count > 0:

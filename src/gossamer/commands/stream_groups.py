@@ -24,7 +24,7 @@ from gossamer.commands.stream_arguments import (
 from gossamer.commands.stream_producers import new_stream
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.pending_rows import PendingRows
-from gossamer.datatypes.stream_groups import ENTRIES_READ_UNKNOWN, NOBODY, ConsumerGroup, PendingEntry
+from gossamer.datatypes.stream_groups import ENTRIES_READ_UNKNOWN, NO_CONSUMER, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import ID_BYTES, ID_MAX, ID_MIN, format_id, next_id
 from gossamer.datatypes.stream_packing import named_group
 from gossamer.datatypes.streams import Stream
@@ -280,12 +280,12 @@ def reply_summary(session: Session, group: ConsumerGroup) -> None:
         return
     reply.bulk(format_id(pending.first_id()))
     reply.bulk(format_id(pending.last_id()))
-    owing: list[bytes] = []
+    with_pending: list[bytes] = []
     for name in sorted(group.consumers):
         if group.consumers[name].pending.count > 0:
-            owing.append(name)
-    reply.array(len(owing))
-    for name in owing:
+            with_pending.append(name)
+    reply.array(len(with_pending))
+    for name in with_pending:
         reply.array(2)
         reply.bulk(name)
         reply.bulk_integer(group.consumers[name].pending.count)
@@ -317,7 +317,11 @@ def rows_between(
             found = row if pending is group.pending else group.pending.find(stream_id)
             assert found is not None
             entry = PendingEntry.of_row(found)
-            if min_idle_ms == 0 or entry.consumer_number == NOBODY or idle_ms(session, entry) >= min_idle_ms:
+            if (
+                min_idle_ms == 0
+                or entry.consumer_number == NO_CONSUMER
+                or idle_ms(session, entry) >= min_idle_ms
+            ):
                 result.append(found)
                 count -= 1
         if i64(len(batch)) < step:
@@ -337,7 +341,7 @@ def reply_rows(session: Session, group: ConsumerGroup, rows: list[bytes]) -> Non
         reply.array(4)
         reply.bulk(format_id(row[:ID_BYTES]))
         reply.bulk(group.owner_name(entry))
-        reply.integer(-1 if entry.consumer_number == NOBODY else max(idle_ms(session, entry), 0))
+        reply.integer(-1 if entry.consumer_number == NO_CONSUMER else max(idle_ms(session, entry), 0))
         reply.integer(entry.delivery_count)
 
 

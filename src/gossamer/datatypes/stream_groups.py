@@ -12,7 +12,7 @@ needs.
     consumer:  size u32 | name size u32 | name | number | seen time | active time | row ...       numbers are i64
 
 Invariants: every pending entry of a group is pending for exactly one consumer, the one whose number is in its
-row, or has the number NOBODY and is in `released` (by XNACK); a group never reuses a consumer's number.
+row, or has the number NO_CONSUMER and is in `released` (by XNACK); a group never reuses a consumer's number.
 """
 
 from typing import Final, final
@@ -28,7 +28,7 @@ from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES
 
 ENTRIES_READ_UNKNOWN: Final = -1
 NEVER_MS: Final = -1
-NOBODY: Final = -1  # the consumer number of a pending entry that has no owner
+NO_CONSUMER: Final = -1  # the consumer number of a pending entry that has no owner
 RELEASED_BYTES: Final = BYTES_OVERHEAD + ID_BYTES + 56
 
 SIZE_BYTES: Final = 4
@@ -212,10 +212,10 @@ class ConsumerGroup:
 
     def owner_name(self, entry: PendingEntry) -> bytes:
         """The name of the consumer that owns an entry; empty for a released entry."""
-        return b"" if entry.consumer_number == NOBODY else self._owner(entry.consumer_number).name
+        return b"" if entry.consumer_number == NO_CONSUMER else self._owner(entry.consumer_number).name
 
-    def _disown(self, stream_id: bytes, entry: PendingEntry) -> None:
-        if entry.consumer_number != NOBODY:
+    def _unassign(self, stream_id: bytes, entry: PendingEntry) -> None:
+        if entry.consumer_number != NO_CONSUMER:
             self._owner(entry.consumer_number).pending.remove(stream_id)
         elif stream_id in self.released:
             del self.released[stream_id]
@@ -223,8 +223,8 @@ class ConsumerGroup:
 
     def release(self, stream_id: bytes, entry: PendingEntry) -> None:
         """Keep an entry pending without an owner, so that any consumer can claim it at once."""
-        self._disown(stream_id, entry)
-        self.pending.put(PendingEntry(0, entry.delivery_count, NOBODY).row(stream_id))
+        self._unassign(stream_id, entry)
+        self.pending.put(PendingEntry(0, entry.delivery_count, NO_CONSUMER).row(stream_id))
         if self.released is _NONE_RELEASED:
             self.released = {}
         self.released[stream_id] = None
@@ -237,7 +237,7 @@ class ConsumerGroup:
     def assign(self, stream_id: bytes, entry: PendingEntry, consumer: Consumer) -> None:
         """Make an entry pending for a consumer, and no longer for the one that had it before."""
         if entry.consumer_number != consumer.number:
-            self._disown(stream_id, entry)
+            self._unassign(stream_id, entry)
             entry.consumer_number = consumer.number
             consumer.pending.put(stream_id)
         self.pending.put(entry.row(stream_id))
@@ -249,7 +249,7 @@ class ConsumerGroup:
         if pending.count > 0 and stream_id <= pending.last_id():
             known = self.find_pending(stream_id)
             if known is not None and known.consumer_number != consumer.number:
-                self._disown(stream_id, known)
+                self._unassign(stream_id, known)
         pending.put(PendingEntry(now_ms, 1, consumer.number).row(stream_id))
         consumer.pending.put(stream_id)
         self._record_delivery(stream_id, now_ms)
@@ -284,7 +284,11 @@ class ConsumerGroup:
             time_ms: i64 = heap.first_time_ms()
             stream_id = heap.pop()
             entry = self.find_pending(stream_id)
-            if entry is not None and entry.consumer_number != NOBODY and entry.delivery_time_ms == time_ms:
+            if (
+                entry is not None
+                and entry.consumer_number != NO_CONSUMER
+                and entry.delivery_time_ms == time_ms
+            ):
                 return stream_id
         return None
 
@@ -293,7 +297,7 @@ class ConsumerGroup:
         row = self.pending.pop(stream_id)
         if row is None:
             return False
-        self._disown(stream_id, PendingEntry.of_row(row))
+        self._unassign(stream_id, PendingEntry.of_row(row))
         return True
 
     def copy(self, tally: Tally) -> "ConsumerGroup":

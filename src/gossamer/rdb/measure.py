@@ -565,11 +565,11 @@ def _group(source: Input, value_type: i64, consumer_bytes: i64) -> i64:
     while consumers > 0:
         memory += consumer_bytes + source.pass_string()
         source.skip(16 if value_type >= TYPE_STREAM_LISTPACKS_3 else 8)
-        owed = RadixTree()
+        pending_ids = RadixTree()
         pending = source.count(STREAM_ID_BYTES)
         while pending > 0:
-            owed.add(source.read_exactly(STREAM_ID_BYTES))
+            pending_ids.add(source.read_exactly(STREAM_ID_BYTES))
             pending -= 1
-        memory += owed.total_bytes()
+        memory += pending_ids.total_bytes()
         consumers -= 1
     return memory

@@ -26,7 +26,7 @@ from gossamer.datatypes import listpack
 from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.stream_groups import (
     ENTRIES_READ_UNKNOWN,
-    NOBODY,
+    NO_CONSUMER,
     Consumer,
     ConsumerGroup,
     PendingEntry,
@@ -159,8 +159,8 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
     while pending > 0:
         stream_id = source.read_exactly(ID_BYTES)
         delivery_time_ms = source.int64()
-        owed = PendingEntry(delivery_time_ms, signed64(source.unsigned()), NOBODY)
-        if not group.pending.put(owed.row(stream_id)):
+        pending_entry = PendingEntry(delivery_time_ms, signed64(source.unsigned()), NO_CONSUMER)
+        if not group.pending.put(pending_entry.row(stream_id)):
             raise source.fail("Duplicate pending entry in a stream")
         pending -= 1
     assigned: i64 = 0
@@ -172,7 +172,7 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
     while len(group.released) < released:
         stream_id = source.read_exactly(ID_BYTES)
         entry = group.find_pending(stream_id)
-        if entry is None or entry.consumer_number != NOBODY or stream_id in group.released:
+        if entry is None or entry.consumer_number != NO_CONSUMER or stream_id in group.released:
             raise source.fail("Stream has a released entry that is not pending, or has an owner")
         group.release(stream_id, entry)
     if assigned + released != group.pending.count:
@@ -193,14 +193,14 @@ def _read_consumer(source: Input, group: ConsumerGroup, value_type: i64) -> i64:
     left: i64 = pending
     while left > 0:
         stream_id = source.read_exactly(ID_BYTES)
-        owed = group.find_pending(stream_id)
-        if owed is None:
+        pending_entry = group.find_pending(stream_id)
+        if pending_entry is None:
             raise source.fail("Stream consumer owes an entry that its group does not know")
-        if owed.consumer_number == consumer.number:
+        if pending_entry.consumer_number == consumer.number:
             raise source.fail("Stream consumer owes an entry twice")
-        if owed.consumer_number != NOBODY:
+        if pending_entry.consumer_number != NO_CONSUMER:
             raise source.fail("Stream pending entry belongs to two consumers")
-        group.assign(stream_id, owed, consumer)
+        group.assign(stream_id, pending_entry, consumer)
         left -= 1
     return pending
 
@@ -258,10 +258,10 @@ def write_stream(output: Output, stream: Stream) -> None:
             output.unsigned(unsigned64(group.entries_read))
         output.length(group.pending.count)
         for row in group.pending.rows():
-            owed = PendingEntry.of_row(row)
+            pending_entry = PendingEntry.of_row(row)
             output.raw(row[:ID_BYTES])
-            output.int64(owed.delivery_time_ms)
-            output.unsigned(unsigned64(owed.delivery_count))
+            output.int64(pending_entry.delivery_time_ms)
+            output.unsigned(unsigned64(pending_entry.delivery_count))
         output.length(len(group.consumers))
         for consumer_name in sorted(group.consumers):
             consumer = group.consumers[consumer_name]

@@ -124,7 +124,7 @@ def is_master_down_by_addr(core: SentinelCore, argv: list[bytes], reply: ReplyWr
     )
     reply.array(3)
     reply.integer(1 if down else 0)
-    reply.bulk(leader or voting.NOBODY)
+    reply.bulk(leader or voting.NO_LEADER)
     reply.integer(epoch)
 
 

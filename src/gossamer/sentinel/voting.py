@@ -28,7 +28,7 @@ from gossamer.sentinel.instances import (
 from gossamer.sentinel.interfaces import Reply
 from gossamer.sentinel.links import send
 
-NOBODY = b"*"
+NO_LEADER = b"*"
 ASK_VALIDITY_PERIODS = 5
 NEW_PRIMARY_MS = 3000
 
@@ -81,7 +81,7 @@ def question(core: SentinelCore, primary: Instance) -> list[bytes]:
         core.state.announced(primary.address),
         b"%d" % primary.address.port,
         b"%d" % epoch,
-        core.state.my_id if seeks_votes else NOBODY,
+        core.state.my_id if seeks_votes else NO_LEADER,
     ]
 
 
@@ -100,7 +100,7 @@ def on_is_down_reply(core: SentinelCore, sentinel: Instance, reply: Reply) -> No
     if epoch > 0:  # it knows this primary, and was asked for a vote
         sentinel.last_vote_epoch = epoch
         sentinel.last_vote_reported_ms = core.now_ms
-    if leader != NOBODY:
+    if leader != NO_LEADER:
         if sentinel.leader_epoch != epoch:
             core.log(LOG_VERBOSE, b"%s voted for %s %d" % (sentinel.name, leader, epoch))
         sentinel.leader = leader
@@ -164,7 +164,7 @@ def answer(
     if primary is None:
         return False, b"", 0
     down = bool(primary.flags & SUBJECTIVELY_DOWN) and not core.state.tilt
-    if candidate == NOBODY or epoch > EPOCH_MAX:
+    if candidate == NO_LEADER or epoch > EPOCH_MAX:
         return down, b"", 0
     if is_new_and_alive(core, primary):
         return down, primary.leader, primary.leader_epoch

@@ -98,7 +98,7 @@ class SimulatedBackend(SentinelBackend):
         wire = connection.handle
         assert isinstance(wire, Wire)
         node = self.node
-        if argv[0] == b"SENTINEL" and argv[5] != voting.NOBODY:
+        if argv[0] == b"SENTINEL" and argv[5] != voting.NO_LEADER:
             node.simulator.observer.on_question(node, int(argv[4]))
         elif argv[0] == b"PUBLISH":
             node.simulator.observer.on_hello(node, argv[2])
@@ -256,7 +256,7 @@ class SentinelNode(Node):
                 asked = machine.primary_at(argv[2], int(argv[3]))
                 assert asked is not None
                 self.simulator.observer.on_vote_sent(self, asked.name, leader, epoch)
-            return [int(down), leader or voting.NOBODY, epoch]
+            return [int(down), leader or voting.NO_LEADER, epoch]
         return b"OK"
 
     def on_reply(self, wire: Wire, request: Request, reply: object) -> None:
