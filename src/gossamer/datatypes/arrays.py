@@ -160,13 +160,13 @@ class Array(Value):
         return self.size_bytes
 
     def copy(self) -> "Array":
-        twin = Array(self.limits)
-        twin.slice_size = self.slice_size
-        twin.cursor = self.cursor
+        clone = Array(self.limits)
+        clone.slice_size = self.slice_size
+        clone.cursor = self.cursor
         walk = ArrayWalk(self, 0, INDEX_LIMIT)
         while walk.next():
-            twin.put(walk.index, walk.value)
-        return twin
+            clone.put(walk.index, walk.value)
+        return clone
 
     def prefetch(self, step: i64, argv: list[bytes]) -> None:
         if step == 0:

@@ -51,13 +51,13 @@ class OverflowStore:
 
     def copy(self) -> "OverflowStore":
         """An independent store with the same numbers. All objects must be bytes."""
-        twin = OverflowStore()
+        clone = OverflowStore()
         for held in self.objects:
-            twin.objects.append(held)
+            clone.objects.append(held)
         for number in self.free:
-            twin.free = append(twin.free, number)
-        twin.count = self.count
-        return twin
+            clone.free = append(clone.free, number)
+        clone.count = self.count
+        return clone
 
     def string(self, number: i64) -> bytes:
         return detached(self.strings[number])

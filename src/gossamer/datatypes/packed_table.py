@@ -456,23 +456,23 @@ class PackedTable:
     def copy(self) -> "PackedTable":
         """An independent table with the same entries, made without hashing. All payloads must be bytes."""
         assert self.arena is None
-        twin = PackedTable(self.extra)
-        twin.buckets = list_with_room(len(self.buckets))
+        clone = PackedTable(self.extra)
+        clone.buckets = list_with_room(len(self.buckets))
         for index in range(i64(len(self.buckets))):
-            push(twin.buckets, heap_copy(self.buckets[index]))
+            push(clone.buckets, heap_copy(self.buckets[index]))
         if self.overflow is not _NO_OVERFLOW:
-            twin.overflow = self.overflow.copy()
-        twin.count = self.count
-        twin.mask = self.mask
-        twin.split = self.split
-        twin.bytes_used = self.bytes_used
-        twin.tracks_expires = self.tracks_expires
-        twin.expires_count = self.expires_count
-        twin.earliest = vec[i64](capacity=len(self.earliest))
+            clone.overflow = self.overflow.copy()
+        clone.count = self.count
+        clone.mask = self.mask
+        clone.split = self.split
+        clone.bytes_used = self.bytes_used
+        clone.tracks_expires = self.tracks_expires
+        clone.expires_count = self.expires_count
+        clone.earliest = vec[i64](capacity=len(self.earliest))
         for earliest in self.earliest:
-            twin.earliest = vec_append(twin.earliest, earliest)
-            twin.earliest_of_all = min(twin.earliest_of_all, earliest)
-        return twin
+            clone.earliest = vec_append(clone.earliest, earliest)
+            clone.earliest_of_all = min(clone.earliest_of_all, earliest)
+        return clone
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         lists.append(self.buckets)

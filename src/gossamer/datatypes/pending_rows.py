@@ -196,12 +196,12 @@ class PendingRows:
 
     def copy(self, tally: Tally) -> "PendingRows":
         """A copy whose memory is counted in `tally`."""
-        twin = PendingRows(self.width, tally)
-        twin.chunks = self.chunks[:]
-        twin.last_ids = self.last_ids[:]
-        twin.count = self.count
+        clone = PendingRows(self.width, tally)
+        clone.chunks = self.chunks[:]
+        clone.last_ids = self.last_ids[:]
+        clone.count = self.count
         tally.bytes += self.bytes_held()
-        return twin
+        return clone
 
     def write(self, out: BytesWriter) -> None:
         """Append all rows, back to back."""

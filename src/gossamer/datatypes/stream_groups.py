@@ -302,16 +302,16 @@ class ConsumerGroup:
 
     def copy(self, tally: Tally) -> "ConsumerGroup":
         """A deep copy whose memory is counted in `tally`."""
-        twin = ConsumerGroup(self.last_id, self.entries_read, tally)
+        clone = ConsumerGroup(self.last_id, self.entries_read, tally)
         for name, consumer in self.consumers.items():
-            twin.next_number = consumer.number
-            other = twin.add_consumer(name, consumer.seen_time_ms, consumer.active_time_ms)
+            clone.next_number = consumer.number
+            other = clone.add_consumer(name, consumer.seen_time_ms, consumer.active_time_ms)
             other.pending = consumer.pending.copy(tally)
-        twin.next_number = self.next_number
-        twin.pending = self.pending.copy(tally)
-        twin.released = self.released.copy()
+        clone.next_number = self.next_number
+        clone.pending = self.pending.copy(tally)
+        clone.released = self.released.copy()
         tally.bytes += RELEASED_BYTES * len(self.released)
-        return twin
+        return clone
 
 
 def unpack_consumer(packed: bytes, at: i64, tally: Tally) -> Consumer:

@@ -90,8 +90,8 @@ class Producers:
         return other
 
     def copy(self) -> "Producers":
-        twin = self.with_limits(self.duration_s, self.max_size)
-        twin.messages = {producer: known.copy() for producer, known in self.messages.items()}
-        twin.tracked = self.tracked
-        twin.size_bytes = self.size_bytes
-        return twin
+        clone = self.with_limits(self.duration_s, self.max_size)
+        clone.messages = {producer: known.copy() for producer, known in self.messages.items()}
+        clone.tracked = self.tracked
+        clone.size_bytes = self.size_bytes
+        return clone

@@ -243,9 +243,9 @@ class ZSet(Value):
     def copy(self) -> "ZSet":
         """An independent sorted set with the same members."""
         if self.table is None:
-            twin = ZSet.from_packed(self.pairs, self.limits)
-            twin.compact = self.compact
-            return twin
+            clone = ZSet.from_packed(self.pairs, self.limits)
+            clone.compact = self.compact
+            return clone
         members: list[bytes] = []
         scores: list[float] = []
         self.collect(0, self.length(), members, scores)

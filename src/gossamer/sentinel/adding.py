@@ -102,9 +102,9 @@ def add_sentinel(
 def share_link(state: SentinelState, sentinel: Instance) -> None:
     """If the same Sentinel is known under another primary, use the link of that entry."""
     for primary in state.primaries.values():
-        twin = primary.sentinels.get(sentinel.run_id)
-        if twin is not None and twin is not sentinel and primary is not sentinel.primary:
+        same_sentinel = primary.sentinels.get(sentinel.run_id)
+        if same_sentinel is not None and same_sentinel is not sentinel and primary is not sentinel.primary:
             sentinel.link.users.remove(sentinel)
-            sentinel.link = twin.link
+            sentinel.link = same_sentinel.link
             sentinel.link.users.append(sentinel)
             return

@@ -222,9 +222,9 @@ def move_everywhere(core: SentinelCore, sentinel: Instance) -> None:
     address = sentinel.address
     moved = 0
     for primary in core.state.primaries.values():
-        twin = primary.sentinels.get(sentinel.run_id)
-        if twin is not None and twin is not sentinel:
-            twin.address = Address(address.hostname, address.ip, address.port)
+        same_sentinel = primary.sentinels.get(sentinel.run_id)
+        if same_sentinel is not None and same_sentinel is not sentinel:
+            same_sentinel.address = Address(address.hostname, address.ip, address.port)
             moved += 1
     if moved:
         close_link(core, sentinel.link)

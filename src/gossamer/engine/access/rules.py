@@ -146,18 +146,18 @@ class Selector:
         self.databases: list[int] | None = None  # sorted; None: all
 
     def copy(self) -> Selector:
-        twin = Selector(self.catalogue, self.all_channels)
-        twin.all_commands = self.all_commands
-        twin.future_commands = self.future_commands
-        twin.allowed = set(self.allowed)
+        clone = Selector(self.catalogue, self.all_channels)
+        clone.all_commands = self.all_commands
+        clone.future_commands = self.future_commands
+        clone.allowed = set(self.allowed)
         for command, arguments in self.first_arguments.items():
-            twin.first_arguments[command] = list(arguments)
-        twin.words = list(self.words)
-        twin.all_keys = self.all_keys
-        twin.patterns = [KeyPattern(pattern.glob, pattern.permission) for pattern in self.patterns]
-        twin.channels = list(self.channels)
-        twin.databases = self.databases
-        return twin
+            clone.first_arguments[command] = list(arguments)
+        clone.words = list(self.words)
+        clone.all_keys = self.all_keys
+        clone.patterns = [KeyPattern(pattern.glob, pattern.permission) for pattern in self.patterns]
+        clone.channels = list(self.channels)
+        clone.databases = self.databases
+        return clone
 
     def is_unrestricted(self) -> bool:
         return self.all_commands and self.all_keys and self.all_channels and self.databases is None

@@ -125,13 +125,13 @@ class TDigest:
 
     def for_reading(self) -> "TDigest":
         """A copy to read from, so that no centroids are cached in this object."""
-        twin = TDigest(self.compression)
-        twin.sorted_nodes = self.nodes()
-        twin._centroids = detached(self._centroids)
-        twin.minimum, twin.maximum, twin.total = self.minimum, self.maximum, self.total
-        twin.count, twin.compressions = self.count, self.compressions
-        twin.merged_count, twin.merged_total = self.merged_count, self.merged_total
-        return twin
+        clone = TDigest(self.compression)
+        clone.sorted_nodes = self.nodes()
+        clone._centroids = detached(self._centroids)
+        clone.minimum, clone.maximum, clone.total = self.minimum, self.maximum, self.total
+        clone.count, clone.compressions = self.count, self.compressions
+        clone.merged_count, clone.merged_total = self.merged_count, self.merged_total
+        return clone
 
     def replace_nodes(self, nodes: bytes) -> None:
         self.sorted_nodes = nodes

@@ -140,12 +140,12 @@ class VectorSetCodec(Codec):
 
     def copy(self, content: VectorSet) -> VectorSet:
         vectors = content.vectors
-        twin = VectorSet(vectors.dimensions, vectors.quantization, content.graph.m, content.projection)
+        clone = VectorSet(vectors.dimensions, vectors.quantization, content.graph.m, content.projection)
         for row, name in enumerate(content.names):
-            twin.append(name, vectors.get(row), content.attributes[row])
-        twin.graph.layers = copy.deepcopy(content.graph.layers)
-        twin.graph.links = content.graph.links
-        return twin
+            clone.append(name, vectors.get(row), content.attributes[row])
+        clone.graph.layers = copy.deepcopy(content.graph.layers)
+        clone.graph.links = content.graph.links
+        return clone
 
     def pairs(self, content: VectorSet) -> list[bytes]:
         """The settings and elements, without the graph, which differs between servers that hold the same elements."""
