@@ -195,9 +195,9 @@ def _read_consumer(source: Input, group: ConsumerGroup, value_type: i64) -> i64:
         stream_id = source.read_exactly(ID_BYTES)
         pending_entry = group.find_pending(stream_id)
         if pending_entry is None:
-            raise source.fail("Stream consumer owes an entry that its group does not know")
+            raise source.fail("Stream consumer has a pending entry that is not in its group's PEL")
         if pending_entry.consumer_number == consumer.number:
-            raise source.fail("Stream consumer owes an entry twice")
+            raise source.fail("Stream consumer has a duplicate pending entry")
         if pending_entry.consumer_number != NO_CONSUMER:
             raise source.fail("Stream pending entry belongs to two consumers")
         group.assign(stream_id, pending_entry, consumer)
