@@ -75,10 +75,10 @@ class Session:
 
         As in the real servers, clients blocked on the key are served only if the key is new.
         """
-        there = self.db.find_write(key)
+        key_exists = self.db.find_write(key)
         self.replacing(key, value.type_name())
         self.db.store_with_expire(key, value, NO_EXPIRE)
-        if not there:
+        if not key_exists:
             self.changed(key, event_class, event, changes)
             return
         self.state.dirty += changes

@@ -581,10 +581,10 @@ def msetex(session: Session, argv: list[bytes]) -> None:
     session.reply.integer(_SET)
 
 
-def all_are(session: Session, argv: list[bytes], end: i64, there: bool) -> bool:
-    """Whether all keys exist (`there` is True), or none does (False)."""
+def all_are(session: Session, argv: list[bytes], end: i64, must_exist: bool) -> bool:
+    """Whether all keys exist (`must_exist` is True), or none does (False)."""
     for index in range(2, end, 2):
-        if session.db.find_write(argv[index]) != there:
+        if session.db.find_write(argv[index]) != must_exist:
             return False
     return True
 

@@ -43,11 +43,11 @@ def earliest_expire_ms(table: PackedTable) -> i64:
     for index in range(len(table.earliest)):
         # The time recorded for a bucket may be too early, never too late: skip those that cannot be first.
         if table.earliest[index] < earliest:
-            there: bool = table.cursor_to_first(index)
-            while there:
+            has_entry: bool = table.cursor_to_first(index)
+            while has_entry:
                 if 0 < table.at_expire < earliest:
                     earliest = table.at_expire
-                there = table.cursor_to_next()
+                has_entry = table.cursor_to_next()
     return earliest
 
 
@@ -71,11 +71,11 @@ def count_due(table: PackedTable, before_ms: i64) -> i64:
 
 def count_due_in(table: PackedTable, index: i64, before_ms: i64) -> i64:
     count: i64 = 0
-    there: bool = table.cursor_to_first(index)
-    while there:
+    has_entry: bool = table.cursor_to_first(index)
+    while has_entry:
         if 0 < table.at_expire < before_ms:
             count += 1
-        there = table.cursor_to_next()
+        has_entry = table.cursor_to_next()
     return count
 
 
@@ -83,12 +83,12 @@ def live_items(table: PackedTable, before_ms: i64) -> list[bytes]:
     """field, value, field, value ... of the fields that do not expire before that time."""
     flat: list[bytes] = []
     for index in range(len(table.buckets)):
-        there: bool = table.cursor_to_first(index)
-        while there:
+        has_entry: bool = table.cursor_to_first(index)
+        while has_entry:
             if table.at_expire == 0 or table.at_expire >= before_ms:
                 flat.append(table.found_key())
                 flat.append(table.found_payload())
-            there = table.cursor_to_next()
+            has_entry = table.cursor_to_next()
     return flat
 
 
@@ -98,11 +98,11 @@ def expiring_fields(table: PackedTable) -> list[tuple[bytes, int]]:
     if table.expires_count == 0:
         return found
     for index in range(len(table.buckets)):
-        there: bool = table.cursor_to_first(index)
-        while there:
+        has_entry: bool = table.cursor_to_first(index)
+        while has_entry:
             if table.at_expire != 0:
                 found.append((table.found_key(), int(table.at_expire)))
-            there = table.cursor_to_next()
+            has_entry = table.cursor_to_next()
     return found
 
 
@@ -124,14 +124,14 @@ def remove_due(table: PackedTable, now_ms: i64, buckets: i64, removed: list[byte
 def embed_payloads(table: PackedTable) -> None:
     """Move the long values of a small table into its buckets. An entry must stay under 64 KiB."""
     for index in range(len(table.buckets)):
-        there: bool = table.cursor_to_first(index)
-        while there:
+        has_entry: bool = table.cursor_to_first(index)
+        while has_entry:
             if table.at_meta & META_OBJECT:
                 payload = table.found_payload()
                 table.release_payload()
                 table.splice_found(table.at_payload, table.at_end, payload)
                 table.set_found_meta(table.at_meta ^ META_OBJECT)
-            there = table.cursor_to_next()
+            has_entry = table.cursor_to_next()
 
 
 def as_one_bucket(table: PackedTable) -> bytes:

@@ -917,26 +917,26 @@ def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> b
 def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> i64:
     """Append the keys of bucket `index` that have expired; returns the earliest expire time of the others."""
     earliest: i64 = NEVER
-    there: bool = table.cursor_to_first(index)
-    while there:
+    has_entry: bool = table.cursor_to_first(index)
+    while has_entry:
         expire: i64 = table.at_expire
         if expire != 0:
             if expire < now_ms:
                 keys.append(table.found_key())
             elif expire < earliest:
                 earliest = expire
-        there = table.cursor_to_next()
+        has_entry = table.cursor_to_next()
     table.earliest[index] = earliest
     return earliest
 
 
 def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> None:
     """Append those keys of bucket `index` whose expire time is not before now."""
-    there: bool = table.cursor_to_first(index)
-    while there:
+    has_entry: bool = table.cursor_to_first(index)
+    while has_entry:
         if table.at_expire == 0 or table.at_expire >= now_ms:
             keys.append(table.found_key())
-        there = table.cursor_to_next()
+        has_entry = table.cursor_to_next()
 
 
 # ------------------------------------------------------------------------------------------------------------

@@ -135,8 +135,8 @@ def seek_entry(chunk: bytes, score: float, member: bytes) -> i64:
     position: i64 = 0
     size: i64 = len(chunk)
     while position < size:
-        here = read_f64_le(chunk, position)
-        if here >= score and (here > score or compare_member(chunk, position, member) >= 0):
+        entry_score = read_f64_le(chunk, position)
+        if entry_score >= score and (entry_score > score or compare_member(chunk, position, member) >= 0):
             break
         length: i64 = chunk[position + 8]
         if length == LONG_LENGTH:

@@ -158,8 +158,8 @@ def compare_packed(pairs: bytes, position: i64, member: bytes) -> i64:
     return compare_span(pairs, start, listpack.string_end(pairs, position) - start, member)
 
 
-def is_before(here: float, score: float, takes_equal: bool) -> bool:
-    return here < score or (takes_equal and here == score)
+def is_before(entry_score: float, score: float, takes_equal: bool) -> bool:
+    return entry_score < score or (takes_equal and entry_score == score)
 
 
 @final

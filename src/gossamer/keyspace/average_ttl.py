@@ -71,12 +71,12 @@ class ExpireSample:
         self.buckets = 0
         for index in self.indexes:
             before: i64 = keys
-            there: bool = index < len(table.earliest) and table.cursor_to_first(index)
-            while there:
+            has_entry: bool = index < len(table.earliest) and table.cursor_to_first(index)
+            while has_entry:
                 if table.at_expire != 0:
                     total += float(table.at_expire)
                     keys += 1
-                there = table.cursor_to_next()
+                has_entry = table.cursor_to_next()
             if keys > before:
                 self.buckets += 1
         self.keys = keys

@@ -514,9 +514,9 @@ class Database:
             ):
                 self.pack_held(key, value)
             return
-        there: bool = self.find(key)
+        key_exists: bool = self.find(key)
         table = self.table
-        if there:
+        if key_exists:
             if expire_ms == KEEP_EXPIRE:
                 expire_ms = table.at_expire
             if value.ref >= 0 and table.at_meta & META_KIND == KIND_OBJECT and table.found_object() is value:
@@ -538,8 +538,8 @@ class Database:
 
     def pack_held(self, key: bytes, value: Value) -> None:
         """Repack a held value that has shrunk."""
-        there: bool = self.locate(key)
-        assert there and self.table.found_object() is value, "a held value belongs to one key"
+        key_exists: bool = self.locate(key)
+        assert key_exists and self.table.found_object() is value, "a held value belongs to one key"
         self.keep_access()
         self.replace_found_value(key, value, self.table.at_expire)
 
@@ -573,8 +573,8 @@ class Database:
 
         A moved key keeps its access field, a copy gets a new one.
         """
-        there: bool = self.find(key)
-        assert there
+        key_exists: bool = self.find(key)
+        assert key_exists
         table = self.table
         state = self.state
         kind: i64 = table.at_meta & META_KIND
@@ -598,8 +598,8 @@ class Database:
                     kind = KIND_STRING_RAW  # a shorter key does not make it embstr again
         if not keep:
             self.remove_found()
-        there = target.find(new_key)
-        assert not there
+        key_exists = target.find(new_key)
+        assert not key_exists
         target.remove_hidden(new_key)
         target.table.new_extra = access
         if held is not None:
@@ -1250,8 +1250,8 @@ class FieldExpiry:
 
     def expire_at(self, key: bytes, buckets: i64) -> None:
         """expire_fields() for a key that is scheduled for a check in `timed_hashes`."""
-        there: bool = self.database.locate(key)
-        assert there, "what is scheduled is stored"
+        key_exists: bool = self.database.locate(key)
+        assert key_exists, "what is scheduled is stored"
         held = self.database.found_value(key)
         assert isinstance(held, Hash), "what is scheduled is a hash"
         self.expire_fields(key, held, buckets)

@@ -236,12 +236,12 @@ class Evictor:
         table = database.table
         volatile: bool = policy & POLICY_VOLATILE != 0
         n: i64 = 0
-        there: bool = table.cursor_to_first(index)
-        while there:
+        has_entry: bool = table.cursor_to_first(index)
+        while has_entry:
             if not volatile or table.at_expire != 0:
                 self.offer_found(database, self.score_found(database, policy))
                 n += 1
-            there = table.cursor_to_next()
+            has_entry = table.cursor_to_next()
         if volatile and n == 0:
             table.earliest[index] = NEVER  # no expiring keys are left here: skip it next time
         return n

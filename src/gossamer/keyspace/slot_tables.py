@@ -112,11 +112,11 @@ class SlotTables:
         buckets: i64 = old.bucket_count()
         bucket: i64 = 0
         while bucket < buckets:
-            there: bool = old.cursor_to_first(bucket)
-            while there:
+            has_entry: bool = old.cursor_to_first(bucket)
+            while has_entry:
                 key = old.found_key()
                 move_found(old, key, self.enter(self.tables[key_slot(key)]))
-                there = old.cursor_to_next()
+                has_entry = old.cursor_to_next()
             bucket += 1
         self.add_changes()
         self.all.remove(old)
@@ -235,8 +235,8 @@ def reversed_bits(value: i64) -> i64:
 
 def move_found(old: PackedTable, key: bytes, table: PackedTable) -> None:
     """Copy the entry at the cursor into another table, which must not contain its key."""
-    there: bool = table.find(key)
-    assert not there
+    has_entry: bool = table.find(key)
+    assert not has_entry
     table.new_extra = old.at_extra
     kind: i64 = old.at_meta & META_KIND
     if old.at_meta & META_OBJECT:

@@ -228,8 +228,8 @@ def _write_expiring(output: Output, table: PackedTable) -> None:
     buckets: i64 = len(table.buckets)
     index: i64 = 0
     while index < buckets:
-        there: bool = table.cursor_to_first(index)
-        while there:
+        has_entry: bool = table.cursor_to_first(index)
+        while has_entry:
             expire_ms = table.at_expire
             if not is_valkey:
                 output.length(0 if expire_ms == 0 else expire_ms - earliest + 1)
@@ -237,7 +237,7 @@ def _write_expiring(output: Output, table: PackedTable) -> None:
             output.string(table.found_payload())
             if is_valkey:
                 output.int64(-1 if expire_ms == 0 else expire_ms)
-            there = table.cursor_to_next()
+            has_entry = table.cursor_to_next()
         output.flush_if_large()
         index += 1
 
@@ -250,12 +250,12 @@ def _without_expiry(value: Hash, now_ms: i64) -> Hash:
     buckets: i64 = len(table.buckets)
     index: i64 = 0
     while index < buckets:
-        there: bool = table.cursor_to_first(index)
-        while there:
+        has_entry: bool = table.cursor_to_first(index)
+        while has_entry:
             if table.at_expire == 0 or table.at_expire > now_ms:
                 flat.append(table.found_key())
                 flat.append(table.found_payload())
-            there = table.cursor_to_next()
+            has_entry = table.cursor_to_next()
         index += 1
     return Hash.from_pairs(flat, value.limits)
 

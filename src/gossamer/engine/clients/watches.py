@@ -83,17 +83,17 @@ class Watches:
         """
         databases = self.keyspace.databases
         for key, watching in self.watched_keys[db_index].items():
-            here: bool = databases[db_index].locate(key)
-            comes: bool = other >= 0 and databases[other].locate(key)
-            if not here and not comes:
+            exists_before: bool = databases[db_index].locate(key)
+            exists_after: bool = other >= 0 and databases[other].locate(key)
+            if not exists_before and not exists_after:
                 continue
-            comes_stale: bool = comes and self.is_stale(other, key)
+            is_stale_after: bool = exists_after and self.is_stale(other, key)
             for watch in watching.values():
-                if watch.was_expired and not comes:
+                if watch.was_expired and not exists_after:
                     watch.was_expired = False
-                elif watch.was_expired and comes_stale:
+                elif watch.was_expired and is_stale_after:
                     continue
-                elif not watch.was_expired and not here and comes_stale:
+                elif not watch.was_expired and not exists_before and is_stale_after:
                     watch.was_expired = True
                 else:
                     watch.client.watch_dirty = True

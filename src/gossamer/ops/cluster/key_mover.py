@@ -205,9 +205,9 @@ class KeyMover:
         for _ in range(CONVERSION_TRIES):
             source.call("CLIENT", "PAUSE", CONVERSION_PAUSE_MS, "WRITE")
             try:
-                present = [key for key in keys if call_here(source.connection, "EXISTS", key)]
+                present = [key for key in keys if call_on_local_key(source.connection, "EXISTS", key)]
                 for key in present:
-                    call_here(source.connection, "WATCH", key)  # in case the pause ends early
+                    call_on_local_key(source.connection, "WATCH", key)  # in case the pause ends early
                 copy_keys(source.connection, self.target.connection, source.database, present, True)
             except (Refused, DataError):
                 source.connection.call_each([["CLIENT", "UNPAUSE"], ["UNWATCH"]])
@@ -223,8 +223,8 @@ class KeyMover:
 
     def copies(self, key: bytes) -> tuple[bytes, bytes] | None:
         """The DUMP payloads at the source and at the target, if both have the key."""
-        theirs = call_here(self.target.connection, "DUMP", key)
-        ours = call_here(self.source.connection, "DUMP", key) if theirs else None
+        theirs = call_on_local_key(self.target.connection, "DUMP", key)
+        ours = call_on_local_key(self.source.connection, "DUMP", key) if theirs else None
         return (ours, theirs) if isinstance(ours, bytes) and isinstance(theirs, bytes) else None
 
     def keep_other_copies(self, slot: int, keys: Sequence[bytes]) -> None:
@@ -264,12 +264,12 @@ class KeyMover:
         copies = self.copies(key)
         if copies is not None and not same_payload(*copies):
             keep(self.session, slot, stray, key, copies[0])
-        elif copies is None and call_here(stray.connection, "EXISTS", key):
+        elif copies is None and call_on_local_key(stray.connection, "EXISTS", key):
             copy_keys(stray.connection, self.target.connection, stray.database, [key], False)
-        call_here(stray.connection, "DEL", key)
+        call_on_local_key(stray.connection, "DEL", key)
 
 
-def call_here(connection: Connection, command: str, key: bytes) -> object:
+def call_on_local_key(connection: Connection, command: str, key: bytes) -> object:
     """Run a command on this node's own copy of a key of an open slot. None if the key has left the node."""
     reply = connection.call_each([["ASKING"], [command, key]])[1]
     if not isinstance(reply, ErrorReply):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.key_mover import call_here
+from gossamer.ops.cluster.key_mover import call_on_local_key
 from gossamer.ops.cluster.plan import Move, cost_of
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, ranges_text
@@ -40,12 +40,12 @@ def product_of(member: Member) -> tuple[str, str, int]:
 
 def copy_functions(session: ClusterSession, source: Member, target: Member) -> None:
     """Load the libraries that the target lacks. They go as source code, which every version reads."""
-    there = {library_name(code): code for code in libraries_of(target)}
+    target_libraries = {library_name(code): code for code in libraries_of(target)}
     for code in libraries_of(source):
         name = library_name(code)
-        if name not in there:
+        if name not in target_libraries:
             target.call("FUNCTION", "LOAD", code)
-        elif there[name] != code:
+        elif target_libraries[name] != code:
             session.print_error(
                 f"*** {source} and {target} have different versions of the library {text_of(name)}."
             )
@@ -87,7 +87,7 @@ def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
         with source.selected(database):
             for slot, count in found.items():
                 for key in source.keys_in_slot(slot, count):
-                    payload = call_here(source.connection, "DUMP", key)
+                    payload = call_on_local_key(source.connection, "DUMP", key)
                     lost = (
                         encoded_for(entry_of_payload((database, key), payload), reads).lost
                         if isinstance(payload, bytes)

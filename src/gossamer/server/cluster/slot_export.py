@@ -268,10 +268,10 @@ class SlotExport(OutgoingHandler):
             for key in database.keys_in_slot(slot, -1):
                 self.pending[int(database.index), key] = None
 
-    def send_group(self, first: DbKey, may_be_there: bool) -> None:
+    def send_group(self, first: DbKey, may_exist: bool) -> None:
         """Send a key, and every key of the same slot that is linked to it, directly or indirectly."""
         index, first_key = first
-        linked = self.send_key(first, may_be_there)
+        linked = self.send_key(first, may_exist)
         sent = {first_key}
         while linked:
             key = linked.pop()
@@ -280,12 +280,12 @@ class SlotExport(OutgoingHandler):
                 self.pending.pop((index, key), None)
                 linked += self.send_key((index, key), True)
 
-    def send_key(self, db_key: DbKey, may_be_there: bool) -> list[bytes]:
+    def send_key(self, db_key: DbKey, may_exist: bool) -> list[bytes]:
         """Send a key's current value, replacing the target's. Returns the keys that it links to."""
         index, key = db_key
         database = self.links.engine.keyspace.databases[index]
         self.select(index)
-        if may_be_there:
+        if may_exist:
             write_request(self.out, [b"DEL", key])
         self.changed.pop(db_key, None)
         if not database.locate(key):

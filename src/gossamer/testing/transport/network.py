@@ -329,8 +329,8 @@ class Network:
         listener = self.listeners.get(address)
         if listener is None:
             raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-        here = (address[0], self.new_port())
-        ours = MemorySocket(here, address)
+        local_address = (address[0], self.new_port())
+        ours = MemorySocket(local_address, address)
         ours.network = self
         if self.is_cut(poller, listener.poller) or self.is_cut(listener.poller, poller):
             ours.is_connecting = True
