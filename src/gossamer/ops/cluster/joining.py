@@ -180,8 +180,8 @@ def unowned(state: State, members: Sequence[Member], wanted: DesiredLayout) -> S
         primaries = serving(members)
         if not primaries:
             return Wait("no primary of this cluster answers")
-        taker = min(primaries, key=lambda member: member.me.slot_count())
-        return Assign(f"slots {ranges_text(missing)}, which have no owner", {taker.node_id: missing})
+        recipient = min(primaries, key=lambda member: member.me.slot_count())
+        return Assign(f"slots {ranges_text(missing)}, which have no owner", {recipient.node_id: missing})
     chosen = interleave_hosts(
         sorted((m for m in staying(members, wanted) if m.is_primary), key=lambda m: m.address)
     )[: wanted.shards]
@@ -233,31 +233,31 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
         return Wait(f"{names} has slots and does not answer: a replica takes over, or `gossamer cluster fix`")
     lacking = wanted.shards - len(primaries)
     empty = [member for member in staying(members, wanted) if member.is_primary and not member.me.slots]
-    takers: list[Member] = []
+    recipients: list[Member] = []
     if lacking > 0:
         if len(members) < wanted.nodes():
             return Wait(f"{len(members)} of {wanted.nodes()} nodes answer")
         if len(empty) < lacking:
             return release(members, wanted)
         ordered = interleave_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
-        takers = [member for member in ordered if member in empty]
+        recipients = [member for member in ordered if member in empty]
         if state.quorums:  # prefer the nodes that already have replicas for their quorum group
-            takers.sort(key=lambda member: -len(replicas_of(member, members)))
-        takers = takers[:lacking]
-        if step := found_groups(state, members, takers, wanted):
+            recipients.sort(key=lambda member: -len(replicas_of(member, members)))
+        recipients = recipients[:lacking]
+        if step := found_groups(state, members, recipients, wanted):
             return step
     leaving = surplus(primaries, -lacking) if lacking < 0 and wanted.scales_in else []
     if lacking < 0 and not leaving:
         return None  # more shards than wanted, but --scale-in was not given
-    count = len(primaries) + len(takers) - len(leaving)
+    count = len(primaries) + len(recipients) - len(leaving)
     fair = SLOTS / count
     is_starved = any(p.me.slot_count() < fair / 2 for p in primaries if p not in leaving)
     is_even = all(abs(primary.me.slot_count() - fair) < 2 for primary in primaries)
-    if not takers and not leaving and (is_even or not (is_starved or state.is_balancing)):
+    if not recipients and not leaving and (is_even or not (is_starved or state.is_balancing)):
         return None
     shares = [
         Share(m, float(m not in leaving), m.me.slot_count(), 0 if m in leaving else int(fair))
-        for m in [*primaries, *takers]
+        for m in [*primaries, *recipients]
     ]
     moves = [move for batch in by_slots(shares) for move in batch]
     if not moves:

@@ -109,7 +109,7 @@ def connect_new(session: ClusterSession, view: ClusterView, new: Address) -> Mem
 def admit_node(session: ClusterSession, others: list[Member], new: Member, primary: Member | None) -> None:
     """Introduce a node to the cluster. If a primary is given, the node becomes its replica."""
     if primary is None:
-        give_functions(session, others[0], new)
+        copy_functions_to_new_primary(session, others[0], new)
     session.print_line(f">>> Send CLUSTER MEET to node {new} to make it join the cluster.")
     if not knows_all(new, others):
         new.cluster("MEET", *others[0].bus())
@@ -145,7 +145,7 @@ def report_membership(
             session.print_line(f"*** {new} is no member yet: it joins once it has caught up with {primary}.")
 
 
-def give_functions(session: ClusterSession, member: Member, new: Member) -> None:
+def copy_functions_to_new_primary(session: ClusterSession, member: Member, new: Member) -> None:
     """Copy the functions to a new primary: all primaries need the same ones. Older servers have none."""
     if "number_of_libraries" not in member.info("memory"):
         return

@@ -56,10 +56,10 @@ def shards_of(members: Sequence[Member], kept: Sequence[Member]) -> Shards:
 def release(members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """Take a replica from the shard with the most replicas, so that it can become a primary."""
     shards = shards_of(members, staying(members, wanted))
-    richest = max((replicas for _, replicas in shards), key=len, default=[])
-    if len(richest) <= wanted.replicas:
+    most_replicas = max((replicas for _, replicas in shards), key=len, default=[])
+    if len(most_replicas) <= wanted.replicas:
         return None
-    replica = max(richest, key=lambda member: (ordinal(member), member.address))
+    replica = max(most_replicas, key=lambda member: (ordinal(member), member.address))
     return Release(f"{replica}, for a new shard", replica.node_id)
 
 
@@ -81,18 +81,20 @@ def roles_step(
                 why = f"{replica}, which uses an old address of its primary"
                 return Attach(why, replica.node_id, primary.node_id)
     sizes = [len(replicas) + (primary in kept) for primary, replicas in shards]
-    poorest = [primary for (primary, _), size in zip(shards, sizes, strict=True) if size == min(sizes)]
+    least_replicated = [
+        primary for (primary, _), size in zip(shards, sizes, strict=True) if size == min(sizes)
+    ]
     placed = {member.node_id for primary, replicas in shards for member in [primary, *replicas]}
     free = [member for member in kept if member.node_id not in placed]
-    if len(free) >= len(poorest):
-        return attach(*spread(poorest, free, defaultdict(str))[0])
+    if len(free) >= len(least_replicated):
+        return attach(*spread(least_replicated, free, defaultdict(str))[0])
     if free:
-        return attach_apart(free, poorest)
+        return attach_apart(free, least_replicated)
     if not all_answer:
         return None
     step: Step | None
     if min(sizes) <= wanted.replicas < max(sizes) - 1:
-        step = attach_apart(shards[sizes.index(max(sizes))][1], poorest)
+        step = attach_apart(shards[sizes.index(max(sizes))][1], least_replicated)
     else:
         step = vacate(members, kept, shards) or (spread_step(shards) if state.is_stable else None)
     if step is not None and state.syncing:

@@ -62,23 +62,23 @@ def incomplete_quorum(state: State, members: Sequence[Member]) -> Step | None:
 
 
 def found_groups(
-    state: State, members: Sequence[Member], takers: Sequence[Member], wanted: DesiredLayout
+    state: State, members: Sequence[Member], recipients: Sequence[Member], wanted: DesiredLayout
 ) -> Step | None:
-    """The next step in forming a quorum group for each of `takers`, the new primaries that have no slots yet."""
+    """The next step in forming a quorum group for each of `recipients`, the new primaries that have no slots yet."""
     kept = staying(members, wanted)
     shards = shards_of(members, kept)
-    primaries = {primary.node_id for primary in [*takers, *serving(members)]}
+    primaries = {primary.node_id for primary in [*recipients, *serving(members)]}
     free = [m for m in kept if m.node_id not in primaries and m.me.primary not in primaries]
     surplus = [m for _, replicas in shards if len(replicas) > wanted.replicas for m in replicas]
-    for taker in takers:
-        status, replicas = state.quorums.get(taker.node_id), replicas_of(taker, members)
+    for recipient in recipients:
+        status, replicas = state.quorums.get(recipient.node_id), replicas_of(recipient, members)
         if status is None:
             continue
         if status.group and not replicas:
-            return Release(f"{taker}, whose former shard is gone", taker.node_id)
+            return Release(f"{recipient}, whose former shard is gone", recipient.node_id)
         if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or surplus):
-            return attach_apart(free or surplus, [taker])
-    problems = (quorum_problem(state, members, taker) for taker in takers)
+            return attach_apart(free or surplus, [recipient])
+    problems = (quorum_problem(state, members, recipient) for recipient in recipients)
     return next((Wait(problem) for problem in problems if problem), None)
 
 

@@ -134,26 +134,26 @@ def is_off(share: Share, threshold: float, in_slots: bool) -> bool:
 def by_slots(shares: list[Share]) -> list[list[Move]]:
     """The fewest moves after which each node has its number of slots."""
     rest = sum(int(share.surplus()) for share in shares)
-    takers = [share for share in shares if share.surplus() <= 0]
-    for index in range(rest if takers else 0):  # distribute what rounding left over
-        takers[index % len(takers)].wanted += 1
+    recipients = [share for share in shares if share.surplus() <= 0]
+    for index in range(rest if recipients else 0):  # distribute what rounding left over
+        recipients[index % len(recipients)].wanted += 1
     ordered = sorted(shares, key=Share.surplus)
-    takers = [share for share in ordered if share.surplus() < 0]
-    givers = [share for share in reversed(ordered) if share.surplus() > 0]
-    free = {giver.member.node_id: sorted(giver.member.slots()) for giver in givers}
+    recipients = [share for share in ordered if share.surplus() < 0]
+    donors = [share for share in reversed(ordered) if share.surplus() > 0]
+    free = {donor.member.node_id: sorted(donor.member.slots()) for donor in donors}
     batches = []
-    while takers and givers:
-        taker, giver = takers[0], givers[0]
-        count = int(min(-taker.surplus(), giver.surplus()))
-        slots = free[giver.member.node_id]
-        batches.append([Move(slot, giver.member.node_id, taker.member.node_id) for slot in slots[:count]])
+    while recipients and donors:
+        recipient, donor = recipients[0], donors[0]
+        count = int(min(-recipient.surplus(), donor.surplus()))
+        slots = free[donor.member.node_id]
+        batches.append([Move(slot, donor.member.node_id, recipient.member.node_id) for slot in slots[:count]])
         del slots[:count]
-        taker.has += count
-        giver.has -= count
-        if taker.surplus() >= 0:
-            takers.pop(0)
-        if giver.surplus() <= 0:
-            givers.pop(0)
+        recipient.has += count
+        donor.has -= count
+        if recipient.surplus() >= 0:
+            recipients.pop(0)
+        if donor.surplus() <= 0:
+            donors.pop(0)
     return [batch for batch in batches if batch]
 
 
@@ -163,19 +163,19 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
     A slot moves only if that brings both nodes closer to their shares.
     """
     moves: list[Move] = []
-    for giver in sorted(shares, key=lambda share: -share.surplus()):
-        for slot in sorted(giver.member.slots(), key=lambda slot: (-loads.get(slot, 0.0), slot)):
+    for donor in sorted(shares, key=lambda share: -share.surplus()):
+        for slot in sorted(donor.member.slots(), key=lambda slot: (-loads.get(slot, 0.0), slot)):
             load = loads.get(slot, 0.0)
-            if load <= 0 and giver.weight > 0:
+            if load <= 0 and donor.weight > 0:
                 break  # slots without load stay, unless the node must become empty
-            taker = min(
-                (share for share in shares if share is not giver and share.weight > 0), key=Share.surplus
+            recipient = min(
+                (share for share in shares if share is not donor and share.weight > 0), key=Share.surplus
             )
-            if giver.weight > 0 and not load <= min(giver.surplus(), -taker.surplus()) * 1.05:
+            if donor.weight > 0 and not load <= min(donor.surplus(), -recipient.surplus()) * 1.05:
                 continue
-            moves.append(Move(slot, giver.member.node_id, taker.member.node_id))
-            giver.has -= load
-            taker.has += load
+            moves.append(Move(slot, donor.member.node_id, recipient.member.node_id))
+            donor.has -= load
+            recipient.has += load
     batches: dict[tuple[str, str], list[Move]] = {}
     for move in moves:
         batches.setdefault((move.source, move.target), []).append(move)
