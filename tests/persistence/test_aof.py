@@ -135,7 +135,7 @@ def test_a_database_is_selected_when_it_changes_and_again_in_each_file() -> None
     desk.aof.flush()
     selects = [argv[1] for argv in desk.commands() if argv[0] == b"SELECT"]
     assert selects == [b"0", b"3", b"0"]
-    desk.aof.hand_over(desk.disk.create("b.aof"))
+    desk.aof.switch_file(desk.disk.create("b.aof"))
     desk.write(b"INCR", b"n", database=0)
     desk.aof.flush()
     assert desk.disk.files["b.aof"].startswith(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n")
@@ -283,12 +283,12 @@ def test_a_position_in_what_was_fed_outlives_the_file() -> None:
     write()
     assert aof.sync_all()
     assert aof.durable_bytes() >= positions[-1]
-    aof.hand_over(desk.disk.create(NAME + ".2"))
+    aof.switch_file(desk.disk.create(NAME + ".2"))
     assert aof.durable_bytes() >= positions[-1]
     write()
     aof.forget()  # what a base holds is no longer waited for
     assert aof.fed_bytes() >= positions[-1]
-    aof.hand_over(desk.disk.create(NAME + ".3"))
+    aof.switch_file(desk.disk.create(NAME + ".3"))
     write()
     assert aof.sync_all()
     aof.detach()

@@ -189,7 +189,7 @@ class Arena:
         self.handles = 0
         self.free_handle = -1
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         """Move the pages to `lists`, in batches for lazy freeing, and empty the arena."""
         for start in range(0, len(self.pages), PAGES_PER_LIST):
             lists.append(self.pages[start : start + PAGES_PER_LIST])

@@ -186,7 +186,7 @@ class Array(Value):
         for part in self.slices.values():
             lists.append(part.values)
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         self.add_blocks(lists)
         self.slices = {}
         self.recent = _NO_SLICE

@@ -137,9 +137,9 @@ class Hash(Value):
         if self.table is not None:
             self.table.add_blocks(lists)
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
-            self.table.hand_over(lists)
+            self.table.detach_lists(lists)
 
     def copy(self) -> "Hash":
         """An independent hash with the same fields."""

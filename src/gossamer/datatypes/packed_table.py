@@ -479,11 +479,11 @@ class PackedTable:
         if self.overflow.count > 0:
             lists.append(self.overflow.objects)
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         """Move the table's internal lists to `lists` for lazy freeing, and empty the table."""
         self.add_blocks(lists)
         if self.arena is not None:
-            self.arena.hand_over(lists)
+            self.arena.detach_lists(lists)
         self.clear()
 
     # -- objects held beside the buckets ------------------------------------------------------------------

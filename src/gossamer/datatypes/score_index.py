@@ -339,7 +339,7 @@ class ScoreIndex:
         for page in self.pages:
             lists.append(page.chunks)
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         """Move the lists of chunks to `lists` for lazy freeing. Do not use the index again."""
         self.add_blocks(lists)
         self.pages = []

@@ -159,9 +159,9 @@ class Set(Value):
         if self.table is not None:
             self.table.add_blocks(lists)
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
-            self.table.hand_over(lists)
+            self.table.detach_lists(lists)
 
     def copy(self) -> "Set":
         """An independent set with the same members."""

@@ -154,7 +154,7 @@ class Stream(Value):
         for group in self.groups.values():
             lists.append(group.pending.chunks)
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         lists.append(self.nodes)
         for group in self.groups.values():
             lists.append(group.pending.chunks)

@@ -128,7 +128,7 @@ class Value:
         Between two commands any `bytes` in them may be replaced by an equal one.
         """
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         """Move the internal lists of a large value to `lists`, for lazy freeing.
 
         The value must not be used afterwards. A type with few pieces need not override this.

@@ -235,10 +235,10 @@ class ZSet(Value):
             self.table.add_blocks(lists)
             self.index.add_blocks(lists)
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def detach_lists(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
-            self.table.hand_over(lists)
-            self.index.hand_over(lists)
+            self.table.detach_lists(lists)
+            self.index.detach_lists(lists)
 
     def copy(self) -> "ZSet":
         """An independent sorted set with the same members."""

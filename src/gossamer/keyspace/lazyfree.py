@@ -1,7 +1,7 @@
 """Lazy free: releases large values and flushed databases incrementally.
 
 A removed value is queued here until no command can still be using it. Its internal lists are then detached
-(Value.hand_over) and truncated in short time slices. So neither DEL of a key with a million elements nor FLUSHALL
+(Value.detach_lists) and truncated in short time slices. So neither DEL of a key with a million elements nor FLUSHALL
 blocks other clients.
 """
 
@@ -52,7 +52,7 @@ class LazyFree:
     def free_table_later(self, table: PackedTable) -> None:
         """Queue the contents of a flushed database's table."""
         self.freed_objects += table.count
-        table.hand_over(self.lists)
+        table.detach_lists(self.lists)
 
     def pending(self) -> i64:
         """How many values and lists are still to be freed."""
@@ -63,7 +63,7 @@ class LazyFree:
         if not self.lists:
             if not self.values:
                 return False
-            self.values.pop().hand_over(self.lists)
+            self.values.pop().detach_lists(self.lists)
             self.freed_objects += 1
             return True
         last = self.lists[len(self.lists) - 1]

@@ -171,7 +171,7 @@ class AppendOnlyFile(WriteFeed):
             self.closing.append(task)
             self.background.submit(task)
 
-    def hand_over(self, file: OutputFile) -> None:
+    def switch_file(self, file: OutputFile) -> None:
         """Switch to a new, empty file. The old one must be complete and durable (`sync_all`)."""
         old = self.file
         self.earlier_bytes += self.written_bytes

@@ -217,7 +217,7 @@ class Rewrites:
             self.restore_manifest()
             raise
         self.listed_bytes += self.aof.written_bytes
-        self.aof.hand_over(file)
+        self.aof.switch_file(file)
         self.manifest = listed
 
     def restore_manifest(self) -> None:
@@ -354,7 +354,7 @@ class Rewrites:
         self.disk.sync_directory()
         if self.state == FIRST_REWRITE:
             self.aof.forget()
-            self.aof.hand_over(self.disk.create(self.temporary_increment()))
+            self.aof.switch_file(self.disk.create(self.temporary_increment()))
 
     def fail(self, reason: str) -> bool:
         self.catching_up = False

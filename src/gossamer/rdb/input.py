@@ -115,7 +115,7 @@ class Input:
             self._refill(len(prefix))
         return self.data[self.position : self.position + len(prefix)] == prefix
 
-    def hand_over(self) -> "Input":
+    def split_off(self) -> "Input":
         """Move the unread bytes to a new Input and return it. This one restarts at offset 0, with an unknown size."""
         rest = Input(b"")
         rest.continue_with(self)

@@ -48,7 +48,7 @@ def open_compressed(source: Input) -> "Frame | None":
         )
     if head[6] != 1:
         raise source.fail_at("Not an RDB file: the compressed stream is of another kind", 6)
-    frame = Frame(source.hand_over())
+    frame = Frame(source.split_off())
     source.read = frame.read
     return frame
 

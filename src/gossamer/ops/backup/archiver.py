@@ -182,13 +182,13 @@ class Timeline:
             self.late.append((from_ms, self.late_until_ms))
         first_ms, last_ms = self.moves.span_around(to_ms)
         self.confirmed_ms = max(self.confirmed_ms, to_ms if first_ms == last_ms else first_ms - 1)
-        self.hand_over(self.confirmed_ms)
+        self.write_frames(self.confirmed_ms)
         if self.confirmed_ms >= self.late_until_ms:
             for receiver in self.receivers:
                 receiver.confirmed_offset = receiver.writer.offset
         self.is_confirmed = self.is_confirmed or self.confirmed_ms >= min(self.late, default=(0, 0))[1]
 
-    def hand_over(self, until_ms: int) -> None:
+    def write_frames(self, until_ms: int) -> None:
         """Pass the frames that arrived up to `until_ms` to the segment writers."""
         with self.arrived:
             for receiver in self.receivers:
@@ -337,7 +337,7 @@ class Archiver:
         timeline = self.timeline
         asked_ms = timeline.now_ms() - 1
         if not timeline.confirmed_ms or not all(receiver.feed.has_started for receiver in self.receivers):
-            timeline.hand_over(asked_ms)
+            timeline.write_frames(asked_ms)
             return
         if timeline.is_clock_set_back and self.problem is None:
             self.problem = BackupError("the clock was set back")
@@ -369,7 +369,7 @@ class Archiver:
                     timeline.write_ms, timeline.late_write_ms
                 )  # one stream is consistent wherever it ends
             else:
-                timeline.hand_over(asked_ms)
+                timeline.write_frames(asked_ms)
 
     def catch_up(self, asked_ms: int) -> None:
         """Wait until everything that the primaries have written so far has arrived."""

@@ -143,14 +143,14 @@ class ClientWriter:
         loop = self.reader.event_loop
         try:
             if threading.get_ident() == self.thread_id or loop.is_closed():
-                self.hand_over()
+                self.feed_reader()
             else:
-                loop.call_soon_threadsafe(self.hand_over)
+                loop.call_soon_threadsafe(self.feed_reader)
         except RuntimeError:  # a task was left waiting in a loop that has been closed
             if not loop.is_closed():
                 raise
 
-    def hand_over(self) -> None:
+    def feed_reader(self) -> None:
         """Pass what has arrived to the reader."""
         sock = self.socket
         while sock.inbox:
