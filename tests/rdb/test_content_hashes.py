@@ -164,7 +164,7 @@ def loaded(value_type, value):
         decoded = Decoder(Limits(), value_type in (22, 279)).read(source, value_type)
     except CorruptError:
         return None
-    if not source.at_end() or (not isinstance(decoded, bytes) and decoded.is_void()):
+    if not source.at_end() or (not isinstance(decoded, bytes) and decoded.needs_deletion()):
         return None
     if value_type in (34, 35, 279):
         return decoded.paths if value_type == 279 else decoded.times

@@ -103,7 +103,7 @@ class ModuleValue(Value):
         length: int = self.data_type.codec().length(self.content)
         return min(length, 0x3FFFFFFFFFFFFFFF)
 
-    def is_void(self) -> bool:
+    def needs_deletion(self) -> bool:
         return False
 
     def packed(self) -> bytes | None:

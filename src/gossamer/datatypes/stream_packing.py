@@ -84,7 +84,7 @@ class PackedStream(Value):
     def length(self) -> i64:
         return load(self.blocks[0], _COUNT_AT, 8)
 
-    def is_void(self) -> bool:
+    def needs_deletion(self) -> bool:
         return False
 
     def nodes_bytes(self) -> i64:

@@ -113,7 +113,7 @@ class Stream(Value):
     def length(self) -> i64:
         return self.entry_count
 
-    def is_void(self) -> bool:
+    def needs_deletion(self) -> bool:
         return False
 
     def memory_bytes(self) -> i64:

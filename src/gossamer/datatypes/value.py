@@ -92,7 +92,7 @@ class Value:
     def length(self) -> i64:
         raise NotImplementedError
 
-    def is_void(self) -> bool:
+    def needs_deletion(self) -> bool:
         """Whether its key must be deleted: true for an empty container, unless its type allows those."""
         return self.length() == 0
 

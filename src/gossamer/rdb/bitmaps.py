@@ -100,7 +100,7 @@ class Bitmap(ForeignValue):
     def length(self) -> i64:
         return self.size_bytes
 
-    def is_void(self) -> bool:
+    def needs_deletion(self) -> bool:
         return False
 
     def fits(self) -> bool:

@@ -155,7 +155,7 @@ def downgraded(
     kept = type_of(value).downgrade(value, type_byte, version, now_ms, lost)
     for what in lost:
         losses.add(what, key)
-    return None if kept is None or kept.is_void() else kept
+    return None if kept is None or kept.needs_deletion() else kept
 
 
 def can_hold(value_type: i64, version: int, is_valkey_file: bool) -> bool:

@@ -186,7 +186,7 @@ class Loader(Visitor):
         expire_at_ms = attributes.expire_at_ms
         report = self.report
         if not isinstance(value, bytes):
-            if value.is_void():
+            if value.needs_deletion():
                 report.keys_empty += 1
                 return
             if isinstance(value, ForeignValue):

@@ -101,7 +101,7 @@ def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
         raise source.fail(min(source.warnings))
     if not source.at_end():
         raise source.fail("Bytes remain behind the value")
-    if not isinstance(value, bytes) and value.is_void():
+    if not isinstance(value, bytes) and value.needs_deletion():
         raise CorruptError("Value is empty", 0)
     return _converted(value) if isinstance(value, ForeignValue) else value
 
