@@ -119,7 +119,7 @@ class Bench:
     def accept_connections(self) -> None:
         """Complete every pending connection, unless nothing listens there."""
         for connection in self.backend.opened:
-            if not connection.made and connection.instance not in self.absent:
+            if not connection.is_established and connection.instance not in self.absent:
                 self.machine.on_connected(connection, self.now)
 
     def answer_pings(self, but: Instance | None = None) -> None:

@@ -239,7 +239,7 @@ class UnconfirmedClaim:
         self.former_epoch: i64 = former_epoch  # this node's config epoch before the claim
         self.slots: bytes = NO_SLOTS
         self.sources: set[bytes] = set()
-        self.made_ms: i64 = 0
+        self.claimed_ms: i64 = 0
         # used after a restart
         self.is_verifying: bool = False
         self.hides_epoch: bool = False

@@ -47,17 +47,17 @@ def decompress(data: bytes, size: i64, offset: i64 = -1) -> bytes:
         raise CorruptError("LZF length out of proportion", int(offset))
     writer = _writer_for(size)
     position: i64 = 0
-    made: i64 = 0
+    produced: i64 = 0
     while position < count:
         control: i64 = data[position]
         position += 1
         if control < 32:
             run = control + 1
-            if position + run > count or made + run > size:
+            if position + run > count or produced + run > size:
                 raise CorruptError("LZF literal outside its bounds", int(offset))
             write_span(writer, data, position, position + run)
             position += run
-            made += run
+            produced += run
             continue
         match = control >> 5
         if match == 7:
@@ -70,11 +70,11 @@ def decompress(data: bytes, size: i64, offset: i64 = -1) -> bytes:
             raise CorruptError("LZF instruction cut short", int(offset))
         distance = ((control & 31) << 8) + i64(data[position]) + 1
         position += 1
-        if distance > made or made + match > size:
+        if distance > produced or produced + match > size:
             raise CorruptError("LZF repetition outside its bounds", int(offset))
-        made += match
+        produced += match
         repeat_span(writer, distance, match)
-    if made != size:
+    if produced != size:
         raise CorruptError("LZF data gives another length than declared", int(offset))
     return writer.getvalue()
 

@@ -75,7 +75,7 @@ def abort_slow_connect(core: SentinelCore, instance: Instance, connection: Conne
     The kernel retries with exponential backoff, so a restored network would be noticed many seconds late.
     Each attempt here may last longer than the one before, to allow for a slow network.
     """
-    if connection is None or connection.made:
+    if connection is None or connection.is_established:
         return
     link = instance.link
     retry_timeout_ms = instance.down_after_ms // TRIES_BEFORE_DOWN * (1 + link.timed_out_attempts)

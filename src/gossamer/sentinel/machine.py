@@ -161,7 +161,7 @@ class Sentinel(SentinelCore):
 
     def on_connected(self, connection: Connection, now_ms: int) -> None:
         """Record that the other side has accepted a connection."""
-        connection.made = True
+        connection.is_established = True
         if connection.link.commands is connection:
             connection.link.timed_out_attempts = 0
 

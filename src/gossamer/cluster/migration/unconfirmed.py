@@ -41,7 +41,7 @@ def record(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
     merged = int.from_bytes(claim.slots, "little") | int.from_bytes(slots, "little")
     claim.slots = merged.to_bytes(len(slots), "little")
     claim.sources.add(source)
-    claim.made_ms = core.now_ms
+    claim.claimed_ms = core.now_ms
 
 
 def on_answer(core: Core, message: Message, sender: Node) -> None:
@@ -87,7 +87,7 @@ def advance(core: Core) -> None:
     if claim is None:
         return
     if not claim.is_verifying:
-        if core.now_ms - claim.made_ms > HOLD_MS:
+        if core.now_ms - claim.claimed_ms > HOLD_MS:
             end(core)
     elif state.myself.slot_count == 0:
         # A replica has replaced this node, or the claim was withdrawn: nothing is left to verify.

@@ -461,8 +461,8 @@ def compacted(selector: Selector) -> list[bytes]:
     adds = not selector.future_commands
     categories = selector.catalogue.categories()
     words: list[bytes] = []
-    made = Selector(selector.catalogue, False)
-    made.apply(b"-@all" if adds else b"+@all")
+    new_selector = Selector(selector.catalogue, False)
+    new_selector.apply(b"-@all" if adds else b"+@all")
     left = Selector(selector.catalogue, False)
     left.allowed = set(selector.allowed)
     while True:
@@ -485,22 +485,24 @@ def compacted(selector: Selector) -> list[bytes]:
                 best_same = same
         if not best:
             break
-        made.set_category(categories[best], adds)
+        new_selector.set_category(categories[best], adds)
         left.set_category(categories[best], not adds)
         words.append((b"+@" if adds else b"-@") + best)
     for command in selector.catalogue.commands.values():
-        add_command_rule(selector, made, command, words)
+        add_command_rule(selector, new_selector, command, words)
         for subcommand in command.subcommands.values():
-            add_command_rule(selector, made, subcommand, words)
+            add_command_rule(selector, new_selector, subcommand, words)
     return words
 
 
-def add_command_rule(selector: Selector, made: Selector, command: Command, words: list[bytes]) -> None:
+def add_command_rule(
+    selector: Selector, new_selector: Selector, command: Command, words: list[bytes]
+) -> None:
     """Add the rule for a command on which the two selectors differ, and the rules for its first arguments."""
     allow = command in selector.allowed
-    if allow != (command in made.allowed):
+    if allow != (command in new_selector.allowed):
         words.append((b"+" if allow else b"-") + command.full_name)
-        made.set_command(command, allow)
+        new_selector.set_command(command, allow)
     if not allow:
         for argument in selector.first_arguments.get(command, []):
             words.append(b"+" + command.full_name + b"|" + argument)

@@ -227,14 +227,14 @@ class Functions:
 
     def load_all(self, codes: list[bytes]) -> None:
         """Replace all libraries with a snapshot's. If one is invalid, change nothing and raise CommandError."""
-        libraries, functions, made = self.libraries, self.functions, self.sandbox_if_created
+        libraries, functions, sandbox = self.libraries, self.functions, self.sandbox_if_created
         known = self.codes.copy()
         self.clear()
         try:
             for code in codes:
                 self.load(code, False)
         except CommandError:
-            self.libraries, self.functions, self.sandbox_if_created = libraries, functions, made
+            self.libraries, self.functions, self.sandbox_if_created = libraries, functions, sandbox
             self.codes[:] = known
             raise
 

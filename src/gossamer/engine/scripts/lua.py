@@ -72,7 +72,7 @@ class LuaFunction:
     """A Lua function: a compiled script, or a function registered by a library."""
 
     def __init__(self, made: Any) -> None:
-        self.made: Any = made  # lupa's object, which keeps it alive
+        self.lupa_object: Any = made  # lupa's object, which keeps it alive
         self.number: Any = None  # its number in lua_bridge.c, once it has run
 
 
@@ -348,7 +348,7 @@ class LuaSandbox:
                 result = self.run_by_lupa(runner, function, keys_count, argv, reply.protocol)
             else:
                 if function.number is None:
-                    function.number = self.number_of(function.made)
+                    function.number = self.number_of(function.lupa_object)
                 result = self.bridge.run(runner, function.number, reply.protocol, keys_count, argv)
         except self.error_type as error:  # not a script error: out of memory or C stack
             text = str(error) or "not enough memory"
@@ -378,9 +378,9 @@ class LuaSandbox:
             raise self.error_type("not enough memory")
         run = self.run_script if runner == RUN_SCRIPT else self.run_function
         if len(argv) - FIRST_WORD <= WORDS_MAX:
-            return run(function.made, int(protocol), int(keys_count), *argv[FIRST_WORD:])
+            return run(function.lupa_object, int(protocol), int(keys_count), *argv[FIRST_WORD:])
         listed = self.runtime.table_from(argv[FIRST_WORD:])
-        return run(function.made, int(protocol), int(-1 - keys_count), listed)
+        return run(function.lupa_object, int(protocol), int(-1 - keys_count), listed)
 
     def debug(self, session: LuaDebugger | None) -> None:
         """Attach a debugger session, or with None detach it and restore the watchdog."""

@@ -110,11 +110,11 @@ class SentinelLinks:
 
     def open(self, connection: Connection) -> None:
         """Start connecting; raises OSError on immediate failure."""
-        made = SentinelConnection(self, connection)
+        new_connection = SentinelConnection(self, connection)
         address = connection.instance.address
-        made.outgoing.connect(address.ip, address.port, self.tls_context(), self.source())
-        connection.handle = made
-        self.connections.add(made)
+        new_connection.outgoing.connect(address.ip, address.port, self.tls_context(), self.source())
+        connection.handle = new_connection
+        self.connections.add(new_connection)
 
     def tls_context(self) -> object | None:
         """A TLS context with the current settings, if `tls-replication` is on."""
@@ -132,31 +132,31 @@ class SentinelLinks:
         return self.config.settings.bind_source_addr
 
     def close(self, connection: Connection) -> None:
-        made = handle_of(connection)
-        if made is not None:
-            made.forget()
-            made.outgoing.close()
+        new_connection = handle_of(connection)
+        if new_connection is not None:
+            new_connection.forget()
+            new_connection.outgoing.close()
 
     def send(self, connection: Connection, argv: list[bytes], request: Request) -> bool:
         """Send a command now or when the connection is made; False if it is gone or too much is unsent."""
-        made = handle_of(connection)
-        if made is None or made.outgoing.unsent.size > UNSENT_MAX_BYTES:
+        new_connection = handle_of(connection)
+        if new_connection is None or new_connection.outgoing.unsent.size > UNSENT_MAX_BYTES:
             return False
         if connection.purpose != MESSAGES:
-            made.requests.append(request)
-        made.outgoing.send(request_bytes(argv))
+            new_connection.requests.append(request)
+        new_connection.outgoing.send(request_bytes(argv))
         return True
 
     def local_host(self, connection: Connection) -> bytes:
-        made = handle_of(connection)
-        return made.outgoing.local_host() if made is not None else b""
+        new_connection = handle_of(connection)
+        return new_connection.outgoing.local_host() if new_connection is not None else b""
 
     def close_all(self) -> None:
-        for made in list(self.connections):
-            self.close(made.connection)
+        for new_connection in list(self.connections):
+            self.close(new_connection.connection)
 
 
 def handle_of(connection: Connection) -> SentinelConnection | None:
     """The socket behind a connection; None once it is gone."""
-    made = connection.handle
-    return made if isinstance(made, SentinelConnection) else None
+    new_connection = connection.handle
+    return new_connection if isinstance(new_connection, SentinelConnection) else None
