@@ -27,14 +27,14 @@ class Reports:
         self.times: vec[u8] = vec[u8]()  # by reporter: 0, or 1 + the time since `started_ms` in parts
         self.count: i64 = 0
 
-    def add(self, number: i64, now_ms: i64, lasts_ms: i64) -> bool:
+    def add(self, number: i64, now_ms: i64, validity_ms: i64) -> bool:
         """Record a node's report, and return whether it is new."""
-        part_ms: i64 = lasts_ms // PARTS + 1
+        part_ms: i64 = validity_ms // PARTS + 1
         if self.count == 0:
             self.started_ms = now_ms
         at: i64 = (now_ms - self.started_ms) // part_ms + 1
         if at > LATEST:
-            self.drop_older(now_ms, lasts_ms)
+            self.drop_older(now_ms, validity_ms)
             self.begin_later(at - PARTS - 2, part_ms)
             at = (now_ms - self.started_ms) // part_ms + 1
         while i64(len(self.times)) <= number:
@@ -66,9 +66,9 @@ class Reports:
         self.count -= 1
         return True
 
-    def drop_older(self, now_ms: i64, lasts_ms: i64) -> None:
+    def drop_older(self, now_ms: i64, validity_ms: i64) -> None:
         """Drop the expired reports."""
-        oldest: i64 = (now_ms - lasts_ms - self.started_ms) // (lasts_ms // PARTS + 1) + 1
+        oldest: i64 = (now_ms - validity_ms - self.started_ms) // (validity_ms // PARTS + 1) + 1
         if oldest <= 1:
             return
         index: i64 = 0

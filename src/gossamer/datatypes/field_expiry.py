@@ -116,8 +116,8 @@ def remove_due(table: PackedTable, now_ms: i64, buckets: i64, removed: list[byte
         for field in due:
             table.remove(field)
         removed.extend(due)
-        passed: i64 = table.sweep_at - at
-        buckets -= passed if passed > 0 else 1
+        skipped: i64 = table.sweep_at - at
+        buckets -= skipped if skipped > 0 else 1
     return more
 
 

@@ -403,9 +403,9 @@ class List(Value):
             self.lp = _remove_equal(self.lp, element, left, backwards)
             return before - self.length()
         quick.settle()
-        passed: i64 = 0  # nodes that stay, counted from the end where the search began
-        while left > 0 and passed < quick.node_count():
-            at: i64 = len(quick.nodes) - 1 - passed if backwards else quick.first + passed
+        skipped: i64 = 0  # nodes that stay, counted from the end where the search began
+        while left > 0 and skipped < quick.node_count():
+            at: i64 = len(quick.nodes) - 1 - skipped if backwards else quick.first + skipped
             node = quick.nodes[at]
             count: i64 = node.count
             kept: i64 = count
@@ -420,7 +420,7 @@ class List(Value):
                     quick.put_data(at, lp, kept)
             left -= count - kept
             if kept > 0:
-                passed += 1
+                skipped += 1
         return before - quick.length
 
 

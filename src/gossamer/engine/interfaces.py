@@ -327,7 +327,7 @@ class SnapshotBackend:
         self.last_save_s: i64 = 0  # last successful save, or server start
         self.last_background_ok: bool = True
         self.consecutive_failures: int = 0
-        self.last_background_took_s: i64 = -1
+        self.last_bgsave_duration_s: i64 = -1
         self.background_since_s: i64 = -1  # -1 if no BGSAVE is running
         self.saves: i64 = 0  # saves attempted since startup
         self.keys_expired_at_load: i64 = 0

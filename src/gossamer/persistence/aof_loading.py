@@ -215,7 +215,7 @@ class AofLoading:
             if self.files[i].kind == BASE:
                 self.base_bytes = self.sizes[i]
         self.current_bytes: i64 = self.total_bytes
-        self.passed_bytes: i64 = 0  # size of the files already loaded
+        self.loaded_files_bytes: i64 = 0  # size of the files already loaded
         self.report: LoadReport = LoadReport()
         self.commands: i64 = 0
         self.last_checksums: ChecksumState | None = None
@@ -259,8 +259,8 @@ class AofLoading:
         """Bytes loaded so far, out of `total_bytes`."""
         snapshot = self.snapshot
         if snapshot is not None:
-            return self.passed_bytes + snapshot.loaded_bytes()
-        return self.passed_bytes + self.scanner.end_offset
+            return self.loaded_files_bytes + snapshot.loaded_bytes()
+        return self.loaded_files_bytes + self.scanner.end_offset
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
         """Load the next part; True when all is loaded. Raises AofLoadError."""
@@ -336,7 +336,7 @@ class AofLoading:
         try:
             if self.snapshot is not None:
                 self.load_snapshot(file, stop)
-            elif self.load_commands(stop - self.passed_bytes):
+            elif self.load_commands(stop - self.loaded_files_bytes):
                 is_torn = self.scanner.is_torn()
                 if is_torn:
                     self.handle_truncated_tail(file, self.nothing_follows())
@@ -482,7 +482,7 @@ class AofLoading:
                 self.base_bytes = size
         if is_last and file.kind != BASE:
             self.last_checksums = self.scanner.complete_sums()
-        self.passed_bytes += self.sizes[self.index]
+        self.loaded_files_bytes += self.sizes[self.index]
         self.scanner = AofScanner()
         client, source = self.client, self.input
         assert client is not None and source is not None

@@ -109,7 +109,7 @@ class Rewrites:
         self.scheduled: bool = False
         self.base_is_rdb: bool = True
         self.since_s: i64 = -1
-        self.last_took_s: i64 = -1
+        self.last_duration_s: i64 = -1
         self.last_copied_bytes: i64 = 0  # copy-on-write size of the last child
         self.last_ok: bool = True
         self.rewrites: i64 = 0
@@ -416,7 +416,7 @@ class Rewrites:
         self.child_ended = False
         self.last_copied_bytes = self.processes.copied_bytes()
         self.log.notice(f"Fork CoW for AOF rewrite: {self.last_copied_bytes >> 20} MB")
-        self.last_took_s = self.now_s() - self.since_s
+        self.last_duration_s = self.now_s() - self.since_s
         self.child_id = -1
         self.since_s = -1
         if status == 0:

@@ -31,7 +31,7 @@ class PersistenceInfo:
         info_fields[b"rdb_bgsave_in_progress"] = 1 if is_saving else 0
         info_fields[b"rdb_last_save_time"] = int(snapshots.last_save_s) + steps_s
         info_fields[b"rdb_last_bgsave_status"] = b"ok" if snapshots.last_background_ok else b"err"
-        info_fields[b"rdb_last_bgsave_time_sec"] = int(snapshots.last_background_took_s)
+        info_fields[b"rdb_last_bgsave_time_sec"] = int(snapshots.last_bgsave_duration_s)
         since = int(snapshots.background_since_s)
         info_fields[b"rdb_current_bgsave_time_sec"] = now_s - since if since >= 0 else -1
         info_fields[b"rdb_last_cow_size"] = int(snapshots.last_copied_bytes)
@@ -56,7 +56,7 @@ class PersistenceInfo:
         unfinished = rewrites.in_progress() or len(rewrites.removing) > 0
         info_fields[b"aof_rewrite_in_progress"] = 1 if unfinished else 0
         info_fields[b"aof_rewrite_scheduled"] = 1 if rewrites.scheduled else 0
-        info_fields[b"aof_last_rewrite_time_sec"] = int(rewrites.last_took_s)
+        info_fields[b"aof_last_rewrite_time_sec"] = int(rewrites.last_duration_s)
         info_fields[b"aof_current_rewrite_time_sec"] = now_s - since if since >= 0 else -1
         info_fields[b"aof_last_bgrewrite_status"] = b"ok" if rewrites.last_ok else b"err"
         info_fields[b"aof_rewrites"] = int(rewrites.rewrites)

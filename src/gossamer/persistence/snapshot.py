@@ -390,7 +390,7 @@ class Snapshots(SnapshotBackend):
                 self.consecutive_failures += 1
         self.last_copied_bytes = self.processes.copied_bytes()
         self.log.notice(f"Fork CoW for RDB: {self.last_copied_bytes >> 20} MB")
-        self.last_background_took_s = self.now_s() - self.background_since_s
+        self.last_bgsave_duration_s = self.now_s() - self.background_since_s
         self.background_since_s = -1
         self.child_id = -1
 

@@ -125,10 +125,10 @@ def form_of_payload(payload: bytes) -> i64:
 
 
 def stored_string(source: Input) -> bytes:
-    """The next string as it is encoded in the input. Sets `source.passed_bytes` to its decoded length."""
+    """The next string as it is encoded in the input. Sets `source.skipped_bytes` to its decoded length."""
     pieces: list[bytes] = []
     source.begin_copy(pieces.append)
-    source.passed_bytes = source.pass_string()
+    source.skipped_bytes = source.pass_string()
     pieces.append(source.end_copy())
     return b"".join(pieces)
 
@@ -160,7 +160,7 @@ def copy_nodes(source: Input, value_type: i64, key: bytes, output: Output) -> No
 def _copy_listpack(source: Input, is_list: bool, key: bytes, output: Output) -> None:
     offset = source.offset()
     stored = stored_string(source)
-    packed = Input(stored).listpack() if source.passed_bytes >= LEAST_BYTES else b""
+    packed = Input(stored).listpack() if source.skipped_bytes >= LEAST_BYTES else b""
     if not is_ambiguous(packed):
         if is_list:
             output.length(QUICKLIST_NODE_PACKED)

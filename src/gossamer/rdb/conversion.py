@@ -111,7 +111,7 @@ class Converter(RawValueHandler):
     def _copy_listpack(self, source: Input, key: bytes, attributes: KeyAttributes, writer: Writer) -> None:
         value = source.read_exactly(8) if attributes.value_type == TYPE_HASH_LISTPACK_EX else b""
         value += stored_string(source)
-        if source.passed_bytes >= LEAST_BYTES and form_of_value(attributes.value_type, value) != UNKNOWN:
+        if source.skipped_bytes >= LEAST_BYTES and form_of_value(attributes.value_type, value) != UNKNOWN:
             self._rewrite(Input(value), key, attributes, writer)
         else:
             _begin_key(writer, key, value, attributes)

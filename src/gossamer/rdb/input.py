@@ -62,7 +62,7 @@ class Input:
         self._copy_sink: Callable[[bytes], object] | None = None
         self._copied: i64 = 0  # position in `data` up to which the sink has received bytes
         self.number_bytes: i64 = 0  # integer width of the last pass_string(); 0 for a non-integer
-        self.passed_bytes: i64 = 0  # decoded length of the string that was last skipped or copied
+        self.skipped_bytes: i64 = 0  # decoded length of the string that was last skipped or copied
         self.warnings: dict[str, int] = {}  # harmless irregularities, each with its first offset
         self.templates: dict[int, list[bytes]] = {}  # the field names of each hash template so far
 
@@ -411,15 +411,15 @@ class Input:
         """Whether the last byte before the position is a digit; if not, the string is not a number."""
         return self.position > 0 and 48 <= self.data[self.position - 1] <= 57
 
-    def last_passed(self, size: i64) -> bytes:
+    def last_skipped(self, size: i64) -> bytes:
         """The short string of `size` bytes that pass_string() has just skipped."""
         return self.data[self.position - size : self.position] if self.position >= size else b""
 
     def pass_packed_head(self) -> bytes:
-        """Skip a string and return its first six bytes. Sets `passed_bytes` to its decoded length."""
+        """Skip a string and return its first six bytes. Sets `skipped_bytes` to its decoded length."""
         size = self._length_or_form()
         if size >= 0:
-            self.passed_bytes = size
+            self.skipped_bytes = size
             wanted: i64 = size if size < HEAD_BYTES else i64(HEAD_BYTES)
             if wanted > self.end - self.position:
                 self._refill(wanted)
@@ -429,7 +429,7 @@ class Input:
         if size != -1 - ENCODING_LZF:
             raise self.fail("Packed value is a number")
         packed = self.length()
-        self.passed_bytes = self._unpacked_bytes(packed)
+        self.skipped_bytes = self._unpacked_bytes(packed)
         if packed > HEAD_BYTES:
             if self.end - self.position <= HEAD_BYTES:
                 self._refill(HEAD_BYTES + 1)
@@ -439,4 +439,4 @@ class Input:
                 self.skip(packed)
                 return head
         start = self.offset()
-        return decompress(self.read_exactly(packed), self.passed_bytes, start)[:HEAD_BYTES]
+        return decompress(self.read_exactly(packed), self.skipped_bytes, start)[:HEAD_BYTES]

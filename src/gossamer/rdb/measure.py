@@ -206,7 +206,7 @@ class Measurer(RawValueHandler):
         is_number = source.next_is_number()
         size = source.pass_string()
         if not is_number and 0 < size <= LONGEST_INTEGER and source.ends_with_digit():
-            is_number = is_int64(source.last_passed(size))
+            is_number = is_int64(source.last_skipped(size))
         stats.elements = size
         stats.largest = size
         stats.encoding = ENCODING_INT if is_number else ENCODING_STRING
@@ -510,7 +510,7 @@ def _number_bytes(source: Input, size: i64, least: i64) -> i64:
         width == 0
         and size <= LONGEST_INTEGER
         and source.ends_with_digit()
-        and is_int64(source.last_passed(size))
+        and is_int64(source.last_skipped(size))
     ):
         width = 8
     return width if width == 0 or width > least else least

@@ -53,7 +53,7 @@ class PackedScan:
         """Measure only the size and the count in the listpack's header, without unpacking the rest."""
         self.largest = 0
         head = source.pass_packed_head()
-        self.size = source.passed_bytes
+        self.size = source.skipped_bytes
         if len(head) < 6 or self.size < 7:
             raise source.fail("listpack is shorter than its header")
         self.count = i64(head[4]) | (i64(head[5]) << 8)

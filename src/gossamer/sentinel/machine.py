@@ -64,9 +64,9 @@ class Sentinel(SentinelCore):
 
     def check_tilt(self) -> None:
         state = self.state
-        passed_ms = self.now_ms - state.previous_tick_ms
+        elapsed_ms = self.now_ms - state.previous_tick_ms
         state.previous_tick_ms = self.now_ms
-        if passed_ms < 0 or passed_ms > state.timings.tilt_trigger:
+        if elapsed_ms < 0 or elapsed_ms > state.timings.tilt_trigger:
             state.tilt = True
             state.tilt_start_ms = self.now_ms
             self.announce(LOG_WARNING, b"+tilt", b"#tilt mode entered", None)

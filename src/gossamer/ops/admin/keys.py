@@ -112,9 +112,9 @@ def paced_scan(server: InspectedServer, job: KeysJob) -> Iterator[list[bytes]]:
     started_s = time.monotonic()
     for keys in scan(server.connection, job.pattern, SCAN_COUNT):
         yield keys
-        took_s = time.monotonic() - started_s
+        elapsed_s = time.monotonic() - started_s
         if not job.at_full_speed:
-            time.sleep(min(took_s * (1 / SHARE - 1), REST_MAX_S))
+            time.sleep(min(elapsed_s * (1 / SHARE - 1), REST_MAX_S))
         started_s = time.monotonic()
 
 

@@ -50,15 +50,15 @@ class BatchSizer:
         self.least = 1 if self.rests else BATCH_KEYS_MIN
         self.keys = fixed_keys or self.least
 
-    def record(self, keys: int, took_s: float) -> None:
+    def record(self, keys: int, elapsed_s: float) -> None:
         """Adapt to a batch that has been moved, and sleep if a latency limit is set."""
         if not self.is_fixed:
-            if took_s > self.bound_s:
-                self.keys = max(self.least, int(keys * self.bound_s / took_s * 0.8))
-            elif 2 * keys > self.keys and took_s < self.bound_s / 2:
+            if elapsed_s > self.bound_s:
+                self.keys = max(self.least, int(keys * self.bound_s / elapsed_s * 0.8))
+            elif 2 * keys > self.keys and elapsed_s < self.bound_s / 2:
                 self.keys = min(self.keys * 2, BATCH_KEYS_MAX)
         if self.rests:
-            time.sleep(min(took_s, REST_MAX_S))  # clients get as much time as the keys took
+            time.sleep(min(elapsed_s, REST_MAX_S))  # clients get as much time as the keys took
 
 
 class KeyMover:

@@ -25,7 +25,7 @@ class CommandCost:
 def costliest(servers: Iterable[tuple[NodeSample, NodeSample, float]]) -> list[CommandCost]:
     """The commands that use most time. `servers` has each server's two samples and the seconds between them."""
     costs: dict[str, CommandCost] = {}
-    for before, after, passed_s in servers:
+    for before, after, elapsed_s in servers:
         if not any(field.startswith("cmdstat_") for field in before.fields):
             continue  # the totals since the start would count as growth
         for field, text in after.fields.items():
@@ -39,8 +39,8 @@ def costliest(servers: Iterable[tuple[NodeSample, NodeSample, float]]) -> list[C
                 continue  # the statistics were reset
             name = field.removeprefix("cmdstat_")
             cost = costs.setdefault(name, CommandCost(printable(name)))
-            cost.calls += calls / passed_s
-            cost.time_us += time_us / passed_s
+            cost.calls += calls / elapsed_s
+            cost.time_us += time_us / elapsed_s
             if p99 := parts_of(after.fields.get(f"latency_percentiles_usec_{name}", "")).get("p99"):
                 cost.p99_us = max(cost.p99_us or 0.0, number_of(p99))
     return sorted(costs.values(), key=lambda cost: -cost.time_us)[:SHOWN]

@@ -122,9 +122,9 @@ class Readings:
         before = self.before.get(node.address)
         if before is None or not node.fields or before.fields.get("run_id") != node.fields.get("run_id"):
             return None
-        passed_s = seconds_between(before, node)
+        elapsed_s = seconds_between(before, node)
         own = max(0.0, node.number(OWN + name) - before.number(OWN + name))
-        return max(0.0, node.number(name) - before.number(name) - own) / passed_s if passed_s > 0 else None
+        return max(0.0, node.number(name) - before.number(name) - own) / elapsed_s if elapsed_s > 0 else None
 
     def columns(self, sample: Sample) -> dict[str, Number]:
         """The columns of redis-stat over all servers that hold data."""

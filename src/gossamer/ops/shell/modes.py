@@ -62,11 +62,11 @@ def sample_latency(connection: Connection, form: str, interval_s: float, with_hi
         while True:
             start = time.monotonic_ns()
             connection.call("PING")
-            passed = (time.monotonic_ns() - start) // 1_000_000
+            elapsed_ms = (time.monotonic_ns() - start) // 1_000_000
             count += 1
-            least = passed if count == 1 else min(least, passed)
-            most = max(most, passed)
-            total += passed
+            least = elapsed_ms if count == 1 else min(least, elapsed_ms)
+            most = max(most, elapsed_ms)
+            total += elapsed_ms
             is_over = time.monotonic() - begin > limit_s
             average = total / count
             if form == STANDARD:

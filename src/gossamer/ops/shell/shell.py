@@ -360,9 +360,9 @@ class Shell:
         else:
             start = time.monotonic()
             self.run(words, repeat)
-            passed = time.monotonic() - start
-            if passed >= SLOW_S and self.options.form == STANDARD:
-                self.write(b"(%.2fs)\n" % passed)
+            elapsed_s = time.monotonic() - start
+            if elapsed_s >= SLOW_S and self.options.form == STANDARD:
+                self.write(b"(%.2fs)\n" % elapsed_s)
         return True
 
     def name(self) -> bytes:
