@@ -442,6 +442,6 @@ def compat_named(word: bytes) -> Compat:
     return COMPATS[value]
 
 
-def check_sparse_bounds(limits: Limits, complaint: str) -> None:
+def check_sparse_bounds(limits: Limits, error_message: str) -> None:
     if 0 < limits.array_sparse_kmax <= limits.array_sparse_kmin:
-        raise ConfigError(complaint)
+        raise ConfigError(error_message)

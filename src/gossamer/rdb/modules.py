@@ -91,15 +91,15 @@ def read_module(source: Input, is_aux: bool, is_enabled: bool = True) -> tuple[S
         reader.expect(MODULE_EOF)
         return declared, content
     except MissingExtra as missing:
-        why = missing.message[4:].decode()
+        reason = missing.message[4:].decode()
     except UnsupportedError as unsupported:
-        why = unsupported.reason
+        reason = unsupported.reason
     except CorruptError:
         raise
     except Exception as error:  # whatever hostile bytes make a codec or its libraries raise
         raise source.fail(f"Invalid data of the module type {name.decode()}: {error!r}") from None
     what = "Auxiliary data" if is_aux else "Value"
-    raise UnsupportedError(f"{what} of the module type {name.decode()} cannot be loaded: {why}", offset)
+    raise UnsupportedError(f"{what} of the module type {name.decode()} cannot be loaded: {reason}", offset)
 
 
 def read_module_value(source: Input, is_enabled: bool = True) -> ModuleValue:

@@ -87,13 +87,13 @@ class Failover:
                 return replica
         return None
 
-    def abort(self, why: str) -> None:
+    def abort(self, reason: str) -> None:
         """Abort the failover: stay the primary, or become it again."""
         if self.state == NOTHING:
             return
         replicas = self.replicas
         replicas.log.notice(
-            f"Failover aborted: {why}" if self.host else f"Failover aborted without target: {why}"
+            f"Failover aborted: {reason}" if self.host else f"Failover aborted without target: {reason}"
         )
         handed_over: bool = self.state == IN_PROGRESS
         self.clear()

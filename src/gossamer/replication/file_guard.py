@@ -20,7 +20,7 @@ from gossamer.persistence.manifest import decode_name
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
-from gossamer.replication.history import History, copy_in_file, sync_objection
+from gossamer.replication.history import History, copy_in_file, sync_refusal
 
 ID_PREFIX_LENGTH: Final = 8
 
@@ -155,7 +155,7 @@ class FileGuard:
         directory. Raises OSError.
         """
         existing = self.read_snapshot() if self.is_on() else None
-        reason = "" if existing is None else sync_objection(self.history.offered(), existing, False)
+        reason = "" if existing is None else sync_refusal(self.history.offered(), existing, False)
         if existing is None or not reason:
             return
         name = self.persistence.snapshots.file_name()

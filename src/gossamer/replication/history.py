@@ -173,7 +173,7 @@ class History(WriteFeed):
         return OFFSET_MARK + b"%d\r\n" % offset
 
 
-def sync_objection(primary: Copy, replica: Copy, is_reassigned: bool) -> str:
+def sync_refusal(primary: Copy, replica: Copy, is_reassigned: bool) -> str:
     """Why a full sync from this primary must not replace the replica's data set; empty if it may.
 
     A primary that began empty cannot hold the data of an unrelated replica, however many keys it has gained. Such a

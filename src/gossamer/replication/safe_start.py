@@ -24,7 +24,7 @@ from gossamer.engine.clients.pausing import BY_SAFE_START
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
 from gossamer.engine.server_flags import SERVER_GUARDED, SERVER_LOADING, SERVER_OUTDATED
-from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
+from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_refusal
 from gossamer.replication.position import OFFSET_MAX, is_replication_id
 from gossamer.replication.replica import Replica
 from gossamer.replication.stream import ReplicationStream
@@ -128,11 +128,11 @@ class SafeStart:
         replica.copy = copy
         offered = self.history.offered()
         if not self.engine.is_replica and not self.engine.server_flags.bits & SERVER_LOADING:
-            reason = sync_objection(offered, copy, text.endswith(REASSIGNED))
-            self.assess(replica, copy, reason or self.unrelated_objection(copy))
+            reason = sync_refusal(offered, copy, text.endswith(REASSIGNED))
+            self.assess(replica, copy, reason or self.unrelated_refusal(copy))
         return encode(offered)
 
-    def unrelated_objection(self, copy: Copy) -> str:
+    def unrelated_refusal(self, copy: Copy) -> str:
         """Why an unrelated replica with a higher offset or more keys must not be overwritten; empty if it may.
 
         This applies only before the primary's first write.
@@ -178,7 +178,7 @@ class SafeStart:
         """Assess an unguarded replica from its PSYNC arguments, or else from its key count."""
         has_followed: bool = is_replication_id(replication_id) and 1 < offset <= OFFSET_MAX
         copy = Copy(0, replication_id.decode(), offset - 1) if has_followed else Copy(max(replica.keys, 0))
-        reason = "" if has_followed else sync_objection(self.history.offered(), copy, False)
+        reason = "" if has_followed else sync_refusal(self.history.offered(), copy, False)
         if has_followed and not self.decided:
             offered = self.history.offered()
             reason = objection(offered, copy)

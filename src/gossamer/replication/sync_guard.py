@@ -13,7 +13,7 @@ from mypy_extensions import i64
 from gossamer.base.copies import BEHIND, Copy, relation
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
-from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_objection
+from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_refusal
 from gossamer.replication.key_count import add_keys
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.safe_start import LATER, OUTDATED
@@ -110,7 +110,7 @@ class SyncGuard:
 
     def refuses(self, primary: Copy) -> bool:
         own = self.protected()
-        reason = sync_objection(primary, own, self.is_reassigned) if self.is_on() else ""
+        reason = sync_refusal(primary, own, self.is_reassigned) if self.is_on() else ""
         if not reason:
             return False
         if relation(primary, own) != BEHIND:

@@ -34,7 +34,7 @@ class LoopHooks:
     def before_wait(self) -> None:
         """Work at the end of every iteration, such as the fast expire cycle."""
 
-    def log_closing(self, client: Client, why: str) -> None:
+    def log_closing(self, client: Client, reason: str) -> None:
         """Log why a client is closed."""
 
     def output_limit_reached(self, client: Client, pending_bytes: i64) -> bool:
@@ -92,8 +92,8 @@ class Loop:
         self.timers.append(timer)
         self.next_due_us = min(self.next_due_us, timer.due_us)
 
-    def record_closing(self, client: Client, why: str) -> None:
-        self.hooks.log_closing(client, why)
+    def record_closing(self, client: Client, reason: str) -> None:
+        self.hooks.log_closing(client, reason)
 
     def run(self) -> None:
         """Iterate until stop()."""

@@ -67,8 +67,8 @@ class ServerLoopHooks(LoopHooks):
         if failover.state == WAITS_FOR_SYNC:
             failover.advance()  # writes wait no longer than the failover's timeout
 
-    def log_closing(self, client: Client, why: str) -> None:
-        self.server.log.warning(closing_text(client, why))
+    def log_closing(self, client: Client, reason: str) -> None:
+        self.server.log.warning(closing_text(client, reason))
 
     def output_limit_reached(self, client: Client, pending_bytes: i64) -> bool:
         return self.server.acceptor.output_limits.check_pending(client, pending_bytes)

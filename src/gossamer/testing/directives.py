@@ -83,10 +83,10 @@ class Options:
         """Whether a directive was given with a value that enables it."""
         return name in self.directives and self.text(name).lower() not in ("", "no", "0")
 
-    def refuse(self, names: Iterable[str], why: str) -> None:
+    def refuse(self, names: Iterable[str], reason: str) -> None:
         for name in names:
             if self.has(name):
-                raise ValueError(f"{name}= {why}")
+                raise ValueError(f"{name}= {reason}")
 
     def login(self) -> tuple[str, str]:
         """Credentials with all permissions, for the test kit. Adds a user if the default one is restricted."""

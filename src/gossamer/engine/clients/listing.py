@@ -13,9 +13,9 @@ from gossamer.engine.clients.eviction import client_bytes, request_bytes
 QUEUED_BYTES: Final = 24  # overhead per queued command, as Redis counts it
 
 
-def closing_text(client: Client, why: str) -> str:
+def closing_text(client: Client, reason: str) -> str:
     """The log line that explains why a client is being closed."""
-    return f"Client id={client.client_id} addr={client.address.decode()} {why}"
+    return f"Client id={client.client_id} addr={client.address.decode()} {reason}"
 
 
 def client_type(client: Client) -> bytes:

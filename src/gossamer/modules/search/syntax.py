@@ -115,11 +115,11 @@ def wrapped(kind: i64, child: QueryNode) -> QueryNode:
     return node
 
 
-def _bound(text: bytes, inward: float, complaint: bytes) -> float:
+def _bound(text: bytes, inward: float, error_message: bytes) -> float:
     exclusive = text.startswith(b"(")
     value = number_or_nan(text[1:] if exclusive else text)
     if math.isnan(value):
-        raise CommandError(complaint + text[:64])
+        raise CommandError(error_message + text[:64])
     if not exclusive:
         return value
     return math.nan if value == inward else math.nextafter(value, inward)

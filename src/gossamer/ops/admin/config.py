@@ -280,9 +280,9 @@ def wait_for_append_only_file(session: ClusterSession, server: InspectedServer) 
 
     is_done = wait_for(is_written, session.options.wait_s, report)
     if not is_done or fields.get("aof_last_bgrewrite_status") != "ok":
-        why = "failed" if is_done else f"is not written after {session.options.wait_s:.0f} s (--wait)"
+        reason = "failed" if is_done else f"is not written after {session.options.wait_s:.0f} s (--wait)"
         raise Stop(
-            f"[ERR] The append-only file of {server} {why}: its configuration file still says appendonly no. "
+            f"[ERR] The append-only file of {server} {reason}: its configuration file still says appendonly no. "
             "Run the command again to resume."
         )
     session.print_line(f">>> {server} has written its append-only file.")

@@ -155,7 +155,9 @@ class Mover:
         self.settle(moved, source, target)
         if refused:
             raise Stop(
-                "".join(f"\n[ERR] Slot {slot} stays at {source}: {why}" for slot, why in refused.items())
+                "".join(
+                    f"\n[ERR] Slot {slot} stays at {source}: {reason}" for slot, reason in refused.items()
+                )
             )
         balance.check(self.session, keys.duplicates)
         self.keys += balance.keys

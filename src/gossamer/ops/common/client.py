@@ -413,7 +413,7 @@ class Connection:
     def lost(self, reason: str) -> Unreachable:
         self.close()
         if self.tunnel is not None:
-            reason = self.tunnel.complaint() or reason
+            reason = self.tunnel.last_error() or reason
         return Unreachable(self.address, reason)
 
     def close(self) -> None:

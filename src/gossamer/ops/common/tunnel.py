@@ -55,7 +55,7 @@ class Tunnel:
         finally:
             theirs.close()
 
-    def complaint(self) -> str:
+    def last_error(self) -> str:
         """The last error message of ssh; empty while it works."""
         return self.words
 

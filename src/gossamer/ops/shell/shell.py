@@ -134,16 +134,16 @@ class Shell:
         if self.options.protocol == 3:
             self.prepare_by("HELLO 3 failed" if self.options.insists_on_protocol else "", "HELLO", "3")
 
-    def prepare_by(self, complaint: str, *words: str) -> bool:
-        """Send a setup command, and return whether it succeeded. An error is printed if `complaint` is not empty."""
+    def prepare_by(self, error_message: str, *words: str) -> bool:
+        """Send a setup command, and return whether it succeeded. An error is printed if `error_message` is not empty."""
         assert self.connection is not None
         try:
             self.connection.send(words)
             reply = self.receive()
         except Unreachable as error:
             raise self.lost(error) from None
-        if reply.kind == ERROR and complaint:
-            print_error(f"{complaint}: {reply.text.decode('utf-8', 'surrogateescape')}")
+        if reply.kind == ERROR and error_message:
+            print_error(f"{error_message}: {reply.text.decode('utf-8', 'surrogateescape')}")
         return reply.kind != ERROR
 
     def lost(self, error: Unreachable) -> Failed:

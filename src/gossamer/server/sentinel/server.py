@@ -48,8 +48,8 @@ class SentinelLoopHooks(LoopHooks):
     def __init__(self, server: "SentinelServer") -> None:
         self.server: SentinelServer = server
 
-    def log_closing(self, client: Client, why: str) -> None:
-        self.server.log.warning(f"Client id={client.client_id} addr={client.address.decode()} {why}")
+    def log_closing(self, client: Client, reason: str) -> None:
+        self.server.log.warning(f"Client id={client.client_id} addr={client.address.decode()} {reason}")
 
     def output_limit_reached(self, client: Client, pending_bytes: i64) -> bool:
         return self.server.acceptor.output_limits.check_pending(client, pending_bytes)
