@@ -82,7 +82,7 @@ class Capabilities:
             return not self.engine.limits.allow_newer_data
         return requirement != REDIS_7 or self.engine.config.settings.rdb_version != VERSION_OLDEST_WRITTEN
 
-    def first_lacking(self, replica: Replica, marks: dict[bytes, i64], least: i64) -> bytes:
+    def first_unsupported(self, replica: Replica, marks: dict[bytes, i64], least: i64) -> bytes:
         """The first requirement that the replica lacks and whose mark is at least `least`; empty if there is none.
 
         `marks` maps each requirement to a stream offset or an expiry time.

@@ -21,22 +21,22 @@ DATA_REQUIREMENTS: Final = [
 ]
 
 
-def first_required(content: SnapshotContent, lacking: list[bytes]) -> bytes:
-    """One of `lacking` that the data set requires; empty if there is none."""
-    if not lacking:
+def first_required(content: SnapshotContent, missing: list[bytes]) -> bytes:
+    """One of `missing` that the data set requires; empty if there is none."""
+    if not missing:
         return b""
     keyspace = content.keyspace
-    if FIELD_EXPIRY in lacking and any([db.timed_hashes.count() > 0 for db in keyspace.databases]):
+    if FIELD_EXPIRY in missing and any([db.timed_hashes.count() > 0 for db in keyspace.databases]):
         return FIELD_EXPIRY
     if keyspace.state.may_need_newer_rdb:
         version = rdb_version(content.version_for_values(VERSION_WITH_FIELD_EXPIRY))
-        if version in lacking:
+        if version in missing:
             return version
-    if REDIS_7 in lacking and not content.fits_version_9():
+    if REDIS_7 in missing and not content.fits_version_9():
         return REDIS_7
-    if BACK_LENGTHS in lacking and has_ambiguous_stream(content):
+    if BACK_LENGTHS in missing and has_ambiguous_stream(content):
         return BACK_LENGTHS
-    return first_module(content, {name: each for name, each in MODULE_TYPES.items() if each in lacking})
+    return first_module(content, {name: each for name, each in MODULE_TYPES.items() if each in missing})
 
 
 def has_ambiguous_stream(content: SnapshotContent) -> bool:
@@ -48,20 +48,20 @@ def has_ambiguous_stream(content: SnapshotContent) -> bool:
     return False
 
 
-def first_module(content: SnapshotContent, lacking: dict[bytes, bytes]) -> bytes:
-    """The first requirement in `lacking` that the module data has; empty if there is none.
+def first_module(content: SnapshotContent, missing: dict[bytes, bytes]) -> bytes:
+    """The first requirement in `missing` that the module data has; empty if there is none.
 
-    `lacking` maps the names of value types and auxiliary data to their requirements.
+    `missing` maps the names of value types and auxiliary data to their requirements.
     """
     modules = content.keyspace.modules
     names = [aux_type.name for aux_type in modules.aux()]
     for name in names + [module_type_name(Input(record).unsigned()) for record in modules.opaque_aux]:
-        if name in lacking:
-            return lacking[name]
+        if name in missing:
+            return missing[name]
     for database in content.keyspace.databases:
         walker = Walker(database)
         while walker.next():
             value = walker.value
-            if isinstance(value, ModuleValue) and value.type_name() in lacking:
-                return lacking[value.type_name()]
+            if isinstance(value, ModuleValue) and value.type_name() in missing:
+                return missing[value.type_name()]
     return b""

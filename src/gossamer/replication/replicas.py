@@ -203,11 +203,11 @@ class Replicas(ReplicationBackend):
             return
         if self.capabilities.probe(replica, self.on_probed):
             return
-        lacking = self.capabilities.first_lacking(
+        missing = self.capabilities.first_unsupported(
             replica, self.capabilities.in_data, self.engine.loop_state.now_us
         )
-        if lacking:  # with this error code, a replica keeps its data and retries
-            client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, lacking))
+        if missing:  # with this error code, a replica keeps its data and retries
+            client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, missing))
             return
         client.is_replica = True
         client.set_flag(CLIENT_REPLY_SUPPRESSED, True)
@@ -238,12 +238,12 @@ class Replicas(ReplicationBackend):
         """Whether the replica can apply the stream from this offset on. Logs the reason if not."""
         if replica.supported is None:
             return True
-        lacking = self.capabilities.first_lacking(replica, self.stream.required, offset)
-        if lacking:
+        missing = self.capabilities.first_unsupported(replica, self.stream.required, offset)
+        if missing:
             self.log.warning(
-                f"Cannot continue the replication stream: {explanation(replica, lacking).decode()}"
+                f"Cannot continue the replication stream: {explanation(replica, missing).decode()}"
             )
-        return not lacking
+        return not missing
 
     def refusal(self, command: Command, argv: list[bytes]) -> bytes | None:
         return None if self.engine.is_replica else self.capabilities.refusal(self.attached(), command, argv)

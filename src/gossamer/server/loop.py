@@ -75,9 +75,9 @@ class Loop:
 
     def add(self, descriptor: int, endpoint: Endpoint) -> None:
         """Call endpoint.on_readable() whenever the descriptor has something to read."""
-        lacking = descriptor + 1 - len(self.endpoints)
-        if lacking > 0:
-            self.endpoints += [None] * lacking
+        missing = descriptor + 1 - len(self.endpoints)
+        if missing > 0:
+            self.endpoints += [None] * missing
         self.endpoints[descriptor] = endpoint
         self.poller.set(descriptor, READ, False)
 

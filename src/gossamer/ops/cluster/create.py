@@ -101,12 +101,12 @@ def check_durability(session: ClusterSession, view: ClusterView) -> bool:
     for member in view.members if wanted else ():
         if "gossamer_version" not in member.info("server"):
             raise Stop(f"[ERR] --durability needs Gossamer nodes, and {member} is none.")
-    lacking = [str(member) for member in view.members if not wanted and not quorum_of(member).state]
-    if wanted == "async" or len(lacking) == len(view.members):
+    missing = [str(member) for member in view.members if not wanted and not quorum_of(member).state]
+    if wanted == "async" or len(missing) == len(view.members):
         return False
-    if lacking:
+    if missing:
         raise Stop(
-            f"[ERR] Some nodes have durability quorum, but not {', '.join(lacking)}: pass --durability."
+            f"[ERR] Some nodes have durability quorum, but not {', '.join(missing)}: pass --durability."
         )
     refuse_few_replicas(session.options.replicas)
     return True
@@ -278,9 +278,9 @@ def build(session: ClusterSession, view: ClusterView, role_plan: RolePlan) -> No
         for node_id, (first, last) in role_plan.slots.items():
             member = view.find(node_id)
             assert member is not None
-            lacking = sorted(set(range(first, last + 1)) - member.slots())
-            if lacking and len(member.known) == 1:
-                member.cluster("ADDSLOTS", *lacking)
+            missing = sorted(set(range(first, last + 1)) - member.slots())
+            if missing and len(member.known) == 1:
+                member.cluster("ADDSLOTS", *missing)
         session.print_line(">>> Nodes configuration updated")
         session.print_line(">>> Assign a different config epoch to each node")
         for epoch, member in enumerate(view.members, 1):

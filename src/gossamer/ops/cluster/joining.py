@@ -231,23 +231,23 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
     if gone:
         names = ", ".join(str(node.address) for node in gone)
         return Wait(f"{names} has slots and does not answer: a replica takes over, or `gossamer cluster fix`")
-    lacking = wanted.shards - len(primaries)
+    missing = wanted.shards - len(primaries)
     empty = [member for member in staying(members, wanted) if member.is_primary and not member.me.slots]
     recipients: list[Member] = []
-    if lacking > 0:
+    if missing > 0:
         if len(members) < wanted.nodes():
             return Wait(f"{len(members)} of {wanted.nodes()} nodes answer")
-        if len(empty) < lacking:
+        if len(empty) < missing:
             return release(members, wanted)
         ordered = interleave_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
         recipients = [member for member in ordered if member in empty]
         if state.quorums:  # prefer the nodes that already have replicas for their quorum group
             recipients.sort(key=lambda member: -len(replicas_of(member, members)))
-        recipients = recipients[:lacking]
+        recipients = recipients[:missing]
         if step := found_groups(state, members, recipients, wanted):
             return step
-    leaving = surplus(primaries, -lacking) if lacking < 0 and wanted.scales_in else []
-    if lacking < 0 and not leaving:
+    leaving = surplus(primaries, -missing) if missing < 0 and wanted.scales_in else []
+    if missing < 0 and not leaving:
         return None  # more shards than wanted, but --scale-in was not given
     count = len(primaries) + len(recipients) - len(leaving)
     fair = SLOTS / count

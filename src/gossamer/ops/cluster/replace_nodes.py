@@ -150,9 +150,9 @@ def refuse_without_quorum(old: Member, new: Sequence[Member]) -> None:
     """Raise Stop unless the new nodes of a shard with `durability quorum` can continue its group."""
     if not quorum_of(old).state:
         return
-    lacking = [str(member) for member in new if not quorum_of(member).state]
-    if lacking or len(new) < MEMBERS_MIN:
-        reason = f"{', '.join(lacking)} does not" if lacking else "needs three new nodes for each shard"
+    missing = [str(member) for member in new if not quorum_of(member).state]
+    if missing or len(new) < MEMBERS_MIN:
+        reason = f"{', '.join(missing)} does not" if missing else "needs three new nodes for each shard"
         raise Stop(
             f"[ERR] {old} has durability quorum, and {reason}. To move to Redis, Valkey or fewer nodes, first run "
             f"`gossamer config set {old} durability async`."
