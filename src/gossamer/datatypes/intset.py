@@ -171,14 +171,14 @@ def validate(data: bytes, offset: i64 = 0) -> None:
     width: i64 = i64(read_i32_le(data, 0))
     if width != 2 and width != 4 and width != 8:
         raise CorruptError("intset has an unknown width", offset)
-    stated: i64 = i64(read_i32_le(data, 4)) & 0xFFFFFFFF
-    if HEADER_BYTES + stated * width != size:
+    declared: i64 = i64(read_i32_le(data, 4)) & 0xFFFFFFFF
+    if HEADER_BYTES + declared * width != size:
         raise CorruptError("intset states another count than it has", offset + 4)
-    if stated == 0:
+    if declared == 0:
         raise CorruptError("intset is empty", offset + 4)
     previous: i64 = _read_value(data, 0, width)
     index: i64 = 1
-    while index < stated:
+    while index < declared:
         value: i64 = _read_value(data, index, width)
         if value <= previous:
             raise CorruptError("intset is out of order", offset + HEADER_BYTES + index * width)

@@ -526,8 +526,8 @@ def validate(lp: bytes, offset: i64 = 0) -> None:
                 pos += body + 1
                 continue
         pos = _validate_entry(lp, pos, end, offset)
-    stated: i64 = header_count(lp)
-    if stated != COUNT_UNKNOWN and stated != walked:
+    declared: i64 = header_count(lp)
+    if declared != COUNT_UNKNOWN and declared != walked:
         raise CorruptError("listpack states another count than it has", offset + 4)
 
 

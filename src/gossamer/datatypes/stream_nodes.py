@@ -406,8 +406,8 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     pos: i64 = listpack.HEADER_BYTES
     if end <= pos:
         raise _corrupt("Stream node is empty", offset, pos)
-    stated_live, pos = _count(node, pos, offset)
-    stated_deleted, pos = _count(node, pos, offset)
+    declared_live, pos = _count(node, pos, offset)
+    declared_deleted, pos = _count(node, pos, offset)
     field_count, pos = _count(node, pos, offset)
     master_end, pos = _integer(node, _skip(node, pos, field_count, offset), offset)
     if master_end != 0:
@@ -451,11 +451,11 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
             pairs, pos = _count(node, pos, offset)
             words = 2 * pairs
             elements = 4 + words
-        stated_elements, pos = _integer(node, _skip(node, pos, words, offset), offset)
-        if stated_elements != elements:
+        declared_elements, pos = _integer(node, _skip(node, pos, words, offset), offset)
+        if declared_elements != elements:
             raise _corrupt("Stream entry states a wrong number of elements", offset, pos)
     if live + deleted == 0:
         raise _corrupt("Stream node has no entries", offset, pos)
-    if live != stated_live or deleted != stated_deleted:
+    if live != declared_live or deleted != declared_deleted:
         raise _corrupt("Stream node states another count than it has", offset, pos)
     return NodeStats(live, first_id, make_id(last_milliseconds, last_sequence) if live > 0 else b"")

@@ -345,9 +345,9 @@ class AofScanner:
         if line != expected:
             span = f"bytes {covered_from} to {self.offset}"
             if line[:24] != expected[:24]:
-                stated = int(line[7:23], 16)
+                declared = int(line[7:23], 16)
                 raise self._fail(
-                    f"Checksum line belongs at offset {stated}: {span} are damaged", self.position
+                    f"Checksum line belongs at offset {declared}: {span} are damaged", self.position
                 )
             raise CorruptError(f"Checksum is wrong: {span} are damaged", int(covered_from))
         sums.line()

@@ -120,16 +120,16 @@ def ziplist_entries(data: bytes, offset: i64) -> list[bytes]:
     previous: i64 = 0
     while position < end:
         start = position
-        stated: i64 = data[position]
+        declared: i64 = data[position]
         position += 1
-        if stated == _END:
+        if declared == _END:
             raise CorruptError("ziplist ends before its last byte", int(offset + start))
-        if stated == _LONG_LENGTH:
+        if declared == _LONG_LENGTH:
             if position + 4 > end:
                 raise CorruptError("ziplist entry runs past the end", int(offset + start))
-            stated = i64(read_i32_le(data, position)) & 0xFFFFFFFF
+            declared = i64(read_i32_le(data, position)) & 0xFFFFFFFF
             position += 4
-        if stated != previous:
+        if declared != previous:
             raise CorruptError("ziplist entry states a wrong length before it", int(offset + start))
         if position >= end:
             raise CorruptError("ziplist entry runs past the end", int(offset + start))

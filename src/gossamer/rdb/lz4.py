@@ -68,7 +68,7 @@ class Frame:
             raise stored.fail("LZ4 frame has an invalid descriptor")
         self.block_max_bytes: i64 = 256 * 4 ** (size_code >> 4)
         size = stored.read_exactly(8) if self.flags & _CONTENT_SIZE else b""
-        self.stated_bytes: int = int.from_bytes(size, "little") if size else -1
+        self.declared_bytes: int = int.from_bytes(size, "little") if size else -1
         if stored.byte() != (int(xxh32(descriptor + size).intdigest()) >> 8) & 0xFF:
             raise stored.fail("LZ4 frame has a wrong header checksum")
         self.content_bytes: int = 0
@@ -104,7 +104,7 @@ class Frame:
         return int.from_bytes(self.stored.read_exactly(4), "little") == int(checksum.intdigest())
 
     def _check_end(self) -> None:
-        if self.stated_bytes >= 0 and self.stated_bytes != self.content_bytes:
+        if self.declared_bytes >= 0 and self.declared_bytes != self.content_bytes:
             raise self.stored.fail("LZ4 frame states another size than it has")
         if self.flags & _CONTENT_CHECKSUM and not self._next_is(self.content_sum):
             raise self.stored.fail("LZ4 frame has a wrong checksum")

@@ -337,6 +337,6 @@ class Reader:
         source = self.source
         computed = source.checksum() if self.verify_checksum else 0
         offset = source.offset()
-        stated = source.uint64()
-        if self.verify_checksum and stated != 0 and stated != computed:
+        declared = source.uint64()
+        if self.verify_checksum and declared != 0 and declared != computed:
             raise source.fail_at("Wrong checksum of the file", offset)

@@ -68,8 +68,8 @@ def read_stream(source: Input, value_type: i64) -> Stream:
     """A stream in any of its forms."""
     stream = Stream()
     _read_nodes(source, stream)
-    stated = source.length()
-    if stated != stream.entry_count:
+    declared = source.length()
+    if declared != stream.entry_count:
         source.tolerate("Stream states another length than it has")
     stream.last_id = _read_id(source)
     if stream.last_id < stream.top_id:
