@@ -59,7 +59,7 @@ class Cost:
 def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
     """Count the keys in the slots, and measure some of them, or all if there are few."""
     cost = Cost(seconds=len(moves) / SLOTS_PER_S)
-    looked_at = looked_bytes = 0
+    sampled = sampled_bytes = 0
     for source in view.primaries():
         slots = [move.slot for move in moves if move.source == source.node_id]
         found = counts_by_database(source, slots)
@@ -76,10 +76,10 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
                         source, [key for keys in source.keys_in_slots(group) for key in keys]
                     )
                 ]
-            looked_at += len(sizes)
-            looked_bytes += sum(size for _, size in sizes)
+            sampled += len(sizes)
+            sampled_bytes += sum(size for _, size in sizes)
             cost.huge += [(name, size) for name, size in sizes if size >= HUGE_BYTES]
-    cost.size_bytes = looked_bytes * cost.keys // looked_at if looked_at else 0
+    cost.size_bytes = sampled_bytes * cost.keys // sampled if sampled else 0
     cost.seconds += cost.keys / KEYS_PER_S + cost.size_bytes / BYTES_PER_S
     cost.huge.sort(key=lambda entry: -entry[1])
     return cost

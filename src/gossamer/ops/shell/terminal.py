@@ -38,7 +38,7 @@ class CommandCompleter(Completer):
         for text, meaning in self.candidates(words, last, complete_event.completion_requested):
             yield Completion(text, -len(last), display_meta=meaning)
 
-    def candidates(self, words: Sequence[str], last: str, may_look: bool) -> list[tuple[str, str]]:
+    def candidates(self, words: Sequence[str], last: str, may_query: bool) -> list[tuple[str, str]]:
         """The possible completions, each with its meaning."""
         known = command_help.records()
         begin = " ".join([*words, last]).lower()
@@ -52,7 +52,7 @@ class CommandCompleter(Completer):
         options = command_help.tokens(name).items()
         found = [(token, syntax) for token, syntax in options if last and token.startswith(last.upper())]
         due = command_help.arguments_left(name, given)[:1]
-        if may_look and due and not found:
+        if may_query and due and not found:
             kind = str(due[0].get("type"))
             parts = due[0].get("arguments") or [{}]
             if kind == "key" or parts[0].get("type") == "key":

@@ -19,7 +19,7 @@ from gossamer.ops.shell.reply_text import INTEGER, STANDARD, STRING
 from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, print_error
 from gossamer.resp.reply_reader import NOTHING, KindReply
 
-LOOK_TIMEOUT_S: Final = 0.5
+LOOKUP_TIMEOUT_S: Final = 0.5
 INTERRUPT_CHECK_S: Final = 0.2
 SCAN_ROUNDS: Final = 5
 SCAN_COUNT: Final = 500
@@ -81,7 +81,7 @@ class TerminalShell(Shell):
         cursor = b"0"
         try:
             if self.completion_connection is None or self.completion_connection.address != self.address:
-                self.completion_connection = Connection(self.address, self.access, LOOK_TIMEOUT_S)
+                self.completion_connection = Connection(self.address, self.access, LOOKUP_TIMEOUT_S)
             if self.database:
                 self.completion_connection.call("SELECT", self.database)
             for _ in range(SCAN_ROUNDS):
