@@ -20,7 +20,7 @@ class Listed(DebuggerBackend):
     def refusal(self, client: Client) -> bytes | None:
         return None
 
-    def begin(self, client: Client, apart: bool) -> bool:
+    def begin(self, client: Client, forks: bool) -> bool:
         return True
 
     def read(self) -> list[bytes] | None:

@@ -100,14 +100,14 @@ def follow_in_shard(core: Core, successor: Node) -> None:
 def leave_replica(core: Core) -> None:
     """If this node's primary is itself a replica, replicate its primary instead: the middle node may fail."""
     primary = core.state.myself.primary
-    grand = None if primary is None else primary.primary
-    if grand is None or grand is core.state.myself:
+    primary_of_primary = None if primary is None else primary.primary
+    if primary_of_primary is None or primary_of_primary is core.state.myself:
         return
-    if core.group.exists() and not core.group.contains(grand):
+    if core.group.exists() and not core.group.contains(primary_of_primary):
         return  # a member changes its shard only by CLUSTER REPLICATE
     text = b"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster %b"
-    core.log(LOG_WARNING, text % grand.node_id)
-    follow(core, grand)
+    core.log(LOG_WARNING, text % primary_of_primary.node_id)
+    follow(core, primary_of_primary)
 
 
 def promote(core: Core) -> None:

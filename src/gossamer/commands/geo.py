@@ -367,12 +367,12 @@ class Search:
 
     def parse_search_option(self, argv: list[bytes], at: i64, word: bytes, following: i64) -> i64:
         """Parse an option specific to GEOSEARCH and GEOSEARCHSTORE; returns the arguments consumed (0: invalid)."""
-        shape_at_hand: bool = self.has_shape
+        is_shape_known: bool = self.has_shape
         if word == b"STOREDIST" and self.store_key is not None:
             self.stores_distance = True
             return 1
         if word == b"BYPOLYGON" and following >= 2 and self.has_polygons:
-            if not self.shape.vertices and (self.has_center or shape_at_hand):
+            if not self.shape.vertices and (self.has_center or is_shape_known):
                 return 0
             self.shape.set_polygon(parse_vertices(self.session, argv[at + 1 :]))
             self.has_center = self.has_shape = True
@@ -388,11 +388,11 @@ class Search:
             self.set_center(argv[at + 1], argv[at + 2])
             self.has_center = True
             return 3
-        if word == b"BYRADIUS" and following >= 2 and not (shape_at_hand and self.shape.is_box):
+        if word == b"BYRADIUS" and following >= 2 and not (is_shape_known and self.shape.is_box):
             self.set_radius(argv[at + 1], argv[at + 2])
             self.has_shape = True
             return 3
-        if word == b"BYBOX" and following >= 3 and not (shape_at_hand and not self.shape.is_box):
+        if word == b"BYBOX" and following >= 3 and not (is_shape_known and not self.shape.is_box):
             self.set_box(argv[at + 1], argv[at + 2], argv[at + 3])
             self.has_shape = True
             return 4

@@ -170,10 +170,10 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
                 reply.null()
             return
     if options.unit:
-        as_it_came = (
+        is_verbatim = (
             options.unit == b"PXAT" and session.limits.compat.since_72 and not options.is_comparison()
         )
-        set_until(session, key, argv[2], expire_ms, not as_it_came)
+        set_until(session, key, argv[2], expire_ms, not is_verbatim)
     else:
         overwrite(session, key, argv[2], expire_ms)
         if options.is_comparison():

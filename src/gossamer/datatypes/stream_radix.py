@@ -37,10 +37,10 @@ def pop_branch_points(branch_points: list[int], shared: int) -> i64:
     found: i64 = 0
     depth: int = ID_BYTES
     while branch_points and branch_points[len(branch_points) - 1] > shared:
-        parting = branch_points.pop()
-        if depth - parting > 1:
+        branch_point = branch_points.pop()
+        if depth - branch_point > 1:
             found += 1
-        depth = parting
+        depth = branch_point
     if shared < 0:
         return found + (1 if depth > 0 else 0)
     if not branch_points or branch_points[len(branch_points) - 1] < shared:

@@ -62,9 +62,9 @@ class Opener:
             directory.make_private()
         is_stored = self.is_stored(self.merged(directives))  # checked before anything is created
         if not directory.exists():
-            occupant = server_using(directory.path) if os.path.isdir(directory.path) else ""
-            if occupant and not directory.exists():  # otherwise another opener has just started it
-                raise OSError(f"{directory.path} is in use by {occupant}: stop it first")
+            running_server = server_using(directory.path) if os.path.isdir(directory.path) else ""
+            if running_server and not directory.exists():  # otherwise another opener has just started it
+                raise OSError(f"{directory.path} is in use by {running_server}: stop it first")
             create_durably(os.path.dirname(directory.socket_path))
             directory.make_private()
         self.wanted = directives

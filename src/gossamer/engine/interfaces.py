@@ -377,8 +377,8 @@ class DebuggerBackend:
         """Why this client cannot debug, or None."""
         return b"ERR the Lua debugger is not available in this server"
 
-    def begin(self, client: Client, apart: bool) -> bool:
-        """Take over the client's connection; with `apart`, in a forked child whose changes are discarded.
+    def begin(self, client: Client, forks: bool) -> bool:
+        """Take over the client's connection; with `forks`, in a forked child whose changes are discarded.
 
         Returns False in the parent, which has handed the client over and keeps serving the others.
         """

@@ -202,14 +202,14 @@ class Evictor:
         tables = by_slot.all
         n: i64 = len(tables)
         index: i64 = self.keyspace.state.rng.below(n)
-        patience: i64 = n
-        while patience > 0 and count > 0:
+        tries_left: i64 = n
+        while tries_left > 0 and count > 0:
             table = tables[index]
             if (table.expires_count if policy & POLICY_VOLATILE else table.count) > 0:
                 database.enter(table)
                 count = self.sample_table(database, policy, count)
             index = index + 1 if index + 1 < n else i64(0)
-            patience -= 1
+            tries_left -= 1
 
     def sample_table(self, database: Database, policy: i64, count: i64) -> i64:
         """Offer up to `count` entries of the current table; returns how many are still needed."""
@@ -219,14 +219,14 @@ class Evictor:
         index: i64 = database.next_sample
         if index >= buckets or database.by_slot is not None or policy & POLICY_RANDOM:
             index = self.keyspace.state.rng.below(buckets)
-        patience: i64 = buckets
-        while patience > 0 and count > 0:
+        tries_left: i64 = buckets
+        while tries_left > 0 and count > 0:
             if not volatile or table.earliest[index] != NEVER:
                 count -= self.sample_bucket(database, index, policy)
             index += 1
             if index == buckets:
                 index = 0
-            patience -= 1
+            tries_left -= 1
         database.next_sample = index
         prefetch_item(table.buckets, index, BUCKET_BYTES)
         return count

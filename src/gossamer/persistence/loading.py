@@ -124,8 +124,8 @@ class SnapshotLoading:
         self.file: InputFile = file
         self.total_bytes: i64 = file.size_bytes()
         self.target: KeyspaceTarget = KeyspaceTarget(keyspace, keeps_old)
-        sure_bytes: i64 = self.total_bytes if file.is_complete() else i64(-1)
-        self.target.most_keys = sure_bytes // KEY_MIN_BYTES
+        known_bytes: i64 = self.total_bytes if file.is_complete() else i64(-1)
+        self.target.most_keys = known_bytes // KEY_MIN_BYTES
         now_ms = int(keyspace.state.now_ms) if drop_expired else -1
         limits = keyspace.state.limits
         self.loader: Loader = Loader(
@@ -136,7 +136,7 @@ class SnapshotLoading:
             limits.rdb_load_allow_loss != 0,
         )
         deep = limits.sanitize_dump_payload == SANITIZE_ALWAYS
-        self.source: Input = Input(b"", file.read, int(sure_bytes), deep)
+        self.source: Input = Input(b"", file.read, int(known_bytes), deep)
         self.reader: Reader = Reader(self.source, self.loader, limits, verify_checksum)
         self.has_started: bool = False
         self.is_read: bool = False

@@ -261,22 +261,22 @@ class Forwarder:
             for write in writes:
                 self._enqueue([write])
             return
-        home = writes[0].db_index
+        main_db_index = writes[0].db_index
         for write in writes:
-            if write.db_index != home:
+            if write.db_index != main_db_index:
                 self.check_database(write.db_index)
         forwarded = Forwarded(names, is_transaction)
-        batch = self._batch_for(home, names[0][1])
+        batch = self._batch_for(main_db_index, names[0][1])
         if is_transaction:
             batch.add([b"MULTI"])
         for write in writes:
-            if write.db_index != home:
+            if write.db_index != main_db_index:
                 _add(batch, forwarded, [b"SELECT", format_int(write.db_index)])
             if write.argv[0] in RENEWING:
                 _add(batch, forwarded, [b"PTTL", write.argv[1]])
             _add(batch, forwarded, write.argv)
-            if write.db_index != home:
-                _add(batch, forwarded, [b"SELECT", format_int(home)])
+            if write.db_index != main_db_index:
+                _add(batch, forwarded, [b"SELECT", format_int(main_db_index)])
         if is_transaction:
             batch.add([b"EXEC"])
         batch.forwarded.append(forwarded)

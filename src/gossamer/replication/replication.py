@@ -258,8 +258,8 @@ class Replication:
             add_quorum_info_fields(info_fields, self.quorum)
         sync = self.sync
         if sync.loading is not None:
-            beside = self.engine.server_flags.bits & SERVER_ASYNC_LOADING
-            info_fields[b"async_loading" if beside else b"loading"] = 1
+            is_async_load = self.engine.server_flags.bits & SERVER_ASYNC_LOADING
+            info_fields[b"async_loading" if is_async_load else b"loading"] = 1
             add_loading_info_fields(info_fields, sync.loading, self.persistence)
 
 

@@ -214,8 +214,8 @@ class SafeStart:
             )
         self.refused[endpoint] = copy.replication_id
         own = self.history.held()
-        is_stranger: bool = self.engine.backends.cluster is not None and endpoint not in self.expected
-        if is_stranger and own.keys > 0 and relation(own, copy) == UNRELATED:
+        is_unexpected: bool = self.engine.backends.cluster is not None and endpoint not in self.expected
+        if is_unexpected and own.keys > 0 and relation(own, copy) == UNRELATED:
             return  # a replica of another shard, whose primary once had this address
         if own.offset > 0 and relation(own, copy) != BEHIND:
             self.history.add_rival(copy.replication_id)  # so a failover does not discard its writes either

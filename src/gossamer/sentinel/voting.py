@@ -178,8 +178,8 @@ def elected_leader(core: SentinelCore, primary: Instance, epoch: int) -> bytes:
     for sentinel in primary.sentinels.values():
         if sentinel.leader and sentinel.leader_epoch == epoch:
             counts[sentinel.leader] = counts.get(sentinel.leader, 0) + 1
-    favourite = max(counts, key=lambda leader: counts[leader]) if counts else core.state.my_id
-    mine, mine_epoch = vote(core, primary, epoch, favourite)
+    most_voted = max(counts, key=lambda leader: counts[leader]) if counts else core.state.my_id
+    mine, mine_epoch = vote(core, primary, epoch, most_voted)
     if mine and mine_epoch == epoch:
         counts[mine] = counts.get(mine, 0) + 1
     voters = len(primary.sentinels) + 1

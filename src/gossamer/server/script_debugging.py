@@ -33,7 +33,7 @@ class SocketDebuggerBackend(DebuggerBackend):
         self.children: list[int] = []
         self.connection: Connection | None = None  # the debugging client's connection
         self.parser: RequestParser = RequestParser(engine.limits)
-        self.is_apart: bool = False  # the session runs in a forked child
+        self.is_forked: bool = False  # the session runs in a forked child
 
     def refusal(self, client: Client) -> bytes | None:
         if client.transport.is_encrypted():
@@ -42,20 +42,20 @@ class SocketDebuggerBackend(DebuggerBackend):
             return b"ERR SCRIPT DEBUG must be called outside a pipeline"
         return None
 
-    def begin(self, client: Client, apart: bool) -> bool:
+    def begin(self, client: Client, forks: bool) -> bool:
         backend = client.transport
         assert isinstance(backend, ConnectionTransport), "only clients with a socket may debug"
         connection = backend.connection
         if connection.gathered_bytes != 0:  # the debugger writes to the socket itself
             self.engine.backends.hooks.before_flush()
             connection.flush()
-        if apart and not self.is_in_child(connection):
+        if forks and not self.is_in_child(connection):
             connection.close()
             return False
         connection.socket.setblocking(True)
         self.connection = connection
         self.parser = RequestParser(self.engine.limits)
-        self.is_apart = apart
+        self.is_forked = forks
         return True
 
     def is_in_child(self, connection: Connection) -> bool:
@@ -98,7 +98,7 @@ class SocketDebuggerBackend(DebuggerBackend):
 
     def end(self, reply: bytes) -> None:
         self.write(reply)
-        if self.is_apart:
+        if self.is_forked:
             os._exit(0)
         connection = self.connection
         assert connection is not None

@@ -251,11 +251,11 @@ class Blocking:
                 if queue is not None:
                     self.serve_queue(queue, db_index, key)
 
-    def poll(self, writes_too: bool) -> None:
+    def poll(self, include_writes: bool) -> None:
         """Rerun the blocked commands that can become ready with time alone, such as XREADGROUP with CLAIM (a write)."""
         for client in list(self.blocked_keys.polling.values()):
             command = client.blocked_command
-            if command is not None and (writes_too or not command.flags & WRITE):
+            if command is not None and (include_writes or not command.flags & WRITE):
                 self.run_again(client)
 
     def serve_queue(self, queue: KeyQueue, db_index: i64, key: bytes) -> None:

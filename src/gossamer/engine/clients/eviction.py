@@ -120,11 +120,11 @@ class ClientMemory:
             for victim in self.choose_victims(self.loop_state.served()):
                 victim.transport.close()
 
-    def choose_victims(self, spared: Client | None) -> list[Client]:
+    def choose_victims(self, exempt: Client | None) -> list[Client]:
         """Drop the largest clients until the total is within the limit, and return them."""
         sizes: list[tuple[int, int]] = []
         for client in self.clients.values():
-            if client.accounted_bytes > 0 and client is not spared:
+            if client.accounted_bytes > 0 and client is not exempt:
                 sizes.append((int(client.accounted_bytes), int(client.client_id)))
         sizes.sort(reverse=True)
         victims: list[Client] = []

@@ -267,7 +267,7 @@ def json_objkeys(session: Session, argv: list[bytes]) -> None:
             session.reply.null()
 
 
-def _index_in(array: Node, sought: Node, start: i64, stop: i64) -> i64:
+def _index_in(array: Node, needle: Node, start: i64, stop: i64) -> i64:
     length: i64 = length_of(array)
     index = min(clamped(start, length), length - 1)
     end = length if stop == 0 else clamped(stop, length)
@@ -277,7 +277,7 @@ def _index_in(array: Node, sought: Node, start: i64, stop: i64) -> i64:
             break
         nodes = array.unpack(page, page + 1) if isinstance(array, ArrayBranch) else elements(array)
         while index < end and index - first < len(nodes):
-            if equal(nodes[index - first], sought):
+            if equal(nodes[index - first], needle):
                 return index
             index += 1
         first += len(nodes)
@@ -289,7 +289,7 @@ def json_arrindex(session: Session, argv: list[bytes]) -> None:
     stop: i64 = integer(argv[5]) if len(argv) > 5 else 0
     if len(argv) > 6:
         raise wrong_arity(argv)
-    sought = divided(operand(argv[3]))
+    needle = divided(operand(argv[3]))
     path = compile_path(argv[2])
     nodes = _matches(session, argv[1], path)
     if nodes is None:
@@ -298,7 +298,7 @@ def json_arrindex(session: Session, argv: list[bytes]) -> None:
     _begin_reply(session, path, nodes)
     for node in nodes:
         if kind_of(node) == ARRAY:
-            session.reply.integer(_index_in(node, sought, start, stop))
+            session.reply.integer(_index_in(node, needle, start, stop))
         else:
             session.reply.null()
 

@@ -86,8 +86,8 @@ class Operator:
                 matched += 1
             if positions:
                 if previous:
-                    apart = float(gap(previous, positions))
-                    squares += apart * apart
+                    word_gap = float(gap(previous, positions))
+                    squares += word_gap * word_gap
                 previous = positions
         if squares > 0.0:
             return truncated(math.sqrt(squares))

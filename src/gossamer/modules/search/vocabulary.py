@@ -77,10 +77,10 @@ class Vocabulary:
                 budget.spend(table.width * 4)
                 candidate = chunk[at]
                 at += 1
-                hopeless: i64 = table.compare(candidate)
-                if hopeless > 0:
-                    at = _end_of_prefix(chunk, at, cut(candidate, 0, hopeless))
-                elif hopeless == 0:
+                dead_prefix_length: i64 = table.compare(candidate)
+                if dead_prefix_length > 0:
+                    at = _end_of_prefix(chunk, at, cut(candidate, 0, dead_prefix_length))
+                elif dead_prefix_length == 0:
                     words.append(candidate)
         return words
 

@@ -84,8 +84,8 @@ def run_doctor(
     skipped = set(ignored)
     findings = [finding for finding in examine(evidence) if finding.kind not in skipped]
     session.document["findings"] = [vars(finding) for finding in findings]
-    grave = [finding for finding in findings if finding.severity != NOTICE]
-    for finding in grave if quiet else findings:
+    serious = [finding for finding in findings if finding.severity != NOTICE]
+    for finding in serious if quiet else findings:
         session.print_line(f"{finding.severity}: {finding.text} [{finding.kind}]")
         session.print_line(f"    {finding.where}")
         session.print_line(f"    {finding.why}")
@@ -95,10 +95,10 @@ def run_doctor(
             if row.role == PRIMARY and row.quorum:
                 session.print_line(f"Quorum of {row.address}: {row.quorum}")
         count = sum(node.role != SENTINEL for node in sample_of(evidence).nodes)
-        noticed = len(findings) - len(grave)
-        mark = "[ERR]" if grave else "[OK]"
-        session.print_line(f"{mark} {count} servers: {len(grave)} problems, {noticed} notices.")
-    return UNHEALTHY if grave else 0
+        noticed = len(findings) - len(serious)
+        mark = "[ERR]" if serious else "[OK]"
+        session.print_line(f"{mark} {count} servers: {len(serious)} problems, {noticed} notices.")
+    return UNHEALTHY if serious else 0
 
 
 # -- collecting data ----------------------------------------------------------------------------------------
@@ -345,12 +345,12 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
     if not mine:
         if kind == "cluster" and not node.slots:
             return []
-        grave = kind == "cluster"
+        serious = kind == "cluster"
         return [
             Finding(
-                WARNING if grave else NOTICE, "no-replica", node.address, "No replica could take over",
-                "If this server fails, you lose its keys" + (" and its slots." if grave else "."),
-                "`gossamer cluster add-node --replica`" if grave else "Start a second server with `replicaof`.",
+                WARNING if serious else NOTICE, "no-replica", node.address, "No replica could take over",
+                "If this server fails, you lose its keys" + (" and its slots." if serious else "."),
+                "`gossamer cluster add-node --replica`" if serious else "Start a second server with `replicaof`.",
             )
         ]  # fmt: skip
     findings = [

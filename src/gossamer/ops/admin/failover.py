@@ -194,11 +194,11 @@ def chosen(
         return found
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
     direct = eligible(direct, opened.primaries())
-    able = [s for s in direct if s.info("replication").get("slave_priority") != "0"]
-    if not able:
+    promotable = [s for s in direct if s.info("replication").get("slave_priority") != "0"]
+    if not promotable:
         for server in direct:
             intact(server)  # a diverged replica has priority 0: name the real cause
-    successor = best_of(able, shard.primary.address)
+    successor = best_of(promotable, shard.primary.address)
     check_rejections(session, successor, request)
     return successor
 
@@ -419,9 +419,9 @@ def by_sentinels(session: ClusterSession, target: Target, request: FailoverReque
             }
             replicas = [server for server in opened.servers if not server.is_primary]
             members = eligible(replicas, opened.primaries())
-            unfit = [s.node.address for s in replicas if s not in members or not is_in_sync(s)]
+            unpromotable = [s.node.address for s in replicas if s not in members or not is_in_sync(s)]
         # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
-        needs_preference = request.to is not None or any(priorities[address] for address in unfit)
+        needs_preference = request.to is not None or any(priorities[address] for address in unpromotable)
         if request.to is not None and not priorities[successor]:
             raise Stop(f"[ERR] {successor} has replica-priority 0: the Sentinels never promote it.")
         plan = f"promote {successor}, which" if request.to else f"choose a replica of {name} that"

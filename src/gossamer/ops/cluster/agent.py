@@ -362,13 +362,13 @@ def run_join(session: ClusterSession, joining: JoinOptions) -> int:
     agent = Agent(session, joining)
     end_s = time.monotonic() + session.options.wait_s
     while True:
-        is_well = False
+        is_healthy = False
         try:
-            is_well = agent.round()
+            is_healthy = agent.round()
         except (Unreachable, Refused, Stop) as error:
             agent.report(f"*** {str(error).strip()}")
-        if joining.once and is_well:
+        if joining.once and is_healthy:
             return 0
         if joining.once and time.monotonic() > end_s:
             raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.last_report}")
-        time.sleep(joining.interval_s if is_well else ROUND_S)
+        time.sleep(joining.interval_s if is_healthy else ROUND_S)

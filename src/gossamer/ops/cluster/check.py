@@ -211,11 +211,11 @@ def slot_differences(view: ClusterView) -> list[str]:
     """The ranges of slots for which the nodes name different owners, and which node names which owner."""
     if view.agrees():
         return []
-    opinions = [owner_table(member) for member in view.members]
+    owner_tables = [owner_table(member) for member in view.members]
     lines: list[str] = []
     groups: dict[tuple[str, ...], list[int]] = {}
     for slot in range(SLOTS):
-        reported_owners = tuple(opinion[slot] for opinion in opinions)
+        reported_owners = tuple(slot_owners[slot] for slot_owners in owner_tables)
         if len(set(reported_owners)) > 1:
             groups.setdefault(reported_owners, []).append(slot)
     for reported_owners, slots in groups.items():
@@ -253,12 +253,12 @@ def listing(names: Sequence[str]) -> str:
 def member_differences(view: ClusterView) -> list[str]:
     """Nodes that do not know another node, or see it as failed or in another role."""
     lines: list[str] = []
-    everybody: dict[str, DiscoveredNode] = {}
+    all_nodes: dict[str, DiscoveredNode] = {}
     for member in view.members:
         for node in member.known:
             if "handshake" not in node.flags:
-                everybody.setdefault(node.node_id, node)
-    for node_id, node in everybody.items():
+                all_nodes.setdefault(node.node_id, node)
+    for node_id, node in all_nodes.items():
         seen = [
             (member, next((n for n in member.known if n.node_id == node_id), None)) for member in view.members
         ]

@@ -238,12 +238,12 @@ def spread(
 def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Member]]) -> None:
     if not attached:
         return
-    beside = sum(replica.machine == primary.machine for replica, primary in attached)
+    on_same_machine = sum(replica.machine == primary.machine for replica, primary in attached)
     siblings = len(attached) - len({(replica.machine, primary.node_id) for replica, primary in attached})
-    if not beside and not siblings:
+    if not on_same_machine and not siblings:
         return
     session.print_line(f">>> Trying to optimize {session.replicas} allocation for anti-affinity")
-    if beside:
+    if on_same_machine:
         session.print_line(
             f"[WARNING] Some {session.replicas} are in the same host as their {session.primary}"
         )
@@ -323,7 +323,7 @@ def introduce(
 def wait_to_join(
     session: ClusterSession,
     newcomers: Sequence[Member],
-    everybody: Sequence[Member],
+    all_nodes: Sequence[Member],
     put: Callable[[str], None] | None = None,
 ) -> None:
     """Wait until all nodes know each other; `put` prints a dot each second. Raises Stop on timeout."""
@@ -335,26 +335,26 @@ def wait_to_join(
         if put is not None:
             put(".")
         if seconds % MEET_AGAIN_S == 0:
-            meet_all(newcomers, everybody)
+            meet_all(newcomers, all_nodes)
 
     def all_know_all() -> bool:
-        for member in everybody:
+        for member in all_nodes:
             member.read()
-        return all(knows_all(member, everybody) for member in everybody)
+        return all(knows_all(member, all_nodes) for member in all_nodes)
 
     if not wait_for(all_know_all, session.options.wait_s, each_second):
-        lines = "\n".join(f"[ERR] {line}" for line in unreachable_pairs(everybody))
+        lines = "\n".join(f"[ERR] {line}" for line in unreachable_pairs(all_nodes))
         raise Stop(
             f"\n{lines}\n[ERR] The nodes cannot connect. Open their bus ports and run the same command again."
         )
 
 
-def meet_all(newcomers: Sequence[Member], everybody: Sequence[Member]) -> None:
+def meet_all(newcomers: Sequence[Member], all_nodes: Sequence[Member]) -> None:
     """Repeat CLUSTER MEET: a handshake times out, and CLUSTER FORGET bans a node for a minute."""
     pairs = [
         (new, member)
         for new in newcomers
-        for member in everybody
+        for member in all_nodes
         if new is not member and not (knows_all(new, [member]) and knows_all(member, [new]))
     ]
     for new, member in pairs[:MEETS_AT_ONCE]:

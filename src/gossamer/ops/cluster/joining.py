@@ -251,9 +251,9 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
         return None  # more shards than wanted, but --scale-in was not given
     count = len(primaries) + len(recipients) - len(leaving)
     fair = SLOTS / count
-    is_starved = any(p.me.slot_count() < fair / 2 for p in primaries if p not in leaving)
+    has_too_few_slots = any(p.me.slot_count() < fair / 2 for p in primaries if p not in leaving)
     is_even = all(abs(primary.me.slot_count() - fair) < 2 for primary in primaries)
-    if not recipients and not leaving and (is_even or not (is_starved or state.is_balancing)):
+    if not recipients and not leaving and (is_even or not (has_too_few_slots or state.is_balancing)):
         return None
     shares = [
         Share(m, float(m not in leaving), m.me.slot_count(), 0 if m in leaving else int(fair))

@@ -259,14 +259,14 @@ def run_forget(session: ClusterSession, node_ids: list[str]) -> int:
     """Make all nodes forget the given nodes, or all dead ones, and watch that gossip brings none back."""
     options = session.options
     with session.settled_view() as view:
-        doomed = dead_nodes(view) if options.dead else [known_node(view, node_id) for node_id in node_ids]
-        for node in doomed:
+        to_forget = dead_nodes(view) if options.dead else [known_node(view, node_id) for node_id in node_ids]
+        for node in to_forget:
             refuse_needed(session, view, node)
             if (member := view.find(node.node_id)) is not None:
                 refuse_needed_member(session, view, member)
             session.print_line(f">>> Forgetting {node.node_id} {format_address(node.address)}")
-        session.document["forgotten"] = [node.node_id for node in doomed]
-        if not doomed:
+        session.document["forgotten"] = [node.node_id for node in to_forget]
+        if not to_forget:
             session.print_line("[OK] There is no dead node.")
             return 0
         if options.dry_run:
@@ -274,12 +274,12 @@ def run_forget(session: ClusterSession, node_ids: list[str]) -> int:
         if options.dead and not session.agreed("Forget these nodes? (type 'yes' to accept): "):
             return 1
         try:
-            for node in doomed:
+            for node in to_forget:
                 forget_everywhere(view, node.node_id)
                 member = view.find(node.node_id)
                 if member is not None:
                     reset_removed(session, view, node.node_id, member, "")
-            is_gone = confirm_forgotten(session, view, [node.node_id for node in doomed])
+            is_gone = confirm_forgotten(session, view, [node.node_id for node in to_forget])
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
         session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
@@ -321,12 +321,12 @@ def confirm_forgotten(session: ClusterSession, view: ClusterView, node_ids: list
     That takes QUIET_S if all nodes have run CLUSTER FORGET. Otherwise it lasts until the 60-second ban has expired.
     """
     gone = set(node_ids)
-    untold = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]
+    not_notified = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]
     watch_s = session.options.watch_s
     if watch_s < 0:
-        watch_s = BLACKLIST_S + QUIET_S if untold else QUIET_S
-    if untold and watch_s > QUIET_S:
-        names = ", ".join(format_address(node.address) for node in untold)
+        watch_s = BLACKLIST_S + QUIET_S if not_notified else QUIET_S
+    if not_notified and watch_s > QUIET_S:
+        names = ", ".join(format_address(node.address) for node in not_notified)
         session.print_line(
             f"*** {names} is unreachable and may bring the node back: watching for {watch_s:.0f} s"
         )

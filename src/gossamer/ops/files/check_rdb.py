@@ -170,14 +170,14 @@ def check_rdb(
         file.seek(0)
         head = file.read(16)
         trailing = size_bytes - scan.end_offset if scan.findings.complete else 0
-        sound = scan.findings.damage is None and not trailing
+        is_intact = scan.findings.damage is None and not trailing
         for line in report_lines(scan, head, trailing):
             print_line(line)
-        if salvage and sound:
+        if salvage and is_intact:
             print_line(f"{INDENT}nothing to salvage: the file is sound")
         elif salvage:
             save_rest(file, scan.findings, salvage, print_line)
-        return sound
+        return is_intact
 
 
 def report_lines(scan: RdbScan, head: bytes, trailing: int) -> Iterable[str]:

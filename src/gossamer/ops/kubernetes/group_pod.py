@@ -138,11 +138,13 @@ class GroupPod(ReplicatedPod):
 
     def hand_over(self, successor: Address) -> None:
         views = self.observer.sentinels()
-        able = [view for view in views if view.primary == self.pod.name and view.reaches(successor.host)]
-        if not able or any(view.is_failing_over() for view in views):
+        promotable = [
+            view for view in views if view.primary == self.pod.name and view.reaches(successor.host)
+        ]
+        if not promotable or any(view.is_failing_over() for view in views):
             raise Unreachable(successor, "no Sentinel can promote it now")
-        pods = self.observer.pods([view.address for view in able])
-        sentinel = min(able, key=lambda view: getattr(pods[view.address.host], "phase", "") == STOPPING)
+        pods = self.observer.pods([view.address for view in promotable])
+        sentinel = min(promotable, key=lambda view: getattr(pods[view.address.host], "phase", "") == STOPPING)
         target = Target((sentinel.address,), self.credentials.access(), sentinel_name=self.release.group())
         output = io.StringIO()
         try:

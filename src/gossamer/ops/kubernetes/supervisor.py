@@ -162,8 +162,8 @@ class Supervisor:
         return self.credentials.users(self.pods is self.release.sentinels, self.users)
 
     def peers(self) -> list[Address]:
-        everybody = self.release.server_addresses() + self.release.sentinel_addresses()
-        return [address for address in everybody if address.host != self.pod.name]
+        all_addresses = self.release.server_addresses() + self.release.sentinel_addresses()
+        return [address for address in all_addresses if address.host != self.pod.name]
 
     def check_address(self) -> None:
         """Raise NotReadyToStart while a peer's DNS name resolves to this pod's address.

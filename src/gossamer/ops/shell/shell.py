@@ -307,11 +307,11 @@ class Shell:
         options = self.options
         if words and (words[0].lower() in TEXTS or b" ".join(words[:2]).lower() in TEXTS):
             data = formatted(reply, RAW, options.between, b"")
-            is_picture = words[0].lower() == b"lolwut"  # its reply contains colours
+            has_colours = words[0].lower() == b"lolwut"  # its reply contains colours
         else:
             data = formatted(reply, options.form, options.between, options.behind)
-            is_picture = options.form == RAW  # the raw form prints the exact bytes
-        if self.escapes_controls and not is_picture:
+            has_colours = options.form == RAW  # the raw form prints the exact bytes
+        if self.escapes_controls and not has_colours:
             data = COMMANDING.sub(lambda found: b"\\x%02x" % found[0][-1], data)
         self.write(data)
 

@@ -321,10 +321,10 @@ class Runtime:
                 instance.iterate()
         self.iterate()
 
-    def advance_until(self, goal_us: int) -> None:
-        """Advance a stopped clock to `goal_us` timer by timer, running the servers at each step."""
+    def advance_until(self, target_us: int) -> None:
+        """Advance a stopped clock to `target_us` timer by timer, running the servers at each step."""
         clock = self.clock
-        while (left_us := goal_us - int(clock.now_us())) > 0:
+        while (left_us := target_us - int(clock.now_us())) > 0:
             due_us = max(STEP_US, int(self.next_due_s() * 1_000_000))
             clock.jump(min(left_us, due_us))
             if due_us <= left_us:

@@ -78,9 +78,9 @@ def _chain(first: Node, rest: list[tuple[bytes, Node]], scope: Scope, rows: Rows
         if operator:
             values = list(map(operator, values, operand(scope, rows)))
             continue
-        decisive = sign == b"||"
-        open_at = [at for at, value in enumerate(values) if bool(value) is not decisive]
-        values = [float(decisive)] * len(rows)
+        short_circuit = sign == b"||"
+        open_at = [at for at, value in enumerate(values) if bool(value) is not short_circuit]
+        values = [float(short_circuit)] * len(rows)
         for at, value in zip(open_at, operand(scope, [rows[at] for at in open_at]), strict=True):
             values[at] = 1.0 if value else 0.0
     return values

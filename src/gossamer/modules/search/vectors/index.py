@@ -93,8 +93,8 @@ class VectorIndex:
         """Do one slice of graph construction. True if more is left."""
         if self.retired and not self.retired.live:
             self.retired = None
-        worn = self.graph and self.graph.needs_rebuild()
-        if worn and not self.retired:
+        needs_rebuild = self.graph and self.graph.needs_rebuild()
+        if needs_rebuild and not self.retired:
             self.retired, self.graph = self.graph, None
             return True
         waiting = self.backlog()
@@ -105,7 +105,7 @@ class VectorIndex:
             return True
         # New vectors go first, since every query scans them, but steady writes must not hold up a rebuild
         # forever.
-        urgent = self.graph and not worn and self.flat.live > GRAPH_MINIMUM // 8
+        urgent = self.graph and not needs_rebuild and self.flat.live > GRAPH_MINIMUM // 8
         source = self.retired if self.retired and not urgent else self.flat
         tuning = self.options.tuning
         work = (self.space.dimensions + 128) * tuning[b"EF_CONSTRUCTION"] * tuning[b"M"]
