@@ -91,12 +91,12 @@ def test_a_lone_request_can_be_peeked_without_consuming_it() -> None:
     parser = RequestParser(Limits())
     request = encode(["GET", "k"])
     parser.feed(request)
-    assert parser.lone_request() == parser.lone_request() == [b"GET", b"k"]
+    assert parser.single_request() == parser.single_request() == [b"GET", b"k"]
     assert parser.buffered_bytes() == len(request)
     parser.feed(request)
-    assert parser.lone_request() is None
+    assert parser.single_request() is None
     assert [parser.next(), parser.next(), parser.next()] == [[b"GET", b"k"], [b"GET", b"k"], None]
     for data in (request * 2, request + b"*", request[:-1], b"GET k\r\n"):
         parser = RequestParser(Limits())
         parser.feed(data)
-        assert parser.lone_request() is None
+        assert parser.single_request() is None

@@ -256,7 +256,7 @@ def test_a_reused_server_starts_at_the_present_time() -> None:
     gc.collect()
     spare = server_pool.Reusable("redis:7.2")
     spare.server.clock.shift(86400)  # simulates a day of real time
-    spare.give_back()
+    spare.release()
     assert server_pool.acquire("redis:7.2") is spare
     with spare.server as server:
         assert b"uptime_in_days:0" in server.execute("INFO")

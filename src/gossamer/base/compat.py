@@ -42,13 +42,13 @@ class Compat:
     messages are then Redis's, and nothing else changes.
     """
 
-    def __init__(self, name: str, poses_as_redis: bool = False) -> None:
+    def __init__(self, name: str, identifies_as_redis: bool = False) -> None:
         at = [release[0] for release in RELEASES].index(name)
         self.name: str = name  # the value of the directive `compat`
         self.server: bytes = name.partition(":")[0].encode()  # HELLO's `server`
         self.version: bytes = RELEASES[at][1]
         self.dump_version: int = RELEASES[at][2]
-        self.reports_valkey: bool = self.server == b"valkey" and not poses_as_redis
+        self.reports_valkey: bool = self.server == b"valkey" and not identifies_as_redis
         self.known_marks: dict[str, bool] = {}  # results of has()
         # fmt: off
 

@@ -46,7 +46,7 @@ _NO_FIELD_TYPE: Final = (
 )
 _NO_OVERFLOW_TYPE: Final = b"ERR Invalid OVERFLOW type specified"
 _ONLY_GET: Final = b"ERR BITFIELD_RO only supports the GET subcommand"
-_SURE_FIELDS: Final = 1 << 56  # up to this field index, index * width cannot overflow an i64
+_MAX_SAFE_FIELD: Final = 1 << 56  # up to this field index, index * width cannot overflow an i64
 _ZEROS: Final = bytes(256)  # a new string up to this length is made in one step
 _BYTE: Final = [bytes([byte]) for byte in range(256)]
 _OPERATIONS: Final = {
@@ -69,7 +69,7 @@ def bit_offset(session: Session, argument: bytes, bits: i64) -> i64:
     is_integer, offset = parse_int64_within(argument, 1 if counts_fields else 0, len(argument))
     if not is_integer:
         raise CommandError(_NO_BIT_OFFSET)
-    if offset > _SURE_FIELDS:
+    if offset > _MAX_SAFE_FIELD:
         offset = wrapped_product(offset, bits)
     else:
         offset *= bits

@@ -14,7 +14,7 @@ from gossamer.datatypes.packed_table import common_keys, keys_by_presence, keys_
 from gossamer.datatypes.sets import Set
 
 _FEW_MEMBERS: Final = 12  # up to this many are searched in a listpack; for more, its members are hashed
-_LOPSIDED: Final = 256  # searching an intset that is this many times longer is faster than merging it
+_SEARCH_RATIO: Final = 256  # searching an intset that is this many times longer is faster than merging it
 
 
 def by_size(found: list[Set | None]) -> list[Set]:
@@ -49,7 +49,7 @@ def intersect_integers(present: list[Set], limit: i64) -> bytes | None:
     if sets == 0:
         return intset.EMPTY
     for value in present:
-        if not value.is_intset or value.length() > _LOPSIDED * present[0].length():
+        if not value.is_intset or value.length() > _SEARCH_RATIO * present[0].length():
             return None
     common = present[0].data
     index: i64 = min(i64(1), sets - 1)  # a single set is merged with itself
@@ -154,7 +154,7 @@ def subtract_integers(found: list[Set | None]) -> bytes | None:
     if first is None:
         return intset.EMPTY
     for value in found:
-        if value is not None and (not value.is_intset or value.length() > _LOPSIDED * first.length()):
+        if value is not None and (not value.is_intset or value.length() > _SEARCH_RATIO * first.length()):
             return None
     others = unite_integers(found[1:]) if len(found) != 2 or found[1] is None else found[1].data
     assert others is not None

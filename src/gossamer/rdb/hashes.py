@@ -102,7 +102,7 @@ def _read_plain(source: Input, limits: Limits) -> Hash:
         return _from_pairs(source, flat, limits)
     value = Hash(limits)
     table = value.become_large()
-    table.reserve(source.credible(count))
+    table.reserve(source.preallocation_count(count))
     while count > 0:
         field = source.string()
         if not table.put(field, source.string()):

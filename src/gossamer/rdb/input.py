@@ -296,7 +296,7 @@ class Input:
             raise self.fail("More items declared than bytes remain")
         return value
 
-    def credible(self, count: i64) -> i64:
+    def preallocation_count(self, count: i64) -> i64:
         """How many of `count` items to allocate in advance: at most one for each buffered byte."""
         return min(count, self.end - self.position)
 

@@ -70,7 +70,7 @@ def _read_plain(source: Input, limits: Limits) -> Set:
         return value
     value = Set(limits)
     table = value.become_large()
-    table.reserve(source.credible(count))
+    table.reserve(source.preallocation_count(count))
     while count > 0:
         if not table.put(source.string(), b""):
             raise source.fail(_DUPLICATE)

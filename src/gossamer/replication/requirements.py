@@ -67,7 +67,7 @@ _OPTIONS: Final[dict[bytes, tuple[int, dict[bytes, bytes]]]] = {
     b"geosearchstore": (3, {b"bypolygon": VALKEY_9}),
     b"cluster": (1, {b"flushslot": VALKEY_9}),
 }
-_TAKE_A_NUMBER: Final = frozenset([b"maxlen", b"minid", b"limit", b"=", b"~"])
+_FOLLOWED_BY_NUMBER: Final = frozenset([b"maxlen", b"minid", b"limit", b"=", b"~"])
 _VECTOR_WRITES: Final = frozenset([b"vadd", b"vrem", b"vsetattr"])
 _RESTORES: Final = frozenset([b"restore", b"restore-asking"])
 _EXPIRE_FIELDS: Final = frozenset([b"hexpire", b"hpexpire", b"hexpireat", b"hpexpireat"])
@@ -97,7 +97,7 @@ def of_write(name: bytes, argv: list[bytes]) -> list[bytes]:
     if name in _OPTIONS:
         return _of_options(name, argv)
     if name == FIELD_EXPIRY or name == b"hsetex":
-        return [name, VALKEY_9] if _has_distant_time(argv) else [name]
+        return [name, VALKEY_9] if _has_expiry_out_of_range(argv) else [name]
     if name not in _RESTORES:
         return [name]
     if len(argv) < 4 or len(argv[3]) <= PAYLOAD_FOOTER_BYTES:
@@ -133,7 +133,7 @@ def of_request(name: bytes, argv: list[bytes], compat: Compat) -> list[bytes]:
     return of_write(name, argv)
 
 
-def _has_distant_time(argv: list[bytes]) -> bool:
+def _has_expiry_out_of_range(argv: list[bytes]) -> bool:
     """Whether a field's expiry time is later than Redis allows."""
     for word in argv[2:]:
         if is_int64(word):  # the time, or else the number of fields
@@ -149,7 +149,7 @@ def _of_options(name: bytes, argv: list[bytes]) -> list[bytes]:
         word = argv[index].lower()
         if word in words and (word != b"count" or previous == b"aggregate"):
             found = [*found, words[word]]
-        elif name == b"xadd" and not word.isalpha() and previous not in _TAKE_A_NUMBER:
+        elif name == b"xadd" and not word.isalpha() and previous not in _FOLLOWED_BY_NUMBER:
             break  # the entry's ID; its fields follow
         previous = word
     return found

@@ -144,7 +144,7 @@ class RequestParser:
         """The bytes of a large argument that have not arrived yet, or 0."""
         return self.missing if self.bulk_bytes > LARGE_ARGUMENT_BYTES else i64(0)
 
-    def lone_request(self) -> list[bytes] | None:
+    def single_request(self) -> list[bytes] | None:
         """The request that next() will return, if it is an ordinary one and nothing follows it."""
         batch = self.batch
         if self.waiting or not self.authenticated or self.remaining != 0 or self.argv:

@@ -141,7 +141,7 @@ class Loop:
         """Read from a client. Anything but a single short request ends the group."""
         if not endpoint.read_input():
             return
-        argv = endpoint.lone_request()
+        argv = endpoint.single_request()
         self.group.append(endpoint)
         if argv is not None:
             self.group_requests.append(argv)

@@ -350,7 +350,7 @@ class Server:
         time.sleep(delay_ms / 1000)
         self.notify_supervisor(f"RELOADING=1\nMONOTONIC_USEC={time.monotonic_ns() // 1000}\n")
         try:
-            launch.again()
+            launch.re_exec()
         except OSError as error:
             self.log.warning(f"Can't restart: {error.strerror or error}")
 

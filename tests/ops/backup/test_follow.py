@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from gossamer.ops.backup.archive import (
-    UNENDING_MS,
+    NO_END_MS,
     Segment,
     SegmentWriter,
     Window,
@@ -257,7 +257,7 @@ def test_late_data_is_not_offered_as_a_restore_point() -> None:
         600,
         900,
     ]
-    assert Window(100, 900, [], [(500, UNENDING_MS)]).periods() == [(100, 500)]
+    assert Window(100, 900, [], [(500, NO_END_MS)]).periods() == [(100, 500)]
     assert Window(100, 900, [], []).periods() == [(100, 900)]
 
 

@@ -129,7 +129,7 @@ class ToyCluster:
     def cut(self, count: int) -> int:
         return self.rng.randint(0, count) if self.rng.random() < 0.3 else count
 
-    def settle(self, wanted: DesiredLayout, has_lived: bool = False) -> str:
+    def settle(self, wanted: DesiredLayout, has_seen_cluster: bool = False) -> str:
         """Until there is nothing to do, or nothing can be done; what is waited for."""
         is_balancing = False
         for _ in range(ROUNDS):
@@ -137,7 +137,9 @@ class ToyCluster:
             members = self.members()
             places = {member.address: member.node_id for member in members}
             absent = {node.node_id: 1e9 for member in members for node in member.known}
-            state = State(members, places, absent_s=absent, has_lived=has_lived, is_balancing=is_balancing)
+            state = State(
+                members, places, absent_s=absent, has_seen_cluster=has_seen_cluster, is_balancing=is_balancing
+            )
             state.is_stable = True
             step = next_step(state, wanted)
             if step is None:
@@ -198,7 +200,7 @@ def test_any_sequence_of_events_ends_in_one_cluster(seed: int) -> None:
 def test_no_second_cluster_is_created_while_a_first_may_exist() -> None:
     world = ToyCluster(random.Random(1))
     world.add(6)
-    assert "does not answer" in world.settle(DesiredLayout(3, 1), has_lived=True)
+    assert "does not answer" in world.settle(DesiredLayout(3, 1), has_seen_cluster=True)
     state = State(world.members(), silent=[Address("10.1.1.1")])
     step = next_step(state, DesiredLayout(3, 1))
     assert isinstance(step, Wait) and "may belong to a cluster" in step.why

@@ -188,7 +188,7 @@ class Functions:
             sandbox.load_library(body)
         except ScriptError as error:
             scripts.load_until_us = 0
-            sandbox.watch_again()
+            sandbox.restore_watchdog()
             raise CommandError(
                 b"ERR " + load_error(str(error).encode("utf-8", "replace"), scripts.limits.compat)
             ) from None
@@ -291,4 +291,4 @@ class Functions:
                 self.scripts.calls.statistics.is_counted = True
         finally:
             if scripts.end():
-                self.sandbox().watch_again()
+                self.sandbox().restore_watchdog()

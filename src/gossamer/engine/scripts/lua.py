@@ -386,7 +386,7 @@ class LuaSandbox:
         """Attach a debugger session, or with None detach it and restore the watchdog."""
         if session is None:
             self.open_debugger(None)
-            self.watch_again()
+            self.restore_watchdog()
             return
         chunk = self.runtime.compile(source_of("debugger"), name=b"@gossamer")
         backends = (
@@ -412,7 +412,7 @@ class LuaSandbox:
                 return
             before = now
 
-    def watch_again(self) -> None:
+    def restore_watchdog(self) -> None:
         """Restore the watchdog after a script was killed."""
         self.watch()
 

@@ -376,7 +376,7 @@ class Scripts:
                 self.calls.statistics.is_counted = True
         finally:
             if self.end():
-                self.sandbox().watch_again()
+                self.sandbox().restore_watchdog()
 
     def begin(self, caller: Client, argv: list[bytes], name: bytes, flags: i64, is_function: bool) -> None:
         """Prepare to run a script; raises CommandError if it may not run now."""

@@ -155,7 +155,7 @@ class Graph:
         for hit in hits[:capacity].tolist():
             if len(own) >= capacity // 2:
                 return
-            self._interpose(layer, row, hit)
+            self._splice_into_link(layer, row, hit)
 
     def _prune(self, layer: Layer, row: int, capacity: int) -> bool:
         """Drop a long link that has a detour over two links no longer than itself, so that clusters stay connected."""
@@ -172,7 +172,7 @@ class Graph:
                         return True
         return False
 
-    def _interpose(self, layer: Layer, row: int, hit: int) -> None:
+    def _splice_into_link(self, layer: Layer, row: int, hit: int) -> None:
         """Give a row more neighbors: replace a link between the hit's row and another by two links through this row."""
         known = {row, *(link & ROW for link in layer[row])}
         links = [link for link in layer[hit & ROW] if link & ROW not in known]

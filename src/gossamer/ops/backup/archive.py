@@ -37,7 +37,7 @@ FRAME: Final = struct.Struct("<QI")
 SEGMENT_BYTES: Final = 32 << 20  # from this size on, a segment is not extended further
 PIECE_BYTES: Final = 1 << 20
 JOINED_S: Final = 60.0  # how often short segments are merged
-UNENDING_MS: Final = 9999999999999  # a timestamp that stands for "no end"
+NO_END_MS: Final = 9999999999999  # a timestamp that stands for "no end"
 SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.zst(\.sealed)?$")
 
 
@@ -243,16 +243,14 @@ def notes_in(files: list[str], kind: str) -> list[tuple[int, int]]:
 def late_in(files: list[str]) -> list[tuple[int, int]]:
     """The periods in which the stream was late. A marker with an end replaces the marker without one."""
     notes = notes_in(files, "late")
-    ended = {from_ms for from_ms, to_ms in notes if to_ms != UNENDING_MS}
-    return [(from_ms, to_ms) for from_ms, to_ms in notes if to_ms != UNENDING_MS or from_ms not in ended]
+    ended = {from_ms for from_ms, to_ms in notes if to_ms != NO_END_MS}
+    return [(from_ms, to_ms) for from_ms, to_ms in notes if to_ms != NO_END_MS or from_ms not in ended]
 
 
 def listed_window(store: Store, manifest: Manifest) -> Window:
     files = list(store.files(f"{manifest.name}/stream"))
     first_ms = max((shard.taken_ms for shard in manifest.shards), default=0)
-    window = Window(
-        first_ms, UNENDING_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files
-    )
+    window = Window(first_ms, NO_END_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files)
     window.has_unknown_commands = unknown_marker(manifest.name) in files
     for index, shard in enumerate(manifest.shards):
         own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]

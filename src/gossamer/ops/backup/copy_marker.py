@@ -63,7 +63,7 @@ class CopyMarker:
         if self.call("SET", self.value(), *[b"NX"] * (not takes_over)) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
         try:
-            with self.beating():
+            with self.heartbeat():
                 yield
         except Exception:
             self.router.wait_limit_s = 0  # the error to report is the first one
@@ -77,9 +77,9 @@ class CopyMarker:
         self.call("DEL")
 
     @contextmanager
-    def beating(self) -> Iterator[None]:
+    def heartbeat(self) -> Iterator[None]:
         stop = threading.Event()
-        thread = threading.Thread(target=self.beat, args=(stop,), name="heartbeat")
+        thread = threading.Thread(target=self.send_heartbeats, args=(stop,), name="heartbeat")
         thread.start()
         try:
             yield
@@ -87,7 +87,7 @@ class CopyMarker:
             stop.set()
             thread.join()
 
-    def beat(self, stop: threading.Event) -> None:
+    def send_heartbeats(self, stop: threading.Event) -> None:
         while not stop.wait(HEARTBEAT_S):
             with suppress(DataError, Refused):  # the copy itself meets the same failure, and reports it
                 self.call("SET", self.value())

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.ops.backup.archive import (
-    UNENDING_MS,
+    NO_END_MS,
     Window,
     archive_damage,
     backup_damage,
@@ -36,7 +36,7 @@ from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
 
 NEWEST_SNAPSHOT: Final = -1
-LATEST: Final = UNENDING_MS
+LATEST: Final = NO_END_MS
 CLOCKS_DIFFER_MS: Final = 300_000
 
 

@@ -114,7 +114,7 @@ class Agent:
         self.state.members = list(members.values())
         self.state.node_ids = {address: member.node_id for address, member in self.members.items()}
         self.state.with_keys = frozenset(m.node_id for m in members.values() if is_foreign_with_keys(m))
-        self.state.has_lived = self.state.has_lived or any(
+        self.state.has_seen_cluster = self.state.has_seen_cluster or any(
             node.slots for m in members.values() for node in m.known
         )
         self.remember()

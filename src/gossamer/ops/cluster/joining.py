@@ -92,7 +92,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
 
 def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayout) -> str:
     """Why no new cluster is made yet. The worst mistake would be a second cluster beside a running one."""
-    if state.has_lived:
+    if state.has_seen_cluster:
         return "the cluster that was here does not answer"
     if len(members) < wanted.nodes():
         return f"{len(members)} of {wanted.nodes()} nodes answer"

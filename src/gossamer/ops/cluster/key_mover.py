@@ -45,9 +45,9 @@ class BatchSizer:
 
     def __init__(self, fixed_keys: int, max_latency_ms: float) -> None:
         self.is_fixed = fixed_keys > 0
-        self.rests = max_latency_ms > 0
-        self.bound_s = max_latency_ms / 2000 if self.rests else BATCH_S
-        self.least = 1 if self.rests else BATCH_KEYS_MIN
+        self.is_throttled = max_latency_ms > 0
+        self.bound_s = max_latency_ms / 2000 if self.is_throttled else BATCH_S
+        self.least = 1 if self.is_throttled else BATCH_KEYS_MIN
         self.keys = fixed_keys or self.least
 
     def record(self, keys: int, elapsed_s: float) -> None:
@@ -57,7 +57,7 @@ class BatchSizer:
                 self.keys = max(self.least, int(keys * self.bound_s / elapsed_s * 0.8))
             elif 2 * keys > self.keys and elapsed_s < self.bound_s / 2:
                 self.keys = min(self.keys * 2, BATCH_KEYS_MAX)
-        if self.rests:
+        if self.is_throttled:
             time.sleep(min(elapsed_s, REST_MAX_S))  # clients get as much time as the keys took
 
 

@@ -89,12 +89,12 @@ def roles_step(
     if len(free) >= len(least_replicated):
         return attach(*spread(least_replicated, free, defaultdict(str))[0])
     if free:
-        return attach_apart(free, least_replicated)
+        return attach_across_machines(free, least_replicated)
     if not all_answer:
         return None
     step: Step | None
     if min(sizes) <= wanted.replicas < max(sizes) - 1:
-        step = attach_apart(shards[sizes.index(max(sizes))][1], least_replicated)
+        step = attach_across_machines(shards[sizes.index(max(sizes))][1], least_replicated)
     else:
         step = vacate(members, kept, shards) or (spread_step(shards) if state.is_stable else None)
     if step is not None and state.syncing:
@@ -102,7 +102,7 @@ def roles_step(
     return step
 
 
-def attach_apart(replicas: Sequence[Member], primaries: Sequence[Member]) -> Attach:
+def attach_across_machines(replicas: Sequence[Member], primaries: Sequence[Member]) -> Attach:
     """Attach one of the replicas to one of the primaries, on different machines if possible."""
     pairs = [(replica, primary) for replica in replicas for primary in primaries]
     return attach(*min(pairs, key=lambda pair: pair[0].machine == pair[1].machine))

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gossamer.ops.cluster.placement import attach_apart, serving, shards_of, staying
+from gossamer.ops.cluster.placement import attach_across_machines, serving, shards_of, staying
 from gossamer.ops.cluster.steps import (
     Attach,
     DesiredLayout,
@@ -77,7 +77,7 @@ def found_groups(
         if status.group and not replicas:
             return Release(f"{recipient}, whose former shard is gone", recipient.node_id)
         if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or surplus):
-            return attach_apart(free or surplus, [recipient])
+            return attach_across_machines(free or surplus, [recipient])
     problems = (quorum_problem(state, members, recipient) for recipient in recipients)
     return next((Wait(problem) for problem in problems if problem), None)
 

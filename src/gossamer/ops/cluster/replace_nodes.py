@@ -58,7 +58,7 @@ def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
     journal = Journal("move", sorted(map(str, addresses)), options.journal)
     journaled = journal.read()
     if journaled:
-        options.seeds = [living_seed(session, [*options.seeds, *addresses])]
+        options.seeds = [live_seed(session, [*options.seeds, *addresses])]
     with session.settled_view() as view:
         if not journaled and not check(session, view, quiet=True).is_healthy():
             session.print_line("*** Please fix your cluster problems before moving it")
@@ -92,7 +92,7 @@ def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
         return 0
 
 
-def living_seed(session: ClusterSession, seeds: Sequence[Address]) -> Address:
+def live_seed(session: ClusterSession, seeds: Sequence[Address]) -> Address:
     """An address whose node belongs to the cluster: old nodes may have left, and new ones not yet joined."""
     for seed in seeds:
         try:

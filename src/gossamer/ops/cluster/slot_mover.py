@@ -30,7 +30,7 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.resp.reply_reader import ErrorReply
 
 SLOTS_AT_ONCE: Final = 32
-SLOTS_AT_ONCE_GENTLY: Final = 512  # with a latency limit: each batch makes the nodes fsync nodes.conf
+THROTTLED_SLOTS_AT_ONCE: Final = 512  # with a latency limit: each batch makes the nodes fsync nodes.conf
 REPORT_EVERY_S: Final = 5.0
 AGREE_TIMEOUT_S: Final = 15.0
 
@@ -84,7 +84,7 @@ class Mover:
             self.move_whole(whole, source, target)
             slots = [slot for slot in slots if slot not in owned]
         keys = KeyMover(session, source, target)
-        size = SLOTS_AT_ONCE_GENTLY if keys.pace.rests else SLOTS_AT_ONCE
+        size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
             batch = slots[begin : begin + size]
             self.finish_started([slot for slot in batch if slot not in owned], keys)

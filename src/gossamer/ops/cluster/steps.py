@@ -34,7 +34,7 @@ class State:
     is_translated: bool = False  # the nodes use addresses that the agent cannot reach (NAT)
     silent: Sequence[Address] = ()  # in DNS, but not answering yet
     with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys
-    has_lived: bool = False  # a cluster has been seen before
+    has_seen_cluster: bool = False  # a cluster has been seen before
     is_balancing: bool = False  # slots were being moved
     misaddressed: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary

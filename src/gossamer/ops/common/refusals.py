@@ -23,18 +23,18 @@ NO_QUORUM: Final = re.compile(
 )
 
 
-def own_words(message: bytes) -> bytes:
+def without_quoted_arguments(message: bytes) -> bytes:
     """An error without the arguments that it quotes, which may be the user's data."""
     return message.partition(b", with args")[0]
 
 
 def is_login_error(message: bytes) -> bool:
-    return LOGIN.match(own_words(message)) is not None
+    return LOGIN.match(without_quoted_arguments(message)) is not None
 
 
 def is_denial(message: bytes) -> bool:
     """Whether an error means that the command is unavailable, as opposed to a temporary or login error."""
-    return TEMPORARY.match(own_words(message)) is None and not is_login_error(message)
+    return TEMPORARY.match(without_quoted_arguments(message)) is None and not is_login_error(message)
 
 
 def lacks_quorum(message: bytes) -> bool:

@@ -55,7 +55,7 @@ class FollowedSystem:
         self.witness: Address | None = None
         self.numbers: dict[str, int] = {}  # node -> its shard number
         self.aliases: dict[Address, Address] = {}  # second address of a server -> its first one
-        self.last_spoken_of: dict[Address, float] = {}
+        self.last_listed_s: dict[Address, float] = {}
 
     # -- what is known ------------------------------------------------------------------------------------
 
@@ -123,10 +123,10 @@ class FollowedSystem:
             for other in [address] * bool(fields) + related(fields):
                 role = PRIMARY if other == primary_in(fields) else REPLICA
                 other = self.aliases.get(other, other)
-                self.last_spoken_of[other] = now
+                self.last_listed_s[other] = now
                 nodes.setdefault(other, DiscoveredNode(other, role))
         for address in list(nodes):
-            if now - self.last_spoken_of.setdefault(address, now) > FORGET_S:
+            if now - self.last_listed_s.setdefault(address, now) > FORGET_S:
                 del nodes[address]
         for address, node in nodes.items():
             node.role = role_in(answers.get(address), node.role)

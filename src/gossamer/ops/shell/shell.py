@@ -39,7 +39,7 @@ TEXTS: Final = frozenset(
 )
 REDIRECTION: Final = re.compile(rb"(MOVED|ASK) (\d{1,5}) ([!-~]*):(\d{1,5})(?: .*)?")
 # Bytes that control a terminal: errors, status replies and texts from the server may contain them.
-COMMANDING: Final = re.compile(rb"[\x08\x0e\x0f\x1b]|\xc2[\x80-\x9f]")
+TERMINAL_CONTROLS: Final = re.compile(rb"[\x08\x0e\x0f\x1b]|\xc2[\x80-\x9f]")
 
 
 @dataclass
@@ -51,7 +51,7 @@ class ShellOptions:
     between: bytes = b"\n"  # raw output: the delimiter between elements
     behind: bytes = b"\n"  # raw output: the delimiter after a reply
     protocol: int = 2
-    insists_on_protocol: bool = False
+    requires_protocol: bool = False
     repeat: int = 1  # -1: without end
     interval_s: float = 0.0
     follows: bool = False  # follow cluster redirections (-c)
@@ -132,7 +132,7 @@ class Shell:
         if self.database:
             self.prepare_by(f"SELECT {self.database} failed", "SELECT", str(self.database))
         if self.options.protocol == 3:
-            self.prepare_by("HELLO 3 failed" if self.options.insists_on_protocol else "", "HELLO", "3")
+            self.prepare_by("HELLO 3 failed" if self.options.requires_protocol else "", "HELLO", "3")
 
     def prepare_by(self, error_message: str, *words: str) -> bool:
         """Send a setup command, and return whether it succeeded. An error is printed if `error_message` is not empty."""
@@ -312,7 +312,7 @@ class Shell:
             data = formatted(reply, options.form, options.between, options.behind)
             has_colours = options.form == RAW  # the raw form prints the exact bytes
         if self.escapes_controls and not has_colours:
-            data = COMMANDING.sub(lambda found: b"\\x%02x" % found[0][-1], data)
+            data = TERMINAL_CONTROLS.sub(lambda found: b"\\x%02x" % found[0][-1], data)
         self.write(data)
 
     def write(self, data: bytes) -> None:

@@ -79,7 +79,8 @@ class Transport:
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
-LONE_MAX_BYTES: Final = 4096  # a longer request joins no prefetch group: it runs while still in the CPU cache
+# a longer request joins no prefetch group: it runs while still in the CPU cache
+SINGLE_REQUEST_MAX_BYTES: Final = 4096
 FREE_REPLY_BYTES: Final = 16384  # exempt from output limits, like Redis's static reply buffer
 
 
@@ -225,11 +226,11 @@ class Connection(ClientEndpoint):
             engine.client_memory.evict()
         return not self.closed
 
-    def lone_request(self) -> list[bytes] | None:
+    def single_request(self) -> list[bytes] | None:
         parser = self.parser
-        if self.processing or len(parser.buffer) > LONE_MAX_BYTES or not self.client.authenticated:
+        if self.processing or len(parser.buffer) > SINGLE_REQUEST_MAX_BYTES or not self.client.authenticated:
             return None
-        return parser.lone_request()
+        return parser.single_request()
 
     def process_input(self) -> None:
         """Run the requests that are complete, until the client is blocked, paused or closing."""

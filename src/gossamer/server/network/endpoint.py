@@ -26,7 +26,7 @@ class ClientEndpoint(Endpoint):
         """Read from the socket; returns whether run_input() must follow."""
         raise NotImplementedError
 
-    def lone_request(self) -> list[bytes] | None:
+    def single_request(self) -> list[bytes] | None:
         """The request that run_input() would run, if it is short and the only one."""
         raise NotImplementedError
 

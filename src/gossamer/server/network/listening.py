@@ -16,14 +16,14 @@ from gossamer.server.loop import Loop
 from gossamer.server.network.listener import Listener, ListenError, listen_unix, set_group
 from gossamer.server.network.tcp_options import tune_listener
 
-Welcome = Callable[[socket.socket, bytes, bytes, bool], None]
+AcceptCallback = Callable[[socket.socket, bytes, bytes, bool], None]
 BindPoint = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
 
 
 class Listening:
     """All listening sockets of a server; `listeners` is updated in place."""
 
-    def __init__(self, config: Config, loop: Loop, log: Log, accept_connection: Welcome) -> None:
+    def __init__(self, config: Config, loop: Loop, log: Log, accept_connection: AcceptCallback) -> None:
         self.config = config
         self.loop = loop
         self.log = log

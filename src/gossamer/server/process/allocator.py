@@ -74,7 +74,7 @@ class Allocator:
         self.pass_excess: i64 = 0  # excess when the running pass began
         self.pass_used: i64 = 0  # `used_memory` when the pass began; 0 once usage has fallen by a quarter
         self.pass_us: i64 = 0  # duration of the running pass
-        self.poor_passes: i64 = 0  # consecutive passes that gained little
+        self.low_gain_passes: i64 = 0  # consecutive passes that gained little
         self.slice_ended_us: i64 = 0
         self.checked_us: i64 = 0  # when watch() last ended
         self.seen_evictions: i64 = 0
@@ -168,11 +168,11 @@ class Allocator:
         self.next_attempt_us = self.slice_ended_us
         used: i64 = self.memory.used_bytes()
         if is_pass_useful(4 * max(self.pass_excess - self.trimmed_excess, self.pass_used - used), used):
-            self.poor_passes = 0
+            self.low_gain_passes = 0
             return
-        self.poor_passes += 1
-        if not is_full or self.poor_passes >= FULL_ATTEMPTS:
-            self.poor_passes = 0
+        self.low_gain_passes += 1
+        if not is_full or self.low_gain_passes >= FULL_ATTEMPTS:
+            self.low_gain_passes = 0
             self.least_excess = self.trimmed_excess if is_full else min(self.trimmed_excess, self.pass_excess)
             self.next_attempt_us += PAUSE_FACTOR * self.pass_us
 

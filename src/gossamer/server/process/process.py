@@ -30,7 +30,7 @@ class Launch:
             return ""
         return f"no permission to run {self.executable} in {self.directory}"
 
-    def again(self) -> None:
+    def re_exec(self) -> None:
         """Re-exec this process, which closes its sockets and files. Raises OSError."""
         os.chdir(self.directory)
         restore_signals()

@@ -54,7 +54,7 @@ class Cleanup:
             self.server.stop()
         else:
             RUNTIMES.add(self.server.runtime)  # the garbage collector may have cleared all weak references
-            self.reusable.give_back()
+            self.reusable.release()
 
 
 class FakeServer:

@@ -31,7 +31,7 @@ class Reusable:
         self.server = Server(compat=compat, allow_newer_data="yes").start()
         self.lasting: list[Command] = []
 
-    def give_back(self) -> None:
+    def release(self) -> None:
         """The server is no longer referenced: empty it for the next client, or stop it."""
         if not self.is_reusable():
             self.server.stop()
@@ -85,7 +85,7 @@ def has_lasting_effect(command: Command) -> bool:
 
 
 def acquire(compat: str) -> Reusable:
-    """An empty server. No lock guards the list, since the garbage collector may call give_back() at any moment."""
+    """An empty server. No lock guards the list, since the garbage collector may call release() at any moment."""
     for spare in server_pool[::-1]:
         if spare.compat == compat:
             try:

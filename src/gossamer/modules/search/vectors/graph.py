@@ -90,7 +90,7 @@ class Graph(Table):
         for row in self.just_removed:
             self.release(row)
 
-    def revive(self, doc: int, vectors: Array) -> bool:
+    def undo_removal(self, doc: int, vectors: Array) -> bool:
         """Undo the last removal if it removed these vectors: a write to another field then leaves no tombstone."""
         rows, self.just_removed = self.just_removed, []
         if len(rows) != len(vectors) or sorted(map(bytes, self.matrix[rows])) != sorted(map(bytes, vectors)):

@@ -72,7 +72,7 @@ class VectorIndex:
             return np.array([self.space.from_blob(blob) for blob in blobs]) if blobs else None
 
     def add(self, doc: int, vectors: Array) -> None:
-        if self.graph and self.graph.revive(doc, vectors):
+        if self.graph and self.graph.undo_removal(doc, vectors):
             return
         oversized = self.builds_graph and not self.space.cosine and np.abs(vectors).max() > LARGEST_IN_GRAPH
         with np.errstate(all="ignore"):
