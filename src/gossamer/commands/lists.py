@@ -196,7 +196,7 @@ def lpos(session: Session, argv: list[bytes]) -> None:
     """LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]"""
     rank: i64 = 1
     count: i64 = -1
-    most_compared: i64 = 0
+    max_compared: i64 = 0
     size: i64 = len(argv)
     i: i64 = 3
     while i < size:
@@ -212,7 +212,7 @@ def lpos(session: Session, argv: list[bytes]) -> None:
         elif word == b"COUNT":
             count = parse_not_negative(argv[i + 1], _NEGATIVE_COUNT)
         elif word == b"MAXLEN":
-            most_compared = parse_not_negative(argv[i + 1], _NEGATIVE_MAXLEN)
+            max_compared = parse_not_negative(argv[i + 1], _NEGATIVE_MAXLEN)
         else:
             raise CommandError(SYNTAX)
         i += 2
@@ -220,7 +220,7 @@ def lpos(session: Session, argv: list[bytes]) -> None:
     value = session.db.lookup_list(argv[1], False)
     found: list[int] = []
     if value is not None:
-        found = value.positions(argv[2], rank, 1 if count < 0 else count, most_compared)
+        found = value.positions(argv[2], rank, 1 if count < 0 else count, max_compared)
     if count >= 0:
         reply.array(len(found))
         for index in found:

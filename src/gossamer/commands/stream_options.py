@@ -60,7 +60,7 @@ class AddOptions:
         self.approximate: bool = False
         self.threshold_at: i64 = 0
         self.most: i64 = 0  # the MAXLEN threshold
-        self.least_id: bytes = ID_MIN  # the MINID threshold
+        self.min_id: bytes = ID_MIN  # the MINID threshold
         self.limit: i64 = 0
         self.limit_given: bool = False
         self.must_exist: bool = False
@@ -167,7 +167,7 @@ def parse_threshold(options: AddOptions, argv: list[bytes], i: i64, by_length: b
         if options.most < 0:
             raise CommandError(_NEGATIVE_MAXLEN)
     else:
-        options.least_id = id_argument(argv[i])
+        options.min_id = id_argument(argv[i])
     options.threshold_at = i
     return i
 
@@ -194,7 +194,7 @@ def trim_stream(stream: Stream, options: AddOptions) -> i64:
         return trim_by_entry(stream, options)
     if options.strategy == TRIM_MAXLEN:
         return stream.trim_to_length(options.most, options.approximate, options.limit)
-    return stream.trim_below(options.least_id, options.approximate, options.limit)
+    return stream.trim_below(options.min_id, options.approximate, options.limit)
 
 
 def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
@@ -223,14 +223,14 @@ def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
             is_whole = live <= excess
         else:
             cursor.read(cursor.before(cursor.end))
-            is_whole = cursor.stream_id() < options.least_id
+            is_whole = cursor.stream_id() < options.min_id
         chosen: list[i64] = []
         position: i64 = cursor.first_at
         while position < cursor.end and len(chosen) < excess:
             cursor.read(position)
             if cursor.flags & ENTRY_DELETED == 0:
                 stream_id = cursor.stream_id()
-                if stream_id > read_by_all or (not by_length and stream_id >= options.least_id):
+                if stream_id > read_by_all or (not by_length and stream_id >= options.min_id):
                     break
                 if options.mode == DELREF:
                     deletion.forget_references(stream_id)

@@ -43,9 +43,9 @@ def limit_count(limits: Limits) -> i64:
 
 def exceeds(limits: Limits, size: i64, count: i64) -> bool:
     """Whether a node of that size and count would be over the limit."""
-    most_bytes: i64 = limit_bytes(limits)
-    if most_bytes >= 0:
-        return size > most_bytes
+    max_bytes: i64 = limit_bytes(limits)
+    if max_bytes >= 0:
+        return size > max_bytes
     return size > SAFETY_LIMIT_BYTES or count > limit_count(limits)
 
 

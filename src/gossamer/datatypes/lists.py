@@ -157,14 +157,14 @@ class List(Value):
         else:
             size = quick.nodes_bytes
             count = quick.length
-        most_bytes: i64 = size + added_bytes + ENTRY_OVERHEAD_MAX_BYTES * added
+        max_bytes: i64 = size + added_bytes + ENTRY_OVERHEAD_MAX_BYTES * added
         if self.limits.compat.since_72:
             if exceeds(self.limits, size + added_bytes, count + added):
                 self.grown = True
                 return self.open()
-        elif exceeds(self.limits, most_bytes, count + added):
+        elif exceeds(self.limits, max_bytes, count + added):
             return self.open()
-        if most_bytes > PACKED_MAX_BYTES:
+        if max_bytes > PACKED_MAX_BYTES:
             return self.open()
         return quick
 
@@ -187,9 +187,9 @@ class List(Value):
 
     def fits_listpack(self, node: QuicklistNode, divisor: i64) -> bool:
         """Whether the only node is within the limit divided by `divisor`, and so is reported as a listpack."""
-        most_bytes: i64 = limit_bytes(self.limits)
-        if most_bytes >= 0:
-            return node.size <= most_bytes // divisor
+        max_bytes: i64 = limit_bytes(self.limits)
+        if max_bytes >= 0:
+            return node.size <= max_bytes // divisor
         return node.count <= limit_count(self.limits) // divisor
 
     def convert_loaded(self) -> None:
@@ -311,11 +311,11 @@ class List(Value):
             for node in self.sealed_nodes()
         ]
 
-    def positions(self, element: bytes, rank: i64, limit: i64, most_compared: i64) -> list[int]:
+    def positions(self, element: bytes, rank: i64, limit: i64, max_compared: i64) -> list[int]:
         """Indexes of elements equal to `element`.
 
         The search starts with the `rank`th match (negative: from the end) and stops after `limit` matches or
-        `most_compared` comparisons (0: no limit).
+        `max_compared` comparisons (0: no limit).
         """
         result: list[int] = []
         backwards: bool = rank < 0
@@ -352,7 +352,7 @@ class List(Value):
                         if len(result) == limit:
                             return result
                 compared += 1
-                if compared == most_compared:
+                if compared == max_compared:
                     return result
         return result
 

@@ -274,13 +274,13 @@ class Stream(Value):
                 return None
             node = OpenNode(self.nodes[last])
             self.open_node = node
-        most_bytes: i64 = limits.stream_node_max_bytes
-        if most_bytes == 0 or most_bytes > NODE_BYTES_MAX:
-            most_bytes = NODE_BYTES_MAX
-        if node.size() + content_bytes >= most_bytes:
+        max_bytes: i64 = limits.stream_node_max_bytes
+        if max_bytes == 0 or max_bytes > NODE_BYTES_MAX:
+            max_bytes = NODE_BYTES_MAX
+        if node.size() + content_bytes >= max_bytes:
             return None
-        most_entries: i64 = limits.stream_node_max_entries
-        if most_entries > 0 and node.live + node.deleted >= most_entries:
+        max_entries: i64 = limits.stream_node_max_entries
+        if max_entries > 0 and node.live + node.deleted >= max_entries:
             return None
         return node
 
@@ -373,29 +373,29 @@ class Stream(Value):
             return 0
         return self.trim(most, None, approximately, limit)
 
-    def trim_below(self, least_id: bytes, approximately: bool, limit: i64) -> i64:
-        """Like trim_to_length(), but remove the entries whose ids are below least_id."""
-        return self.trim(0, least_id, approximately, limit)
+    def trim_below(self, min_id: bytes, approximately: bool, limit: i64) -> i64:
+        """Like trim_to_length(), but remove the entries whose ids are below min_id."""
+        return self.trim(0, min_id, approximately, limit)
 
-    def trim(self, most: i64, least_id: bytes | None, approximately: bool, limit: i64) -> i64:
+    def trim(self, most: i64, min_id: bytes | None, approximately: bool, limit: i64) -> i64:
         cursor = NodeCursor()
         removed: i64 = 0
         index: i64 = 0
         n: i64 = len(self.nodes)
-        while index < n and (least_id is not None or self.entry_count > most):
+        while index < n and (min_id is not None or self.entry_count > most):
             self.settle_node(index)
             live: i64 = live_count(lent(self.nodes[index]))
             if limit > 0 and removed + live > limit:
                 break
             whole: bool = self.entry_count - live >= most
-            if least_id is not None:
+            if min_id is not None:
                 cursor.open(self.nodes[index])
                 cursor.read(cursor.before(cursor.end))
-                whole = cursor.stream_id() < least_id
+                whole = cursor.stream_id() < min_id
             if not whole:
                 if not approximately:
                     cursor.open(self.nodes[index])
-                    removed += self.trim_node(index, cursor, most, least_id)
+                    removed += self.trim_node(index, cursor, most, min_id)
                 break
             self.entry_count -= live
             removed += live
@@ -410,7 +410,7 @@ class Stream(Value):
             self.renew_first_id()
         return removed
 
-    def trim_node(self, index: i64, cursor: NodeCursor, most: i64, least_id: bytes | None) -> i64:
+    def trim_node(self, index: i64, cursor: NodeCursor, most: i64, min_id: bytes | None) -> i64:
         """Remove the oldest entries of the node that the cursor is in front of.
 
         Sets the stream's first id, to ID_MIN if the node has no live entry left.
@@ -419,10 +419,10 @@ class Stream(Value):
         pos: i64 = cursor.first_at
         while pos < cursor.end:
             cursor.read(pos)
-            if least_id is None:
+            if min_id is None:
                 if self.entry_count <= most:
                     break
-            elif cursor.stream_id() >= least_id:
+            elif cursor.stream_id() >= min_id:
                 break
             if cursor.flags & ENTRY_DELETED == 0:
                 positions.append(pos)

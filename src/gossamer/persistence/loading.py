@@ -40,7 +40,7 @@ class KeyspaceTarget(LoadTarget):
     def __init__(self, keyspace: Keyspace, keeps_old: bool = False) -> None:
         self.keyspace: Keyspace = keyspace
         self.keeps_old: bool = keeps_old  # an existing key is skipped instead of being an error
-        self.most_keys: i64 = 0  # the most keys that the file can hold, whatever count it declares
+        self.max_keys: i64 = 0  # the most keys that the file can hold, whatever count it declares
         self.functions: list[bytes] = []
         self.keys: list[bytes] = []  # the current batch
         self.values: list[bytes | Value] = []
@@ -100,8 +100,8 @@ class KeyspaceTarget(LoadTarget):
         self.values = []
 
     def expect(self, db_index: i64, keys: i64, expires: i64) -> None:
-        if keys > self.most_keys:
-            keys = self.most_keys
+        if keys > self.max_keys:
+            keys = self.max_keys
         self.complete()
         self.keyspace.databases[db_index].reserve(keys)
 
@@ -125,7 +125,7 @@ class SnapshotLoading:
         self.total_bytes: i64 = file.size_bytes()
         self.target: KeyspaceTarget = KeyspaceTarget(keyspace, keeps_old)
         known_bytes: i64 = self.total_bytes if file.is_complete() else i64(-1)
-        self.target.most_keys = known_bytes // KEY_MIN_BYTES
+        self.target.max_keys = known_bytes // KEY_MIN_BYTES
         now_ms = int(keyspace.state.now_ms) if drop_expired else -1
         limits = keyspace.state.limits
         self.loader: Loader = Loader(

@@ -21,7 +21,7 @@ _BLOCK_CHECKSUMS: Final = 0x10
 _CONTENT_SIZE: Final = 0x08
 _CONTENT_CHECKSUM: Final = 0x04
 _WINDOW_BYTES: Final = 65536
-_LEAST_MATCH: Final = 4
+_MIN_MATCH: Final = 4
 
 
 def xxh32(data: bytes) -> Any:
@@ -133,11 +133,11 @@ def _length(block: bytes, position: i64, length: i64) -> tuple[i64, i64]:
     return length, position + 1
 
 
-def decompress_block(block: bytes, window: bytes, most_bytes: i64, offset: i64) -> bytes:
+def decompress_block(block: bytes, window: bytes, max_bytes: i64, offset: i64) -> bytes:
     """Decompress one block. `window` is the content before the block, to which matches may refer."""
     out = bytearray(window)
     size: i64 = len(window)
-    limit: i64 = size + most_bytes
+    limit: i64 = size + max_bytes
     end: i64 = len(block)
     position: i64 = 0
     while position < end:
@@ -154,7 +154,7 @@ def decompress_block(block: bytes, window: bytes, most_bytes: i64, offset: i64) 
             break
         distance: i64 = i64(block[position]) | i64(block[position + 1]) << 8
         length, position = _length(block, position + 2, token & 15)
-        length += _LEAST_MATCH
+        length += _MIN_MATCH
         if distance == 0 or distance > size or size + length > limit:
             break
         start: i64 = size - distance

@@ -15,7 +15,7 @@ BATCH_REQUESTS: Final = 32
 LENGTH_MAX: Final = 99999  # bounds argument length and count; below every configurable limit
 REMEMBERED_MAX_BYTES: Final = 64
 CRLF: Final = 0x0A0D
-_LEAST_ARGUMENT_BYTES: Final = 6
+_MIN_ARGUMENT_BYTES: Final = 6
 _TAKEN: Final[list[bytes]] = []  # placeholder for a request that was popped
 
 
@@ -97,7 +97,7 @@ class Batch:
         size: i64 = len(data)
         line = short_length(data, position, 42)
         count: i64 = line >> 4
-        if count <= 0 or count * _LEAST_ARGUMENT_BYTES > size - position:
+        if count <= 0 or count * _MIN_ARGUMENT_BYTES > size - position:
             return -1
         position += line & 15
         argv = list_with_room(count)

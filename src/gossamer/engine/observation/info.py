@@ -207,7 +207,7 @@ class EngineInfo:
         info_fields[b"eventloop_duration_aof_sum"] = statistics.aof_us
         info_fields[b"eventloop_duration_cron_sum"] = statistics.timers_us
         info_fields[b"eventloop_duration_max"] = statistics.longest_cycle_us
-        info_fields[b"eventloop_cmd_per_cycle_max"] = statistics.most_commands_in_cycle
+        info_fields[b"eventloop_cmd_per_cycle_max"] = statistics.max_commands_in_cycle
 
     def add_activity(self, info_fields: InfoFields) -> None:
         """Add the statistics of the event loop, of pipelining (commands per read) and of slow commands."""

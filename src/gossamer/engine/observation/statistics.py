@@ -163,7 +163,7 @@ class Statistics:
         self.cycles_with_commands: i64 = 0
         self.loop_us: i64 = 0  # time that the event loop was busy
         self.longest_cycle_us: i64 = 0
-        self.most_commands_in_cycle: i64 = 0
+        self.max_commands_in_cycle: i64 = 0
         self.commands_before_cycle: i64 = 0
         self.nested_us: i64 = 0  # time of commands inside transactions and scripts, which is counted twice
         self.timers_us: i64 = 0
@@ -215,8 +215,8 @@ class Statistics:
         self.commands_before_cycle = self.commands_processed
         if commands > 0:
             self.cycles_with_commands += 1
-        if commands > self.most_commands_in_cycle:
-            self.most_commands_in_cycle = commands
+        if commands > self.max_commands_in_cycle:
+            self.max_commands_in_cycle = commands
 
     def record_error(self, out: BytesWriter, mark: i64) -> None:
         """Count the error reply at offset `mark` of a reply buffer, by its code."""

@@ -12,7 +12,7 @@ from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.syntax import circle_node, range_node
 
-_MOST_RESULTS: Final = 0x7FFFFFFF
+_MAX_RESULTS: Final = 0x7FFFFFFF
 
 
 @final
@@ -102,8 +102,8 @@ class Request:
         if not (has_offset and has_count) or self.offset < 0 or self.count < 0:
             raise CommandError(b"LIMIT needs two numeric arguments")
         most = self.options.settings[b"MAXSEARCHRESULTS"]
-        if not 0 <= most < _MOST_RESULTS:
-            most = _MOST_RESULTS
+        if not 0 <= most < _MAX_RESULTS:
+            most = _MAX_RESULTS
         if self.count > most or self.offset > most:
             raise CommandError(
                 b"%b exceeds maximum of %d" % (b"LIMIT" if self.count > most else b"OFFSET", most)

@@ -37,7 +37,7 @@ class DatabaseIndex:
         self.labels: dict[bytes, bytes] = {}
         self.keys: dict[bytes, set[bytes]] = {}  # by single label
         self.entry_bytes = 0
-        self.most_keys = 0  # the peak number of keys since the tables were last rebuilt
+        self.max_keys = 0  # the peak number of keys since the tables were last rebuilt
         self.cursor: int | None = None  # cursor of the scan that follows a load
 
     def update(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
@@ -65,15 +65,15 @@ class DatabaseIndex:
             self.entry_bytes += _KEY_BYTES + len(key) + len(new) + _POSTING_BYTES * len(each)
             for label in each:
                 self.keys.setdefault(label, set()).add(key)
-            self.most_keys = max(self.most_keys, len(self.labels))
-        elif len(self.labels) < self.most_keys // _SHRINK_FACTOR:
+            self.max_keys = max(self.max_keys, len(self.labels))
+        elif len(self.labels) < self.max_keys // _SHRINK_FACTOR:
             self.shrink()
 
     def shrink(self) -> None:
         """Rebuild the tables, because Python's dictionaries and sets keep their size when items are removed."""
         self.labels = dict(self.labels)
         self.keys = {label: set(keys) for label, keys in self.keys.items()}
-        self.most_keys = len(self.labels)
+        self.max_keys = len(self.labels)
 
     def scan(self, db: Database) -> bool:
         """Index some more of the loaded keys; False if there were none left."""

@@ -241,9 +241,7 @@ def wait_for_data(session: ClusterSession, replica: Member, primary: Member) -> 
     """Wait until a replica is in sync. Raises Stop if no data arrives for --wait, or its full syncs keep failing."""
     primary.read()
     syncs = number_in(primary.info("stats"), "sync_full")
-    most_syncs = syncs + SYNC_ATTEMPTS * max(
-        1, sum(node.primary == primary.node_id for node in primary.known)
-    )
+    max_syncs = syncs + SYNC_ATTEMPTS * max(1, sum(node.primary == primary.node_id for node in primary.known))
     before: tuple[int, int] | None = None
     changed_s = reported_s = time.monotonic()
     while (fields := replica.info("default")).get("master_link_status") != "up":
@@ -253,7 +251,7 @@ def wait_for_data(session: ClusterSession, replica: Member, primary: Member) -> 
             before, changed_s = progress, now_s
         if (
             now_s - changed_s > session.options.wait_s
-            or number_in(primary.info("stats"), "sync_full") > most_syncs
+            or number_in(primary.info("stats"), "sync_full") > max_syncs
         ):
             raise Stop(
                 f"[ERR] {replica} cannot synchronize with {primary}: "

@@ -363,9 +363,9 @@ def find_checksum_line(file: BinaryIO, start: int) -> int:
 
 
 def matches(
-    file: BinaryIO, start: int, pattern: re.Pattern[bytes], most_bytes: int
+    file: BinaryIO, start: int, pattern: re.Pattern[bytes], max_bytes: int
 ) -> Iterator[tuple[int, bytes]]:
-    """All matches from `start` on, with their offsets. No match may be longer than `most_bytes`."""
+    """All matches from `start` on, with their offsets. No match may be longer than `max_bytes`."""
     file.seek(start)
     data = b""
     searched = 0
@@ -377,7 +377,7 @@ def matches(
         for match in pattern.finditer(data, searched):
             yield start + match.start(), match.group()
             searched = match.end()
-        passed = max(len(data) - most_bytes, searched - 1, 0)
+        passed = max(len(data) - max_bytes, searched - 1, 0)
         searched = max(searched - passed, 0)
         start += passed
         data = data[passed:]

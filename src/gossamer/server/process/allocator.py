@@ -68,7 +68,7 @@ class Allocator:
         self.next_us: i64 = 0
         self.owns_process: bool = False  # an embedded server leaves the garbage collector alone
         self.defragmenter: Defragmenter = Defragmenter(memory.engine.keyspace)
-        self.least_excess: i64 = 0  # lowest excess since the last pass that gained little
+        self.min_excess: i64 = 0  # lowest excess since the last pass that gained little
         self.trimmed_excess: i64 = 0  # excess after the last trim
         self.next_attempt_us: i64 = 0  # next attempt to reduce the excess, unless evicting
         self.pass_excess: i64 = 0  # excess when the running pass began
@@ -83,7 +83,7 @@ class Allocator:
     def own_process(self, add_timer: Callable[[i64, Callable[[], int]], None]) -> None:
         """The server has the process to itself: start monitoring resident memory."""
         self.owns_process = True
-        self.least_excess = self.excess()
+        self.min_excess = self.excess()
         add_timer(IDLE_MS, self.watch)
 
     def excess(self) -> i64:
@@ -129,14 +129,14 @@ class Allocator:
                 self.return_pages()
             self.defragment(now_us, is_full)
             return
-        self.least_excess = min(self.least_excess, excess)
+        self.min_excess = min(self.min_excess, excess)
         if used < self.pass_used * 3 // 4:  # the last pass's result is obsolete
             self.pass_used = self.next_attempt_us = 0
-        if is_pass_useful(excess - self.least_excess, used) and (is_full or now_us >= self.next_attempt_us):
+        if is_pass_useful(excess - self.min_excess, used) and (is_full or now_us >= self.next_attempt_us):
             self.return_pages()
             self.slice_ended_us = engine.clock.now_us()
             self.next_attempt_us = max(self.next_us, self.slice_ended_us + 1_000_000)
-            if is_pass_useful(2 * (self.trimmed_excess - self.least_excess), used):
+            if is_pass_useful(2 * (self.trimmed_excess - self.min_excess), used):
                 span: i64 = self.memory.peak_bytes + excess
                 self.defragmenter.start(span, used // FULL_MOVED_SHARE if is_full else span)
                 self.pass_excess = self.trimmed_excess
@@ -173,7 +173,7 @@ class Allocator:
         self.low_gain_passes += 1
         if not is_full or self.low_gain_passes >= FULL_ATTEMPTS:
             self.low_gain_passes = 0
-            self.least_excess = self.trimmed_excess if is_full else min(self.trimmed_excess, self.pass_excess)
+            self.min_excess = self.trimmed_excess if is_full else min(self.trimmed_excess, self.pass_excess)
             self.next_attempt_us += PAUSE_FACTOR * self.pass_us
 
     def purge(self) -> None:
