@@ -148,7 +148,7 @@ class Walk:
         assert value.positions(element, 1, 0, index + 1) == [i for i in matches if i <= index]
 
     def check_invariants(self) -> None:
-        quick = self.value.quick
+        quick = self.value.quicklist
         if quick is None:
             listpack.validate(self.value.lp)
             assert not self.value.grown

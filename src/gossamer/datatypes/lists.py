@@ -49,7 +49,7 @@ class List(Value):
         self.accounted = 0
         self.limits: Limits = limits
         self.lp: bytes = packed  # in the packed form, that is, while quick is None
-        self.quick: Quicklist | None = None
+        self.quicklist: Quicklist | None = None
         self.grown: bool = False
 
     @staticmethod
@@ -64,14 +64,14 @@ class List(Value):
     @staticmethod
     def from_nodes(containers: list[int], nodes: list[bytes], limits: Limits) -> "List":
         """A list from RDB nodes. Each has a container type and data: a valid, non-empty listpack or a plain element."""
-        quick = Quicklist(limits)
+        quicklist = Quicklist(limits)
         index: i64 = 0
         while index < len(nodes):
             data = nodes[index]
-            quick.add_last_node(raw_node(data) if containers[index] == PLAIN else packed_node(data))
+            quicklist.add_last_node(raw_node(data) if containers[index] == PLAIN else packed_node(data))
             index += 1
         result = List(limits, listpack.EMPTY)
-        result.quick = quick
+        result.quicklist = quicklist
         result.convert_loaded()
         return result
 
@@ -79,9 +79,9 @@ class List(Value):
     def from_elements(elements: list[bytes], limits: Limits) -> "List":
         """A list of these elements, with the nodes that pushing them one by one would create."""
         result = List(limits, listpack.EMPTY)
-        quick = Quicklist(limits)
-        result.quick = quick
-        quick.fill(elements)
+        quicklist = Quicklist(limits)
+        result.quicklist = quicklist
+        quicklist.fill(elements)
         result.convert_loaded()
         return result
 
@@ -99,31 +99,31 @@ class List(Value):
         return 0  # a list with many nodes is large enough to be freed lazily anyway
 
     def length(self) -> i64:
-        quick = self.quick
-        return listpack.count(self.lp) if quick is None else quick.length
+        quicklist = self.quicklist
+        return listpack.count(self.lp) if quicklist is None else quicklist.length
 
     def packed(self) -> bytes | None:
-        return self.lp if self.quick is None else None
+        return self.lp if self.quicklist is None else None
 
     def packed_kind(self) -> i64:
-        return KIND_LIST_LISTPACK if self.quick is None else KIND_OBJECT
+        return KIND_LIST_LISTPACK if self.quicklist is None else KIND_OBJECT
 
     def memory_bytes(self) -> i64:
-        quick = self.quick
-        if quick is None:
+        quicklist = self.quicklist
+        if quicklist is None:
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.lp)
-        return OBJECT_BYTES + quick.memory_bytes()
+        return OBJECT_BYTES + quicklist.memory_bytes()
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
-        if self.quick is not None:
-            lists.append(self.quick.nodes)
+        if self.quicklist is not None:
+            lists.append(self.quicklist.nodes)
 
     def copy(self) -> "List":
         """An independent list of the same elements."""
         result = List(self.limits, self.lp)
-        quick = self.quick
-        if quick is not None:
-            result.quick = quick.copy()
+        quicklist = self.quicklist
+        if quicklist is not None:
+            result.quicklist = quicklist.copy()
             result.grown = self.grown
         return result
 
@@ -135,28 +135,28 @@ class List(Value):
 
     def open(self) -> Quicklist:
         """Change to the large form."""
-        quick = self.quick
-        if quick is None:
-            quick = Quicklist(self.limits)
+        quicklist = self.quicklist
+        if quicklist is None:
+            quicklist = Quicklist(self.limits)
             if len(self.lp) > listpack.HEADER_BYTES + 1:
-                quick.add_last_node(packed_node(self.lp))
-            self.quick = quick
+                quicklist.add_last_node(packed_node(self.lp))
+            self.quicklist = quicklist
             self.lp = listpack.EMPTY
-        return quick
+        return quicklist
 
     def prepare_growth(self, added_bytes: i64, added: i64) -> Quicklist | None:
         """Choose the form before elements of `added_bytes` are added; None: they may go into the listpack."""
-        quick = self.quick
+        quicklist = self.quicklist
         if self.grown:
-            return quick
+            return quicklist
         size: i64
         count: i64
-        if quick is None:
+        if quicklist is None:
             size = len(self.lp)
             count = listpack.count(self.lp)
         else:
-            size = quick.nodes_bytes
-            count = quick.length
+            size = quicklist.nodes_bytes
+            count = quicklist.length
         max_bytes: i64 = size + added_bytes + ENTRY_OVERHEAD_MAX_BYTES * added
         if self.limits.compat.since_72:
             if exceeds(self.limits, size + added_bytes, count + added):
@@ -166,14 +166,14 @@ class List(Value):
             return self.open()
         if max_bytes > PACKED_MAX_BYTES:
             return self.open()
-        return quick
+        return quicklist
 
     def shrink(self) -> None:
         """Choose the form after elements were removed; does nothing to an empty list."""
-        quick = self.quick
-        if quick is None or quick.node_count() != 1:
+        quicklist = self.quicklist
+        if quicklist is None or quicklist.node_count() != 1:
             return
-        node = quick.nodes[quick.first]
+        node = quicklist.nodes[quicklist.first]
         if node.raw:
             return
         if self.grown:
@@ -181,9 +181,9 @@ class List(Value):
                 return
             self.grown = False
         if node.size <= PACKED_MAX_BYTES // 2:
-            quick.settle()
+            quicklist.settle()
             self.lp = node.data
-            self.quick = None
+            self.quicklist = None
 
     def fits_listpack(self, node: QuicklistNode, divisor: i64) -> bool:
         """Whether the only node is within the limit divided by `divisor`, and so is reported as a listpack."""
@@ -194,18 +194,18 @@ class List(Value):
 
     def convert_loaded(self) -> None:
         """Choose the form of a list that was just loaded into nodes."""
-        quick = self.quick
-        assert quick is not None
+        quicklist = self.quicklist
+        assert quicklist is not None
         self.grown = self.limits.compat.since_72
-        if quick.node_count() != 1:
+        if quicklist.node_count() != 1:
             return
-        node = quick.nodes[quick.first]
+        node = quicklist.nodes[quicklist.first]
         if not node.raw and self.fits_listpack(node, 1):
             self.grown = False
             if node.size <= PACKED_MAX_BYTES:
-                quick.settle()
+                quicklist.settle()
                 self.lp = node.data
-                self.quick = None
+                self.quicklist = None
 
     # -- the ends -----------------------------------------------------------------------------------------
 
@@ -217,15 +217,15 @@ class List(Value):
         while index < total:
             added_bytes += len(argv[index])
             index += 1
-        quick = self.prepare_growth(added_bytes, total - start)
-        if quick is not None:
+        quicklist = self.prepare_growth(added_bytes, total - start)
+        if quicklist is not None:
             limits_apply: bool = self.limits_apply()
             index = start
             while index < total:
                 if at_front:
-                    quick.push_front(argv[index], limits_apply)
+                    quicklist.push_front(argv[index], limits_apply)
                 else:
-                    quick.push_back(argv[index], limits_apply)
+                    quicklist.push_back(argv[index], limits_apply)
                 index += 1
         elif total - start == 1:
             element = argv[start]
@@ -240,9 +240,9 @@ class List(Value):
 
     def pop(self, at_front: bool) -> bytes:
         """Remove the first or last element of a list that is not empty; shrink() must follow the last pop."""
-        quick = self.quick
-        if quick is not None:
-            return quick.pop_front() if at_front else quick.pop_back()
+        quicklist = self.quicklist
+        if quicklist is not None:
+            return quicklist.pop_front() if at_front else quicklist.pop_back()
         lp = self.lp
         pos: i64 = listpack.first(lp) if at_front else listpack.last(lp)
         self.lp = listpack.delete_at(lp, pos, 1)
@@ -250,7 +250,7 @@ class List(Value):
 
     def pop_into(self, reply: ReplyWriter, at_front: bool, count: i64) -> None:
         """pop() `count` elements and write them as bulk strings. A packed list is copied only once."""
-        if self.quick is not None:
+        if self.quicklist is not None:
             for _ in range(count):
                 reply.bulk(self.pop(at_front))
             return
@@ -268,31 +268,31 @@ class List(Value):
     # -- reading ------------------------------------------------------------------------------------------
 
     def get(self, index: i64) -> bytes:
-        quick = self.quick
-        if quick is not None:
-            return quick.get(index)
+        quicklist = self.quicklist
+        if quicklist is not None:
+            return quicklist.get(index)
         return listpack.element_at(self.lp, listpack.seek(self.lp, index))
 
     def write_range(self, reply: ReplyWriter, start: i64, n: i64) -> None:
         """The `n` elements from `start` on as bulk strings, without an array header."""
-        quick = self.quick
-        if quick is not None:
-            quick.write_range(reply, start, n)
+        quicklist = self.quicklist
+        if quicklist is not None:
+            quicklist.write_range(reply, start, n)
         elif n > 0:
             write_run(reply.out, self.lp, listpack.seek(self.lp, start), n)
 
     def elements(self) -> list[bytes]:
         """All elements in order."""
-        quick = self.quick
-        return listpack.entries(self.lp) if quick is None else quick.elements()
+        quicklist = self.quicklist
+        return listpack.entries(self.lp) if quicklist is None else quicklist.elements()
 
     def sealed_nodes(self) -> list[QuicklistNode]:
         """The nodes, with no element open; the packed form gives one. The caller must not change them."""
-        quick = self.quick
-        if quick is None:
+        quicklist = self.quicklist
+        if quicklist is None:
             return [packed_node(self.lp)]
-        quick.settle()
-        return quick.nodes[quick.first :]
+        quicklist.settle()
+        return quicklist.nodes[quicklist.first :]
 
     def has_plain_nodes(self) -> bool:
         """Whether RDB saves an oversized element as a PLAIN node, rather than in a listpack of its own."""
@@ -320,14 +320,14 @@ class List(Value):
         result: list[int] = []
         backwards: bool = rank < 0
         to_skip: i64 = -rank - 1 if backwards else rank - 1
-        quick = self.quick
-        nodes: i64 = 1 if quick is None else quick.node_count()
+        quicklist = self.quicklist
+        nodes: i64 = 1 if quicklist is None else quicklist.node_count()
         total: i64 = self.length()
         compared: i64 = 0
         done: i64 = 0
         while done < nodes:
             at: i64 = nodes - 1 - done if backwards else done
-            node = packed_node(self.lp) if quick is None else quick.whole_node(quick.first + at)
+            node = packed_node(self.lp) if quicklist is None else quicklist.whole_node(quicklist.first + at)
             done += 1
             data = node.data
             pos: i64 = 0
@@ -360,17 +360,17 @@ class List(Value):
 
     def set(self, index: i64, element: bytes) -> None:
         """Replace the element at `index`; prepare_growth() must be called before."""
-        quick = self.quick
-        if quick is None:
+        quicklist = self.quicklist
+        if quicklist is None:
             self.lp = listpack.replace_at(self.lp, listpack.seek(self.lp, index), element)
         else:
-            quick.replace(index, element, self.limits_apply())
+            quicklist.replace(index, element, self.limits_apply())
         self.shrink()
 
     def insert(self, pivot: bytes, element: bytes, after: bool) -> bool:
         """Insert beside the first element equal to `pivot`; False where there is none."""
-        quick = self.prepare_growth(len(element), 1)
-        if quick is None:
+        quicklist = self.prepare_growth(len(element), 1)
+        if quicklist is None:
             lp = self.lp
             pos: i64 = listpack.find(lp, listpack.first(lp), pivot, 0)
             if pos >= 0:
@@ -378,16 +378,16 @@ class List(Value):
             return pos >= 0
         found = self.positions(pivot, 1, 1, 0)
         if found:
-            quick.insert(found[0], element, after, self.limits_apply())
+            quicklist.insert(found[0], element, after, self.limits_apply())
         return len(found) > 0
 
     def delete_range(self, start: i64, n: i64) -> None:
         """Remove `n` elements from `start` on; shrink() must follow."""
         if n <= 0:
             return
-        quick = self.quick
-        if quick is not None:
-            quick.delete_range(start, n)
+        quicklist = self.quicklist
+        if quicklist is not None:
+            quicklist.delete_range(start, n)
         else:
             self.lp = listpack.delete_at(self.lp, listpack.seek(self.lp, start), n)
 
@@ -397,31 +397,31 @@ class List(Value):
         left: i64 = -limit if backwards else limit
         if left == 0:
             left = self.length()
-        quick = self.quick
+        quicklist = self.quicklist
         before: i64 = self.length()
-        if quick is None:
+        if quicklist is None:
             self.lp = _remove_equal(self.lp, element, left, backwards)
             return before - self.length()
-        quick.settle()
+        quicklist.settle()
         skipped: i64 = 0  # nodes that stay, counted from the end where the search began
-        while left > 0 and skipped < quick.node_count():
-            at: i64 = len(quick.nodes) - 1 - skipped if backwards else quick.first + skipped
-            node = quick.nodes[at]
+        while left > 0 and skipped < quicklist.node_count():
+            at: i64 = len(quicklist.nodes) - 1 - skipped if backwards else quicklist.first + skipped
+            node = quicklist.nodes[at]
             count: i64 = node.count
             kept: i64 = count
             if node.raw:
                 if node.data == element:
-                    quick.drop_nodes(at, at + 1)
+                    quicklist.drop_nodes(at, at + 1)
                     kept = 0
             else:
                 lp = _remove_equal(node.data, element, left, backwards)
                 if lp is not node.data:
                     kept = listpack.count(lp)
-                    quick.put_data(at, lp, kept)
+                    quicklist.put_data(at, lp, kept)
             left -= count - kept
             if kept > 0:
                 skipped += 1
-        return before - quick.length
+        return before - quicklist.length
 
 
 def _remove_equal(lp: bytes, element: bytes, limit: i64, backwards: bool) -> bytes:

@@ -127,11 +127,11 @@ def _write_parts(output: Output, parts: list[QuicklistNode]) -> None:
         output.string(part.data)
 
 
-def _written_nodes(quick: Quicklist) -> i64:
-    count: i64 = quick.node_count()
-    for at in range(quick.first, len(quick.nodes)):
-        if quick.nodes[at].size >= LEAST_BYTES and not quick.nodes[at].raw:
-            data = quick.whole_node(at).data
+def _written_nodes(quicklist: Quicklist) -> i64:
+    count: i64 = quicklist.node_count()
+    for at in range(quicklist.first, len(quicklist.nodes)):
+        if quicklist.nodes[at].size >= LEAST_BYTES and not quicklist.nodes[at].raw:
+            data = quicklist.whole_node(at).data
             if is_ambiguous(data):
                 count += len(_divided(data)) - 1
     return count
@@ -139,8 +139,8 @@ def _written_nodes(quick: Quicklist) -> i64:
 
 def write_list(output: Output, value: List) -> None:
     """Write the value, without its type byte."""
-    quick = value.quick
-    if quick is None:
+    quicklist = value.quicklist
+    if quicklist is None:
         write_single_node(output, value.lp)
         return
     plain_nodes = value.limits.compat.plain_list_nodes
@@ -151,9 +151,9 @@ def write_list(output: Output, value: List) -> None:
                 output.string(element)
             output.flush_if_large()
         return
-    output.length(_written_nodes(quick))
-    for at in range(quick.first, len(quick.nodes)):
-        node = quick.whole_node(at)
+    output.length(_written_nodes(quicklist))
+    for at in range(quicklist.first, len(quicklist.nodes)):
+        node = quicklist.whole_node(at)
         if node.raw and (plain_nodes or is_ambiguous_element(len(node.data))):
             output.length(QUICKLIST_NODE_PLAIN)
             output.string(node.data)
@@ -166,12 +166,12 @@ def write_list(output: Output, value: List) -> None:
 
 
 def _by_node(value: List) -> Iterator[list[bytes]]:
-    quick = value.quick
-    if quick is None:
+    quicklist = value.quicklist
+    if quicklist is None:
         yield value.elements()
         return
-    for at in range(int(quick.first), len(quick.nodes)):
-        node = quick.whole_node(at)
+    for at in range(int(quicklist.first), len(quicklist.nodes)):
+        node = quicklist.whole_node(at)
         yield [node.data] if node.raw else listpack.entries(node.data)
 
 

@@ -70,12 +70,12 @@ def describe_object(client: Caller, argv: list[bytes]) -> None:
 
 def quicklist_words(value: List, fast: bool) -> str:
     """The ql_* fields that describe a list's nodes."""
-    quick = value.quick
-    if quick is None:
+    quicklist = value.quicklist
+    if quicklist is None:
         nodes, size = 1, len(value.lp)
     else:
-        nodes, size = int(quick.node_count()), 0
-        for node in quick.nodes[quick.first :]:
+        nodes, size = int(quicklist.node_count()), 0
+        for node in quicklist.nodes[quicklist.first :]:
             size += int(node.size)
     limits = value.limits
     text = f"ql_nodes:{nodes} ql_avg_node:{int(value.length()) / max(1, nodes):.2f} "
