@@ -155,12 +155,12 @@ class ReplyReader:
                 return NOTHING
             self.needed = 0
             self.taken += self.position - start
-            value = self.settle(value)
+            value = self.add_to_aggregate(value)
             if value is not _OPENED:
                 self.taken = 0
                 return value
 
-    def settle(self, value: object) -> object:
+    def add_to_aggregate(self, value: object) -> object:
         """Add a value to its aggregate; returns the whole reply if that completes it, else _OPENED."""
         while value is not _OPENED and self.frames:
             frame = self.frames[len(self.frames) - 1]

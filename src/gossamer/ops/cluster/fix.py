@@ -47,7 +47,7 @@ def run_fix(session: ClusterSession) -> int:
                 view.reread()
                 fixer.close_slots(lost.intersection(view.open_slots()).difference(view.uncovered()))
             if session.options.search_multiple_owners:
-                fixer.settle_owners()
+                fixer.resolve_owners()
                 view.reread()
             has_no_strays = fixer.collect_strays()
         except (Refused, Unreachable, DataError) as error:
@@ -322,7 +322,7 @@ class Fixer:
 
     # -- slots with several owners --------------------------------------------------------------------------
 
-    def settle_owners(self) -> None:
+    def resolve_owners(self) -> None:
         self.session.print_line(">>> Check for multiple slot owners...")
         several = {slot: owners for slot, owners in self.view.owners().items() if len(owners) > 1}
         if not several:

@@ -112,7 +112,7 @@ class Mover:
         if source.is_primary:
             for slot in counts(source, slots):
                 keys.return_to_owner(slot)
-        self.settle(slots, source, target)
+        self.assign_owner(slots, source, target)
 
     def move_batch(self, slots: Sequence[int], keys: KeyMover) -> None:
         """Move slots key by key. Each node gets all SETSLOT commands together, so it syncs nodes.conf only once."""
@@ -152,7 +152,7 @@ class Mover:
                     keys.drain(slot, database, lambda: None)
         if not taken.issuperset(moved) and source.info("replication").get("role") != "master":
             raise Stop(f"\n[ERR] {source} has failed over meanwhile; run the same command again to resume")
-        self.settle(moved, source, target)
+        self.assign_owner(moved, source, target)
         if refused:
             raise Stop(
                 "".join(
@@ -162,7 +162,7 @@ class Mover:
         balance.check(self.session, keys.duplicates)
         self.keys += balance.keys
 
-    def settle(self, slots: Sequence[int], source: Member, target: Member) -> None:
+    def assign_owner(self, slots: Sequence[int], source: Member, target: Member) -> None:
         """Make the target the owner. It gets SETSLOT first: only it can claim the slots with a new config epoch."""
         setslots = [("SETSLOT", slot, "NODE", target.node_id) for slot in slots]
         is_guarded = bool(slots) and could_undo_failover(self.view, target)

@@ -268,7 +268,7 @@ class KeyWriter:
     def write_each(self, entries: list[Entry]) -> None:
         while entries:
             entries = self.write_batch(entries)
-        self.settle_conflicts()
+        self.classify_conflicts()
 
     def write_batch(self, entries: list[Entry]) -> list[Entry]:
         """Write entries by RESTORE. Returns those that must be sent again in another encoding."""
@@ -294,7 +294,7 @@ class KeyWriter:
         self.router.run(small)
         if not self.tally.written and not self.has_lost_replies and not self.in_flight:
             self.may_have_written = not all(request.error() for _, request in batch)
-        return [encoded.original for encoded, request in batch if not self.settle(encoded, request)]
+        return [encoded.original for encoded, request in batch if not self.record_outcome(encoded, request)]
 
     def encode(self, entry: Entry) -> Encoded | None:
         """The best encoding that the key's node has not rejected; None if the key needs no RESTORE."""
@@ -357,7 +357,7 @@ class KeyWriter:
             return True
         return False
 
-    def settle(self, encoded: Encoded, request: Request) -> bool:
+    def record_outcome(self, encoded: Encoded, request: Request) -> bool:
         """Count the outcome of a RESTORE. Returns False if it must be sent again in another encoding."""
         error, entry = request.error(), encoded.entry
         assert entry is not None
@@ -428,7 +428,7 @@ class KeyWriter:
         if not self.count_if_expired(entry):
             self.reject(entry, f"values that the target does not accept ({reason})")
 
-    def settle_conflicts(self) -> None:
+    def classify_conflicts(self) -> None:
         """Count each key that already existed as identical or as a conflict.
 
         An identical value may have been written by an earlier run or a repeated request.
@@ -455,4 +455,4 @@ class TrialWriter(KeyWriter):
         existing = [] if self.replaces else [entry for entry in entries if entry.key not in absent]
         self.tally.written += len(entries) - len(existing)
         self.conflicts += [Encoded(entry, entry) for entry in existing]
-        self.settle_conflicts()
+        self.classify_conflicts()

@@ -68,7 +68,7 @@ class MonitorLink:
         self.has_slow_log = True
         self.own: Counter[str] = Counter()  # what key sampling added to the counters of INFO
 
-    def settle(self, now: float) -> None:
+    def collect_connection(self, now: float) -> None:
         """Collect the result of an attempt to connect, if there is one."""
         if self.attempt is None or not self.attempt.done():
             return
@@ -207,7 +207,7 @@ class Monitor:
             link = self.links.get(address)
             if link is None:
                 link = self.links[address] = MonitorLink(access)
-            link.settle(now)
+            link.collect_connection(now)
             if link.needs_connection() and link.attempt is None and now >= link.retry_at:
                 link.attempt = self.pool.submit(self.connect, address, access)
                 if not link.problem:
@@ -215,7 +215,7 @@ class Monitor:
         if fresh:
             wait(fresh, self.timeout_s)
             for link in self.links.values():
-                link.settle(time.monotonic())
+                link.collect_connection(time.monotonic())
 
     def requests(self, address: Address) -> list[tuple[Word, ...]]:
         """The requests for one server."""
