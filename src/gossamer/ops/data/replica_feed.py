@@ -69,7 +69,7 @@ class ReplicaFeed:
         self.acknowledged_s = 0.0
         self.snapshot: ReplicaSnapshot | None = None
         self.has_started = False  # the server has started the stream
-        self.goal = -1  # the offset at which we have caught up; -1 while unknown
+        self.target_offset = -1  # the offset at which we have caught up; -1 while unknown
         self.stored_offset: int | None = None
         self.acknowledged = -1
         self.acknowledgement: list[str] = []  # the request to the current node, without the offset
@@ -120,7 +120,7 @@ class ReplicaFeed:
             self.rest, self.snapshot = self.snapshot.rest, None
             self.last_received_s = time.monotonic()
             self.has_started = False
-            self.goal = -1
+            self.target_offset = -1
         if self.is_silent and self.connection is None:
             time.sleep(timeout_s)
             return b""
@@ -131,8 +131,8 @@ class ReplicaFeed:
                 data, self.rest = self.rest, b""
             assert self.connection is not None
             self.acknowledge()
-            if self.goal < 0:
-                self.find_goal()
+            if self.target_offset < 0:
+                self.find_target_offset()
             if not data and self.connection.has_bytes(timeout_s):
                 data = self.connection.receive_bytes(READ_BYTES)
         except Unreachable:
@@ -148,7 +148,7 @@ class ReplicaFeed:
 
     def pause(self, duration_s: float) -> None:
         """Keep the connection alive without reading. What is read afterwards is late."""
-        self.goal = -1
+        self.target_offset = -1
         try:
             self.acknowledge()
         except Unreachable:
@@ -157,9 +157,9 @@ class ReplicaFeed:
 
     def is_live(self) -> bool:
         """Whether we have caught up with what the server had when we connected."""
-        return self.connection is not None and 0 <= self.goal <= self.offset
+        return self.connection is not None and 0 <= self.target_offset <= self.offset
 
-    def find_goal(self) -> None:
+    def find_target_offset(self) -> None:
         """Ask the node for its current offset, once it sends us the stream.
 
         The stream starts with our first acknowledgement after the node has noticed that the snapshot is
@@ -176,7 +176,7 @@ class ReplicaFeed:
         except Refused as error:
             raise Unreachable(self.node.address, str(error)) from None
         if self.has_started:
-            self.goal = int(fields["master_repl_offset"])
+            self.target_offset = int(fields["master_repl_offset"])
 
     def acknowledge(self, at_once: bool = False) -> None:
         """Send our offset, as replicas do each second: a server disconnects a silent replica."""
@@ -231,7 +231,7 @@ class ReplicaFeed:
         if self.connection is not None:
             self.connection.close()
         self.connection = None
-        self.goal = -1
+        self.target_offset = -1
 
     def close(self) -> None:
         self.drop()

@@ -39,7 +39,8 @@ class ServerShardGroup(ShardGroup):
         self.router: Router = router
         self.core: Core = router.core
         self.stale_copies: StaleCopies = StaleCopies(router, loop)
-        self.led: Membership | None = None  # first log entry of our term, once its slots are restored
+        # first log entry of our term, once its slots are restored
+        self.leader_entry: Membership | None = None
         self.restore_by_ms: i64 = 0
         self.is_changed: bool = False  # the slot state may differ from the log's
         self.logged_offset: i64 = 0
@@ -72,7 +73,7 @@ class ServerShardGroup(ShardGroup):
         return any([member.cluster_node == node.node_id for member in membership.members])
 
     def is_leading(self) -> bool:
-        return self.led is not None and self.service.machine.state == LEADER
+        return self.leader_entry is not None and self.service.machine.state == LEADER
 
     def has_lease(self) -> bool:
         machine = self.service.machine
@@ -141,13 +142,13 @@ class ServerShardGroup(ShardGroup):
     def on_service_changed(self) -> None:
         machine = self.service.machine
         if machine.state != LEADER:
-            was_leading: bool = self.led is not None
-            self.led = None
+            was_leading: bool = self.leader_entry is not None
+            self.leader_entry = None
             self.set_restoring(False)
             if was_leading and self.service.is_on():
                 self.stale_copies.cancel()
                 self.router.slot_jobs.fail_all(b"This node no longer leads its quorum group")
-        elif machine.is_serving and self.led is None:
+        elif machine.is_serving and self.leader_entry is None:
             self.begin_term()
 
     # -- the log ------------------------------------------------------------------------------------------
@@ -178,7 +179,7 @@ class ServerShardGroup(ShardGroup):
             logged_slots.restore(core, logged)
             self.set_restoring(False)
             failure.update_state(core)
-        self.led = self.service.machine.membership
+        self.leader_entry = self.service.machine.membership
         self.is_changed = True
         self.logged_offset = 0
         if logged is not None:
@@ -202,7 +203,7 @@ class ServerShardGroup(ShardGroup):
 
     def before_flush(self) -> None:
         """Log what this iteration has changed, so that its replies wait for the commit."""
-        if self.led is None:
+        if self.leader_entry is None:
             return
         core = self.core
         if self.is_changed or core.unsaved:
@@ -233,7 +234,7 @@ class ServerShardGroup(ShardGroup):
         if self.service.is_busy():
             return
         logged_slots.follow_successor(self.core)
-        if machine.is_serving and self.led is None:
+        if machine.is_serving and self.leader_entry is None:
             self.begin_term()
         if self.is_leading() and self.has_lease():
             logged_slots.follow_peers(self.core)
