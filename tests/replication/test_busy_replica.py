@@ -29,7 +29,7 @@ from support.servers import ServerProcess, wait_until
 from support.small_snapshot import snapshot
 from support.wire import WireClient, encode, parse_info
 
-GATES = {
+FLAGS = {
     "loading": SERVER_LOADING,
     "memory": SERVER_MAXMEMORY,
     "disk error": SERVER_DISK_ERROR,
@@ -63,13 +63,13 @@ def streaming(hooks: EngineHooks) -> tuple[Engine, IncomingStream]:
     return engine, arriving
 
 
-@pytest.mark.parametrize("state", GATES)
+@pytest.mark.parametrize("state", FLAGS)
 def test_a_replica_applies_its_primarys_writes_in_every_state(state: str) -> None:
     engine, arriving = streaming(InTrouble())
     pausing = EngineClient(engine)
     if state == "paused":
         pausing.call("CLIENT", "PAUSE", "100000")
-    engine.server_flags.set(GATES[state], True)
+    engine.server_flags.set(FLAGS[state], True)
     script = "#!lua\nreturn redis.call('SET', KEYS[1], ARGV[1])"
     said = [
         ["SELECT", "1"], ["SET", "k", "v"], ["MULTI"], ["RPUSH", "l", "a"], ["INCR", "n"], ["EXEC"],
