@@ -5,13 +5,13 @@ the same size share a class, whose pages are rows of equal cells. When a cell is
 class moves into it. So the arena never fragments, and it gives whole pages back as it shrinks, whichever
 values are removed.
 
-    cell     handle u32 | value | padding (under 8 bytes, or 1/64 of the cell)
-    places   8 bytes for each handle: page << 32 | offset of the value << 15 | length
-             for a free handle: the next free handle + 1
+    cell       handle u32 | value | padding (under 8 bytes, or 1/64 of the cell)
+    locations  8 bytes for each handle: page << 32 | offset of the value << 15 | length
+               for a free handle: the next free handle + 1
 
-A "location" is such an 8-byte entry: the current address and length of a value. Invariants: apart from one hole, which is
-kept for the next value, the free cells of a class are at the end of its last page; no caller keeps a location across a
-change of the arena.
+A location is such an 8-byte entry: the current address and length of a value. Invariants: apart from one hole, which
+is kept for the next value, the free cells of a class are at the end of its last page; no caller keeps a location
+across a change of the arena.
 """
 
 from typing import Any, Final, final

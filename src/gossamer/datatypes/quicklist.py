@@ -486,7 +486,7 @@ class Quicklist:
             self.drop_nodes(at, stop)
 
     def insert(self, index: i64, element: bytes, after: bool, limits_apply: bool) -> None:
-        """Add an element beside the one at `index`. If `limits_apply` is false, the size limits of a node are ignored."""
+        """Add an element beside the one at `index`. A node's size limits are ignored unless `limits_apply`."""
         self.settle()
         at, offset = self.locate(index)
         node = self.nodes[at]

@@ -308,7 +308,8 @@ def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNo
     """Refuse to forget a node that is still needed: it has slots, or running replicas."""
     if node.slots:
         raise Stop(
-            f"[ERR] Node {format_address(node.address)} still owns {node.slot_count()} slots: gossamer cluster fix first"
+            f"[ERR] Node {format_address(node.address)} still owns {node.slot_count()} slots: "
+            "gossamer cluster fix first"
         )
     if view.find(node.node_id) is None and view.replicas_of(node.node_id):
         replicas = ", ".join(map(str, view.replicas_of(node.node_id)))

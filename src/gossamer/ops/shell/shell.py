@@ -135,7 +135,7 @@ class Shell:
             self.prepare_by("HELLO 3 failed" if self.options.requires_protocol else "", "HELLO", "3")
 
     def prepare_by(self, error_message: str, *words: str) -> bool:
-        """Send a setup command, and return whether it succeeded. An error is printed if `error_message` is not empty."""
+        """Send a setup command; return whether it succeeded. An error is printed if `error_message` is not empty."""
         assert self.connection is not None
         try:
             self.connection.send(words)
