@@ -33,7 +33,7 @@ from dataclasses import dataclass
 
 from campaigns.tree_nodes import GOSSAMER, REDIS, VALKEY, Broken, Node
 from gossamer.base import build
-from support.random_load import Scene, Worker, draw_scenes
+from support.random_load import Scenario, Worker, draw_scenarios
 from support.servers import ServerAbsent, program_of
 
 DEEPEST = 3
@@ -44,7 +44,7 @@ LAG_S = 0.4
 FILLER_KEYS = 4000
 LOOKS = 8  # at contents at equal offsets: a key may be due between two looks
 WORKERS = 3
-SCENES = 150
+SCENARIOS = 150
 REPL_TIMEOUT_S = 5
 COMPLAINT = re.compile(r"== CRITICAL ==.*|Traceback.*|.*REDIS BUG REPORT.*|.*VALKEY BUG REPORT.*")
 
@@ -455,14 +455,14 @@ def depth_of(node: Node) -> int:
 
 def run(plan: Plan) -> Counter[str]:
     """One run; Broken when something does not hold."""
-    scenes = draw_scenes(plan.seed, SCENES)
+    scenarios = draw_scenarios(plan.seed, SCENARIOS)
     world = World(plan)
     try:
         world.start()
         deadline = time.monotonic() + plan.seconds
         while True:
             part_s = min(max(deadline - time.monotonic(), 0.5), world.rng.uniform(3.0, 9.0))
-            disturb_for(world, scenes, part_s)
+            disturb_for(world, scenarios, part_s)
             world.heal()
             world.compare()
             world.look_at_logs()
@@ -479,10 +479,12 @@ def run(plan: Plan) -> Counter[str]:
         world.stop()
 
 
-def disturb_for(world: World, scenes: Sequence[Scene], seconds: float) -> None:
+def disturb_for(world: World, scenarios: Sequence[Scenario], seconds: float) -> None:
     rng = world.rng
     pause_s = rng.choice((0.0, 0.02, 0.1))
-    workers = [Worker(f"{n}", rng.getrandbits(32), scenes, world.top_port, pause_s) for n in range(WORKERS)]
+    workers = [
+        Worker(f"{n}", rng.getrandbits(32), scenarios, world.top_port, pause_s) for n in range(WORKERS)
+    ]
     for worker in workers:
         worker.start()
     try:

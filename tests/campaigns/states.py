@@ -1,15 +1,15 @@
 """Clients in every state, and whatever ends or changes a state: all combinations, beside a real server.
 
-A scene: a condition of the server (paused, a replica, or none), a client that enters two states one after the
+A scenario: a condition of the server (paused, a replica, or none), a client that enters two states one after the
 other, an event that another client causes, and finally all clients are unblocked and send a PING. Each client
 must have received, byte for byte, what it receives from the real server. As a program:
 
-    PYTHONPATH=tests python -m campaigns.states --peer redis-server --scenes 500 --seed 1
+    PYTHONPATH=tests python -m campaigns.states --peer redis-server --scenarios 500 --seed 1
 
-Owns: which states, events and conditions there are; how a scene is played and compared.
-tests/server/test_states.py plays scenes within the test's own process, without a peer.
+Owns: which states, events and conditions there are; how a scenario is played and compared.
+tests/server/test_states.py plays scenarios within the test's own process, without a peer.
 
-Invariants: scenes depend on the seed alone; a difference is reported only if it recurs with longer timeouts.
+Invariants: scenarios depend on the seed alone; a difference is reported only if it recurs with longer timeouts.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ SERVING: Sequence[Words] = [
 ]  # fmt: skip
 
 
-class Scene:
+class Scenario:
     """One combination."""
 
     def __init__(self, condition: str, first: str, second: str, event: str) -> None:
@@ -145,8 +145,8 @@ class Scene:
 
 def all_pairs(
     rng: random.Random, states: Sequence[str], events: Sequence[str], conditions: Sequence[str]
-) -> Iterator[Scene]:
-    """Every state with every event, in every condition; the other state of each scene is drawn."""
+) -> Iterator[Scenario]:
+    """Every state with every event, in every condition; the other state of each scenario is drawn."""
     pairs = [(c, state, event) for c in conditions for state in states for event in events]
     rng.shuffle(pairs)
     for condition, state, event in pairs:
@@ -159,11 +159,11 @@ def all_pairs(
             continue  # Redis 7.0 does not propagate that a list went to a blocked client
         if condition == "writes paused" and two[0] in WRITING and two[1] == "monitors":
             continue  # whether it sees what others had to wait with is up to chance
-        yield Scene(condition, two[0], two[1], event)
+        yield Scenario(condition, two[0], two[1], event)
 
 
 class Cast:
-    """The clients of a scene on one server: the subject, a second blocked client, and the one that causes the
+    """The clients of a scenario on one server: the subject, a second blocked client, and the one that causes the
     event.
     """
 
@@ -189,19 +189,19 @@ class Cast:
             came = came or bool(replies)
         return came
 
-    def play(self, scene: Scene) -> list[list[bytes]]:
+    def play(self, scenario: Scenario) -> list[list[bytes]]:
         """What each client has received in the end."""
-        for words in scene.condition:
+        for words in scenario.condition:
             self.do(self.actor, words)
         self.do(self.beside, ("BLPOP", "q", "0"))
-        for words in scene.entering:
+        for words in scenario.entering:
             self.do(self.subject, words)
-        for words in scene.event:
+        for words in scenario.event:
             self.do(self.actor, words)
         for words in [*ENDING, *SERVING]:
             self.do(self.other, words)
         # Neither real server replies to a SHUTDOWN that was aborted: Redis 7.0 exits then.
-        asked_for_shutdown = ("SHUTDOWN",) in scene.event
+        asked_for_shutdown = ("SHUTDOWN",) in scenario.event
         for client in self.clients[: 2 if asked_for_shutdown else 3]:
             self.do(client, ("PING",))
         return self.heard
@@ -223,7 +223,7 @@ def plain(reply: bytes) -> bytes:
 
 
 class PeerEnded(Exception):
-    """The real server does not survive the scene."""
+    """The real server does not survive the scenario."""
 
 
 class Stage:
@@ -260,14 +260,14 @@ class Stage:
             cast.listen()
             quiet_s = 0.002 * self.patience
 
-    def play(self, scene: Scene, patience: float) -> list[list[bytes]]:
+    def play(self, scenario: Scenario, patience: float) -> list[list[bytes]]:
         self.patience = patience
         if self.replica is not None:
             with self.server.client() as client:
                 client.call("RPUSH", "lag", "x")  # which the replica does not take
         cast = Cast(self.server.client, self.settle)
         try:
-            return cast.play(scene)
+            return cast.play(scenario)
         finally:
             cast.close()
             try:
@@ -276,7 +276,7 @@ class Stage:
                         client.call(*words)
             except OSError:
                 if self.server.kind == "gossamer":
-                    raise AssertionError(f"{scene} ended it:\n{self.server.log_tail()}") from None
+                    raise AssertionError(f"{scenario} ended it:\n{self.server.log_tail()}") from None
                 raise PeerEnded(self.server.log_tail()) from None
 
     def stop(self) -> None:
@@ -286,22 +286,22 @@ class Stage:
         self.server.stop()
 
 
-def compare(peer: str, scenes: Sequence[Scene], lagging: bool) -> int:
-    """Play the scenes on both; the number of those that differ."""
+def compare(peer: str, scenarios: Sequence[Scenario], lagging: bool) -> int:
+    """Play the scenarios on both; the number of those that differ."""
     compat = "redis:7.0" if peer == "redis-server" else "valkey:8.0"
     differing = 0
     with contextlib.ExitStack() as stack:
         stages = [Stage(kind, compat, lagging) for kind in ("gossamer", peer)]
         for stage in stages:
             stack.callback(stage.stop)
-        for number, scene in enumerate(scenes):
+        for number, scenario in enumerate(scenarios):
             for patience in (1.0, 10.0):
-                ours = stages[0].play(scene, patience)
+                ours = stages[0].play(scenario, patience)
                 try:
-                    theirs = stages[1].play(scene, patience)
+                    theirs = stages[1].play(scenario, patience)
                 except PeerEnded:
                     stages[1].stop()
-                    print(f"{number}: {scene}: {peer} does not survive it")
+                    print(f"{number}: {scenario}: {peer} does not survive it")
                     stages[1] = Stage(peer, compat, lagging)
                     stack.callback(stages[1].stop)
                     break
@@ -309,7 +309,7 @@ def compare(peer: str, scenes: Sequence[Scene], lagging: bool) -> int:
                     break
             else:
                 differing += 1
-                print(f"{number}: {scene}")
+                print(f"{number}: {scenario}")
                 for name, mine, real in zip(
                     ("subject", "beside", "actor", "other"), ours, theirs, strict=True
                 ):
@@ -327,19 +327,21 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--peer", default="redis-server", choices=("redis-server", "valkey-server"))
-    parser.add_argument("--scenes", type=int, default=10**9, help="so many at most")
+    parser.add_argument("--scenarios", "--scenes", type=int, default=10**9, help="so many at most")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     rng = random.Random(options.seed)
     states = [*STATES, *SLOW_STATES]
-    plain_scenes = list(all_pairs(rng, states, list(EVENTS), list(CONDITIONS)))[: options.scenes]
-    lagging_scenes = list(all_pairs(rng, states, list(LAGGING_EVENTS), ["", "writes paused"]))[
-        : options.scenes
+    plain_scenarios = list(all_pairs(rng, states, list(EVENTS), list(CONDITIONS)))[: options.scenarios]
+    lagging_scenarios = list(all_pairs(rng, states, list(LAGGING_EVENTS), ["", "writes paused"]))[
+        : options.scenarios
     ]
     started = time.monotonic()
-    differing = compare(options.peer, plain_scenes, False) + compare(options.peer, lagging_scenes, True)
-    count = len(plain_scenes) + len(lagging_scenes)
-    print(f"{count} scenes beside {options.peer} in {time.monotonic() - started:.0f} s, {differing} differ")
+    differing = compare(options.peer, plain_scenarios, False) + compare(options.peer, lagging_scenarios, True)
+    count = len(plain_scenarios) + len(lagging_scenarios)
+    print(
+        f"{count} scenarios beside {options.peer} in {time.monotonic() - started:.0f} s, {differing} differ"
+    )
     return 1 if differing else 0
 
 

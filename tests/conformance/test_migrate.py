@@ -183,7 +183,7 @@ def requests_in(data: bytes) -> int:
 
 OK = b"+OK"
 LONG_MS = 30_000
-SCENES: dict[str, tuple[list[list[bytes | None]], list[list[Argument]]]] = {
+SCENARIOS: dict[str, tuple[list[list[bytes | None]], list[list[Argument]]]] = {
     "plain": ([[OK] * 9], [["a", 0, LONG_MS], ["b", 0, LONG_MS], ["c", 1, LONG_MS]]),
     "copy and replace": ([[OK] * 9], [["a", 0, LONG_MS, "COPY", "REPLACE"], ["a", 0, LONG_MS, "replace"]]),
     "several": ([[OK] * 9], [["", 0, LONG_MS, "KEYS", "a", "none", "b", "a"]]),
@@ -254,7 +254,7 @@ REFUSED: list[list[Argument]] = [
 
 def play(server: ProcessTarget, name: str) -> tuple[list[bytes], list[bytes], list[bytes], bytes]:
     """Replies, what each connection of the target received, the keys that are left, and the events."""
-    scripts, requests = SCENES[name]
+    scripts, requests = SCENARIOS[name]
     target = ScriptedServer(scripts)
     with server.server.client() as client, server.server.client() as listener:
         client.pipeline([("FLUSHALL",), *(("SET", key, "value of " + key) for key in "abc")])
@@ -278,7 +278,7 @@ def test_a_target_sees_and_causes_what_it_does_with_the_real_server(compat: str,
     assert isinstance(ours, ProcessTarget) and isinstance(theirs, ProcessTarget)
     ours.control().call("CONFIG", "SET", "rdb-version", BY_NAME[compat].dump_version)
     wrong = []
-    for name in SCENES:
+    for name in SCENARIOS:
         mine, other = play(ours, name), play(theirs, name)
         if mine != other:
             wrong.append(f"{name}:\n  ours:   {mine}\n  theirs: {other}")
@@ -322,7 +322,7 @@ def test_the_append_only_file_gets_one_del(compat: str) -> None:
         except ServerAbsent as absent:
             pytest.skip(f"{absent} is absent")
         with server, server.client() as client:
-            for name, (scripts, requests) in SCENES.items():
+            for name, (scripts, requests) in SCENARIOS.items():
                 if name.startswith(("silent", "huge")):
                     continue
                 target = ScriptedServer(scripts)

@@ -15,7 +15,7 @@ from support.wire import WireClient, encode
 pytestmark = pytest.mark.peers
 
 SCRIPT = "redis.call('select', 2) redis.call('set', KEYS[1], 'x') return redis.pcall('nosuch')"
-SCENE: list[tuple[str, ...]] = [
+SCENARIO: list[tuple[str, ...]] = [
     ("SET", "k", 'a\x00b"\\\n\x7f'),
     ("select", "3"),
     ("eval", SCRIPT, "1", "k"),
@@ -71,7 +71,7 @@ def test_monitors_see_what_they_see_on_the_real_server(compat: str, tmp_path: Pa
             with ServerProcess(kind, [*arguments, "--unixsocket", path]) as server:
                 monitor, client, waiter = server.client(), server.client(), server.client()
                 monitor.call("MONITOR")
-                for words in SCENE:
+                for words in SCENARIO:
                     client.call(*words)
                 ask_by_socket(path)
                 waiter.send("BLPOP", "queue", "0")

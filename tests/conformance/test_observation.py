@@ -1,6 +1,6 @@
 """What operators see: clients in the middle of something, counters, logs; line by line beside the real server.
 
-A scene is a list of lines `client COMMAND ...`. Where a line ends in `| expression`, the parts of the reply that the
+A scenario is a list of lines `client COMMAND ...`. Where a line ends in `| expression`, the parts of the reply that the
 expression finds are compared, sorted, and else the whole reply. `client> COMMAND` does not wait for a reply, `client<`
 takes one that was left out. `blocked`, `freed` and `later` wait for clients, for the memory of what is gone, and for
 the server's clock to be so many milliseconds further.
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.peers
 
 ADD_64 = "for i=1,64 do redis.call('SADD',KEYS[1],'m'..i) end"
 
-SCENES = {
+SCENARIOS = {
     "a monitor may not touch keys": """
         a SET k 1
         a MONITOR
@@ -227,7 +227,7 @@ SCENES = {
 
 
 class Stage:
-    """One server and the clients of a scene."""
+    """One server and the clients of a scenario."""
 
     def __init__(self, server: ServerProcess) -> None:
         self.server = server
@@ -270,10 +270,10 @@ class Stage:
 
 
 @pytest.mark.parametrize("compat", RELEASES)
-@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.parametrize("scenario", SCENARIOS)
 @pytest.mark.rotating
-def test_operators_see_what_the_real_server_shows(scene: str, compat: str) -> None:
-    lines = [line.strip() for line in SCENES[scene].strip().splitlines()]
+def test_operators_see_what_the_real_server_shows(scenario: str, compat: str) -> None:
+    lines = [line.strip() for line in SCENARIOS[scenario].strip().splitlines()]
     outcomes = []
     for start in (start_gossamer, start_peer):
         try:

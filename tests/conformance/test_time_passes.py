@@ -21,14 +21,14 @@ BLOCKING = [
 ]  # fmt: skip
 
 
-def with_client(target: Target, protocol: int, scene: Callable[[Client], list[bytes]]) -> list[bytes]:
-    """Play a scene on an empty server; its replies."""
+def with_client(target: Target, protocol: int, scenario: Callable[[Client], list[bytes]]) -> list[bytes]:
+    """Play a scenario on an empty server; its replies."""
     target.control().call("FLUSHALL")
     client = target.connect()
     try:
         if protocol == 3:
             client.call("HELLO", "3")
-        return scene(client)
+        return scenario(client)
     finally:
         client.close()
 
@@ -37,7 +37,7 @@ def with_client(target: Target, protocol: int, scene: Callable[[Client], list[by
 @pytest.mark.parametrize("line", BLOCKING)
 @pytest.mark.parametrize("compat", RELEASES)
 def test_a_blocked_command_times_out_alike(compat: str, line: str, protocol: int, targets: Pair) -> None:
-    def scene(client: Client) -> list[bytes]:
+    def scenario(client: Client) -> list[bytes]:
         started = time.monotonic()
         alone = client.call(*line.split()).raw
         assert 0.015 < time.monotonic() - started < 2
@@ -46,14 +46,14 @@ def test_a_blocked_command_times_out_alike(compat: str, line: str, protocol: int
         return [alone, client.call("EXEC").raw]
 
     ours, theirs = targets(compat)
-    assert with_client(ours, protocol, scene) == with_client(theirs, protocol, scene)
+    assert with_client(ours, protocol, scenario) == with_client(theirs, protocol, scenario)
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("compat", RELEASES)
 def test_an_expired_key_is_gone_and_its_event_is_published(compat: str, protocol: int, targets: Pair) -> None:
-    def scene_on(target: Target) -> Callable[[Client], list[bytes]]:
-        def scene(client: Client) -> list[bytes]:
+    def scenario_on(target: Target) -> Callable[[Client], list[bytes]]:
+        def scenario(client: Client) -> list[bytes]:
             control = target.control()
             control.call("CONFIG", "SET", "notify-keyspace-events", "Ex")
             client.send_raw(encode(["SUBSCRIBE", "__keyevent@0__:expired"]))
@@ -64,10 +64,12 @@ def test_an_expired_key_is_gone_and_its_event_is_published(compat: str, protocol
             replies = control.pipeline([("EXISTS", "brief"), ("TTL", "brief"), ("GET", "brief"), ("DBSIZE",)])
             return [message, *(reply.raw for reply in replies)]
 
-        return scene
+        return scenario
 
     ours, theirs = targets(compat)
-    assert with_client(ours, protocol, scene_on(ours)) == with_client(theirs, protocol, scene_on(theirs))
+    assert with_client(ours, protocol, scenario_on(ours)) == with_client(
+        theirs, protocol, scenario_on(theirs)
+    )
 
 
 @pytest.mark.parametrize("compat", RELEASES)
@@ -85,7 +87,7 @@ def test_keys_expire_without_being_accessed(compat: str, targets: Pair) -> None:
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_an_expired_key_reads_as_absent_before_it_is_removed(compat: str, targets: Pair) -> None:
-    def scene(client: Client) -> list[bytes]:
+    def scenario(client: Client) -> list[bytes]:
         commands = [
             ("DEBUG", "SET-ACTIVE-EXPIRE", "0"),
             ("RPUSH", "list", "a"), ("PEXPIRE", "list", "1"), ("SET", "string", "a", "PX", "1"),
@@ -102,14 +104,14 @@ def test_an_expired_key_reads_as_absent_before_it_is_removed(compat: str, target
         return [reply.raw for reply in client.pipeline(after)]
 
     ours, theirs = targets(compat)
-    assert with_client(ours, 2, scene) == with_client(theirs, 2, scene)
+    assert with_client(ours, 2, scenario) == with_client(theirs, 2, scenario)
 
 
 @pytest.mark.parametrize("mode", ["WRITE", "ALL"])
 @pytest.mark.parametrize("compat", RELEASES)
 def test_a_pause_delays_requests_and_ends(compat: str, mode: str, targets: Pair) -> None:
-    def scene_on(target: Target) -> Callable[[Client], list[bytes]]:
-        def scene(client: Client) -> list[bytes]:
+    def scenario_on(target: Target) -> Callable[[Client], list[bytes]]:
+        def scenario(client: Client) -> list[bytes]:
             other = target.connect()
             try:
                 other.call("SET", "k", "old")
@@ -121,10 +123,10 @@ def test_a_pause_delays_requests_and_ends(compat: str, mode: str, targets: Pair)
             finally:
                 other.close()
 
-        return scene
+        return scenario
 
     ours, theirs = targets(compat)
-    assert with_client(ours, 2, scene_on(ours)) == with_client(theirs, 2, scene_on(theirs))
+    assert with_client(ours, 2, scenario_on(ours)) == with_client(theirs, 2, scenario_on(theirs))
 
 
 @pytest.mark.parametrize("compat", RELEASES)

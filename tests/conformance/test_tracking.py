@@ -11,17 +11,17 @@ from support.wire import Reply, WireClient
 pytestmark = pytest.mark.peers
 
 
-def on_both(compat: str, scene: object) -> None:
-    """The scene has the same outcome on Gossamer and on the real server."""
+def on_both(compat: str, scenario: object) -> None:
+    """The scenario has the same outcome on Gossamer and on the real server."""
     outcomes = []
     for kind, arguments in (("gossamer", ["--compat", compat]), (PROGRAMS[compat], [])):
         try:
             with ServerProcess(kind, arguments) as server:
-                outcomes.append(scene(server))  # type: ignore[operator]
+                outcomes.append(scenario(server))  # type: ignore[operator]
         except ServerAbsent as absent:
             pytest.skip(f"{absent} is absent")
     assert outcomes[0] == outcomes[1]
-    assert outcomes[0], "the scene shows nothing"
+    assert outcomes[0], "the scenario shows nothing"
 
 
 def heard(client: WireClient, count: int = 1) -> list[bytes]:
@@ -32,7 +32,7 @@ def heard(client: WireClient, count: int = 1) -> list[bytes]:
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_a_resp2_client_receives_redirected_invalidations(compat: str) -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         reader, listener, writer = server.client(), server.client(), server.client()
         number = int(str(listener.call("CLIENT", "ID").value))
         listener.call("SUBSCRIBE", "__redis__:invalidate")
@@ -47,12 +47,12 @@ def test_a_resp2_client_receives_redirected_invalidations(compat: str) -> None:
         told += heard(listener)
         return told
 
-    on_both(compat, scene)
+    on_both(compat, scenario)
 
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_a_client_is_notified_when_its_redirect_target_is_gone(compat: str) -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         reader, listener, writer = server.client(3), server.client(3), server.client()
         number = listener.call("CLIENT", "ID").value
         reader.call("CLIENT", "TRACKING", "ON", "REDIRECT", str(number))
@@ -65,12 +65,12 @@ def test_a_client_is_notified_when_its_redirect_target_is_gone(compat: str) -> N
         shown = reader.call("CLIENT", "INFO").plain().split(b"flags=")[1].split()[0]
         return [told, flags, shown]
 
-    on_both(compat, scene)
+    on_both(compat, scenario)
 
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_an_expired_key_is_invalidated(compat: str) -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         reader, prefix_listener, writer = server.client(3), server.client(3), server.client()
         reader.call("CLIENT", "TRACKING", "ON")
         prefix_listener.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "e")
@@ -79,12 +79,12 @@ def test_an_expired_key_is_invalidated(compat: str) -> None:
         reader.call("GET", "e")
         return [*told, heard(reader), heard(prefix_listener)]
 
-    on_both(compat, scene)
+    on_both(compat, scenario)
 
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_the_table_keeps_to_its_limit_and_info_counts_it(compat: str) -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         reader, other = server.client(3), server.client(3)
         reader.call("CONFIG", "SET", "tracking-table-max-keys", "2")
         reader.call("CLIENT", "TRACKING", "ON")
@@ -101,12 +101,12 @@ def test_the_table_keeps_to_its_limit_and_info_counts_it(compat: str) -> None:
         ]
         return [forgotten, info_fields]
 
-    on_both(compat, scene)
+    on_both(compat, scenario)
 
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_a_broadcast_has_all_keys_of_a_prefix_except_the_clients_own_writes(compat: str) -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         listener, writer = server.client(3), server.client(3)
         listener.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "k", "PREFIX", "z", "NOLOOP")
         listener.call("MSET", "k3", "1", "z2", "2")
@@ -114,26 +114,26 @@ def test_a_broadcast_has_all_keys_of_a_prefix_except_the_clients_own_writes(comp
         writer.send("MSET", "k2", "1", "k1", "2", "z1", "1", "o", "2")
         return [heard(listener, 2), heard(writer, 2)]
 
-    on_both(compat, scene)
+    on_both(compat, scenario)
 
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_noloop_does_not_hide_the_writes_of_a_script_from_a_broadcast(compat: str) -> None:
-    def scene(server: ServerProcess) -> list[bytes]:
+    def scenario(server: ServerProcess) -> list[bytes]:
         with server.client(protocol=3) as client:
             client.call("CLIENT", "TRACKING", "ON", "BCAST", "NOLOOP")
             client.call("SET", "plain", "1")
             client.call("EVAL", "return redis.call('SET', 'scripted', 1)", "0")
             return heard(client)
 
-    on_both(compat, scene)
+    on_both(compat, scenario)
 
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_the_same_one_of_several_overlapping_prefixes_is_named(compat: str) -> None:
-    def scene(server: ServerProcess) -> bytes:
+    def scenario(server: ServerProcess) -> bytes:
         with server.client() as client:
             client.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "az", "PREFIX", "ab")
             return client.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a").raw
 
-    on_both(compat, scene)
+    on_both(compat, scenario)

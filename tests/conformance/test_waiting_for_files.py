@@ -11,13 +11,13 @@ from support.wire import Reply
 pytestmark = pytest.mark.peers
 
 
-def on_both(compat: str, scene: object) -> list[object]:
-    """What the scene showed: the same on Gossamer and on the real server."""
+def on_both(compat: str, scenario: object) -> list[object]:
+    """What the scenario showed: the same on Gossamer and on the real server."""
     outcomes = []
     for kind, arguments in (("gossamer", ["--compat", compat]), (PROGRAMS[compat], [])):
         try:
             with ServerProcess(kind, arguments) as server:
-                outcomes.append(scene(server))  # type: ignore[operator]
+                outcomes.append(scenario(server))  # type: ignore[operator]
         except ServerAbsent as absent:
             pytest.skip(f"{absent} is absent")
     assert outcomes[0] == outcomes[1]
@@ -26,7 +26,7 @@ def on_both(compat: str, scene: object) -> list[object]:
 
 
 def test_waitaof_ends_when_the_file_is_synced() -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         writer, other = server.client(), server.client()
         replies: list[Reply] = [writer.call("WAITAOF", "1", "0", "0"), writer.call("WAITAOF", "0", "0", "0")]
         writer.call("CONFIG", "SET", "appendonly", "yes")
@@ -41,12 +41,12 @@ def test_waitaof_ends_when_the_file_is_synced() -> None:
         replies.append(writer.call("WAITAOF", "1", "0", "0"))
         return [reply.raw for reply in replies]
 
-    shown = on_both("valkey:8.0", scene)
+    shown = on_both("valkey:8.0", scenario)
     assert shown[2] == b"*2\r\n:1\r\n:0\r\n"
 
 
 def test_waitaof_times_out_where_nothing_is_synced_and_when_the_file_is_turned_off() -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         writer, other = server.client(), server.client()
         writer.call("CONFIG", "SET", "appendfsync", "no", "appendonly", "yes")
         number = str(writer.call("CLIENT", "ID").value)
@@ -65,12 +65,12 @@ def test_waitaof_times_out_where_nothing_is_synced_and_when_the_file_is_turned_o
         replies.append(writer.read())
         return [reply.raw for reply in replies]
 
-    on_both("valkey:8.0", scene)
+    on_both("valkey:8.0", scenario)
 
 
 @pytest.mark.parametrize("compat", RELEASES)
 def test_wait_counts_no_replicas(compat: str) -> None:
-    def scene(server: ServerProcess) -> list[object]:
+    def scenario(server: ServerProcess) -> list[object]:
         writer, other = server.client(), server.client()
         number = str(writer.call("CLIENT", "ID").value)
         replies: list[Reply] = [
@@ -83,4 +83,4 @@ def test_wait_counts_no_replicas(compat: str) -> None:
         replies += [writer.call("MULTI"), writer.call("WAIT", "1", "0"), writer.call("EXEC")]
         return [reply.raw for reply in replies]
 
-    on_both(compat, scene)
+    on_both(compat, scenario)

@@ -1,6 +1,6 @@
-"""Which client is served when several block on lists: short scenes, played on Gossamer and on the real server.
+"""Which client is served when several block on lists: short scenarios, played on Gossamer and on the real server.
 
-A scene is a list of steps `client: command`; client 0 never waits.
+A scenario is a list of steps `client: command`; client 0 never waits.
 """
 
 import pytest
@@ -12,7 +12,7 @@ from conformance.releases import RELEASES
 
 pytestmark = pytest.mark.peers
 
-SCENES = {
+SCENARIOS = {
     "an earlier key of another type": ["1: BLPOP k1 k2 0", "0: SET k1 s", "0: RPUSH k2 x", "0: DEL k1 k2"],
     "a destination of another type": [
         "1: BLMOVE s d LEFT LEFT 0", "2: BLPOP s 0", "0: SET d x", "0: RPUSH s a", "0: LRANGE s 0 -1",
@@ -78,14 +78,14 @@ def played(target: Target, steps: list[str], protocol: int) -> list[list[list[by
 
 @pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_blocked_clients_are_served_as_by_the_real_server(
-    scene: str, protocol: int, compat: str, targets: Pair
+    scenario: str, protocol: int, compat: str, targets: Pair
 ) -> None:
     ours, theirs = targets(compat)
-    expected = played(theirs, SCENES[scene], protocol)
-    observed = played(ours, SCENES[scene], protocol)
-    for step, mine, other in zip(SCENES[scene], observed, expected, strict=True):
+    expected = played(theirs, SCENARIOS[scenario], protocol)
+    observed = played(ours, SCENARIOS[scenario], protocol)
+    for step, mine, other in zip(SCENARIOS[scenario], observed, expected, strict=True):
         assert mine == other, step
 
 

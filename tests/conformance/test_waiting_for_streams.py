@@ -1,6 +1,6 @@
-"""Which client is served when several block on streams: short scenes, played on Gossamer and on the real server.
+"""Which client is served when several block on streams: short scenarios, played on Gossamer and on the real server.
 
-A scene is a list of steps `client: command`; client 0 never waits.
+A scenario is a list of steps `client: command`; client 0 never waits.
 """
 
 import pytest
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.peers
 GROUP = ["0: XGROUP CREATE k g $ MKSTREAM", "1: XREADGROUP GROUP g c BLOCK 0 STREAMS k >"]
 NOT_REDIS_70 = {"the last entry", "the last entry of none yet"}
 
-SCENES = {
+SCENARIOS = {
     "new entries alone": ["0: XADD k 1-1 f v", "1: XREAD BLOCK 0 STREAMS k $", "0: XADD k 2-1 f v"],
     "several at once": [
         "1: XREAD BLOCK 0 STREAMS k 0", "0: MULTI", "0: XADD k 1-1 f v", "0: XADD k 2-1 f v", "0: EXEC",
@@ -100,16 +100,16 @@ SCENES = {
 
 @pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_blocked_clients_are_served_as_by_the_real_server(
-    scene: str, protocol: int, compat: str, targets: Pair
+    scenario: str, protocol: int, compat: str, targets: Pair
 ) -> None:
-    if compat == "redis:7.0" and scene in NOT_REDIS_70:
+    if compat == "redis:7.0" and scenario in NOT_REDIS_70:
         return  # there `+` is no id
     ours, theirs = targets(compat)
-    expected = played(theirs, SCENES[scene], protocol)
-    observed = played(ours, SCENES[scene], protocol)
-    for step, mine, other in zip(SCENES[scene], observed, expected, strict=True):
+    expected = played(theirs, SCENARIOS[scenario], protocol)
+    observed = played(ours, SCENARIOS[scenario], protocol)
+    for step, mine, other in zip(SCENARIOS[scenario], observed, expected, strict=True):
         assert mine == other, step
 
 

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer, chosen_commands
-from scaling.scenes import Scene, all_scenes
+from scaling.scenarios import Scenario, all_scenarios
 from scaling.servers import ServerStage
 from support.engines import new_engine
 
@@ -24,17 +24,17 @@ TRIES = 5
 
 
 class Times:
-    """The least times of one scene on both servers, at N and 4N."""
+    """The least times of one scenario on both servers, at N and 4N."""
 
-    def __init__(self, scene: Scene, size: int) -> None:
-        self.scene = scene
+    def __init__(self, scenario: Scenario, size: int) -> None:
+        self.scenario = scenario
         self.size = size
         self.found: dict[tuple[str, int], float] = {}
 
     def measure(self, stages: dict[str, ServerStage]) -> None:
         for name, stage in stages.items():
             for times in (1, 4):
-                taken = stage.cpu_ms(self.scene, self.size * times)
+                taken = stage.cpu_ms(self.scenario, self.size * times)
                 self.found[name, times] = min(taken, self.found.get((name, times), taken))
 
     def growth(self, name: str) -> float:
@@ -53,7 +53,7 @@ class Times:
 
 
 def command_in(name: str) -> str:
-    """The command, or container, that a scene is about."""
+    """The command, or container, that a scenario is about."""
     return name.partition(":")[0].partition("|")[0]
 
 
@@ -79,31 +79,33 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="make scaling ARGS=...", description=__doc__)
     parser.add_argument("--size", type=int, default=1000, help="N")
     parser.add_argument(
-        "--only", action="append", default=[], help="a part of a scene's name; several add up"
+        "--only", action="append", default=[], help="a part of a scenario's name; several add up"
     )
     parser.add_argument(
-        "--all", action="store_true", help="print every scene, not only what grows faster here"
+        "--all", action="store_true", help="print every scenario, not only what grows faster here"
     )
     parser.add_argument(
         "--server", action="append", default=[], metavar="NAME=COMMAND", help="how to start a server"
     )
     chosen = parser.parse_args()
-    scenes = {
-        name: scene
-        for name, scene in all_scenes(new_engine().commands.by_name).items()
+    scenarios = {
+        name: scenario
+        for name, scenario in all_scenarios(new_engine().commands.by_name).items()
         if not chosen.only or any(part in name for part in chosen.only)
     }
     print(
-        f"{len(scenes)} scenes; ms of CPU for N = {chosen.size} and 4N, {SUBJECT} and {REFERENCE}, growth of each"
+        f"{len(scenarios)} scenarios; ms of CPU for N = {chosen.size} and 4N, {SUBJECT} and {REFERENCE}, growth of each"
     )
     worse = 0
     with running(chosen_commands(chosen.server)) as stages:
         known = {reply.decode() for reply in stages[REFERENCE].control.call("COMMAND", "LIST").plain()}
-        scenes = {
-            name: scene for name, scene in scenes.items() if ": " not in name or command_in(name) in known
+        scenarios = {
+            name: scenario
+            for name, scenario in scenarios.items()
+            if ": " not in name or command_in(name) in known
         }
-        for name, scene in scenes.items():
-            times = Times(scene, chosen.size)
+        for name, scenario in scenarios.items():
+            times = Times(scenario, chosen.size)
             times.measure(stages)
             for _ in range(TRIES - 1):
                 if times.grows_faster_here():
@@ -112,7 +114,7 @@ def main() -> int:
             worse += is_worse
             if is_worse or chosen.all:
                 print(f"{'!' if is_worse else ' '} {name:50} {times.row()}", flush=True)
-    print(f"{worse} of {len(scenes)} grow faster than on {REFERENCE}")
+    print(f"{worse} of {len(scenarios)} grow faster than on {REFERENCE}")
     return 1 if worse else 0
 
 

@@ -1,4 +1,4 @@
-"""Plays scenes on an engine whose sources count their work, and prints what grows too fast.
+"""Plays scenarios on an engine whose sources count their work, and prints what grows too fast.
 
     PYTHONHASHSEED=0 PYTHONPATH=tests python -m scaling.count [PART_OF_A_NAME ...]
 
@@ -18,7 +18,7 @@ if "gossamer" not in sys.modules:
 from gossamer.engine.client import Client
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.server_flags import SERVER_MAXMEMORY
-from scaling.scenes import Scene, Stage, Word, all_scenes
+from scaling.scenarios import Scenario, Stage, Word, all_scenarios
 from support.engines import new_engine
 
 SMALL, LARGE = 15, 300
@@ -31,7 +31,7 @@ class FullMemory(EngineHooks):
 
 
 class EngineStage(Stage):
-    """An engine without sockets; empty it between two turns of a scene."""
+    """An engine without sockets; empty it between two turns of a scenario."""
 
     def __init__(self) -> None:
         self.engine = new_engine()
@@ -54,8 +54,8 @@ class EngineStage(Stage):
     def begin(self) -> None:
         self.begun_at = work.done[0]
 
-    def work_of(self, scene: Scene, size: int) -> int:
-        scene(self, size)
+    def work_of(self, scenario: Scenario, size: int) -> int:
+        scenario(self, size)
         found = work.done[0] - self.begun_at
         for client in self.clients.values():
             self.engine.free_client(client)
@@ -65,17 +65,17 @@ class EngineStage(Stage):
         return found
 
 
-def growth(scene: Scene, size: int) -> float:
+def growth(scenario: Scenario, size: int) -> float:
     """By how much the work grows when all grows fourfold, apart from what stays the same: 4 is linear, 16 quadratic."""
     stage = EngineStage()
-    small, middle, large = (stage.work_of(scene, times * size) for times in (1, 4, 16))
+    small, middle, large = (stage.work_of(scenario, times * size) for times in (1, 4, 16))
     return (large - middle) / max(middle - small, 4 * size)
 
 
-def lasting_growth(scene: Scene) -> float:
+def lasting_growth(scenario: Scenario) -> float:
     """As growth(); what is suspicious is looked at in a larger size, where no change of an encoding is in the way."""
-    found = growth(scene, SMALL)
-    return min(found, growth(scene, LARGE)) if found > SUSPICIOUS else found
+    found = growth(scenario, SMALL)
+    return min(found, growth(scenario, LARGE)) if found > SUSPICIOUS else found
 
 
 def quadratic_on_purpose(stage: Stage, n: int) -> None:
@@ -91,9 +91,9 @@ def main() -> None:
     parts = sys.argv[1:]
     found: dict[str, float] = {}
     found["quadratic on purpose"] = round(growth(quadratic_on_purpose, SMALL), 1)
-    for name, scene in all_scenes(new_engine().commands.by_name).items():
+    for name, scenario in all_scenarios(new_engine().commands.by_name).items():
         if not parts or any(part in name for part in parts):
-            times = lasting_growth(scene)
+            times = lasting_growth(scenario)
             if times > SUSPICIOUS:
                 found[name] = round(times, 1)
     print(json.dumps(found))

@@ -1,6 +1,6 @@
-"""Plays scenes on real servers and takes the CPU time of their processes.
+"""Plays scenarios on real servers and takes the CPU time of their processes.
 
-Owns: connections, and the moment at which a server has nothing left to do. Must not know: which scenes there are.
+Owns: connections, and the moment at which a server has nothing left to do. Must not know: which scenarios there are.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import socket
 import time
 
 from bench.machine import BenchmarkServer
-from scaling.scenes import Scene, Stage, Word
+from scaling.scenarios import Scenario, Stage, Word
 from support.wire import encode
 
 QUIET_S = 0.003
@@ -21,7 +21,7 @@ READ_BYTES = 1 << 20
 
 
 class ServerStage(Stage):
-    """One server; every scene begins with empty databases and new clients."""
+    """One server; every scenario begins with empty databases and new clients."""
 
     def __init__(self, server: BenchmarkServer) -> None:
         self.server = server
@@ -54,7 +54,7 @@ class ServerStage(Stage):
                 except BlockingIOError:
                     self.drain(QUIET_S)
                 except OSError:
-                    break  # the server has hung up, which a scene may ask for
+                    break  # the server has hung up, which a scenario may ask for
             self.words = bytearray()
 
     def drain(self, timeout_s: float) -> None:
@@ -102,9 +102,9 @@ class ServerStage(Stage):
         self.settle()
         self.begun_ns = self.server.cpu_ns()
 
-    def cpu_ms(self, scene: Scene, size: int) -> float:
-        """What the measured part of a scene takes."""
-        scene(self, size)
+    def cpu_ms(self, scenario: Scenario, size: int) -> float:
+        """What the measured part of a scenario takes."""
+        scenario(self, size)
         taken = self.settle() - self.begun_ns
         for sock in self.sockets.values():
             sock.close()

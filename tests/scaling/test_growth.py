@@ -18,7 +18,7 @@ CONTROL = "quadratic on purpose"
 
 @pytest.fixture(scope="module")
 def grown() -> dict[str, float]:
-    """Of all scenes those whose work grows much more than fourfold with four times as much of everything."""
+    """Of all scenarios those whose work grows much more than fourfold with four times as much of everything."""
     environment = {**os.environ, "PYTHONPATH": str(TESTS), "PYTHONHASHSEED": "0"}
     command = [sys.executable, "-m", "scaling.count"]
     finished = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=900)

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from campaigns.states import CONDITIONS, EVENTS, STATES, Cast, Scene, all_pairs
+from campaigns.states import CONDITIONS, EVENTS, STATES, Cast, Scenario, all_pairs
 from conformance.in_process import InProcessClient, InProcessTarget
 
 SEED = 7
-SCENES = 40  # of each condition, out of all; `make states` plays them all
+SCENARIOS = 40  # of each condition, out of all; `make states` plays them all
 TURNS = 3
 
 
@@ -49,17 +49,17 @@ def look_for_leftovers(target: InProcessTarget) -> None:
 
 @pytest.mark.parametrize("condition", CONDITIONS)
 def test_every_state_survives_every_event(target: InProcessTarget, condition: str) -> None:
-    scenes = list(all_pairs(random.Random(SEED), list(STATES), list(EVENTS), [condition]))
-    for scene in scenes[:: len(scenes) // SCENES]:
-        play(target, scene)
+    scenarios = list(all_pairs(random.Random(SEED), list(STATES), list(EVENTS), [condition]))
+    for scenario in scenarios[:: len(scenarios) // SCENARIOS]:
+        play(target, scenario)
 
 
-def play(target: InProcessTarget, scene: Scene) -> None:
+def play(target: InProcessTarget, scenario: Scenario) -> None:
     cast = Cast(target.connect, settle)
-    heard = cast.play(scene)
+    heard = cast.play(scenario)
     for client, replies in ((cast.beside, heard[1]), (cast.actor, heard[2])):
         assert client.closed_by_server or replies[-1:] == [b"+PONG\r\n"], (
-            f"{scene}: forgotten after {replies}"
+            f"{scenario}: forgotten after {replies}"
         )
     cast.other.call("FLUSHALL")
     cast.close()
@@ -67,4 +67,4 @@ def play(target: InProcessTarget, scene: Scene) -> None:
         target.server.loop.iterate()
     look_for_leftovers(target)
     log = Path(target.server.log.path.decode())
-    assert not log.exists() or "A bug" not in log.read_text(), f"{scene}: {log.read_text()}"
+    assert not log.exists() or "A bug" not in log.read_text(), f"{scenario}: {log.read_text()}"

@@ -85,7 +85,7 @@ def damage(client):
     client.hset("cart:1501", "lamp", 1)
 
 
-def scenes(tab, page, client):
+def scenarios(tab, page, client):
     """Sets up each view in turn, and yields its name."""
     tab.open(page, "keys", key="order:7003")
     tab.until("document.querySelector('[data-state=complete]')")
@@ -159,11 +159,11 @@ def main():
 
         with Browse(f"127.0.0.1:{server.port}", "--backup", store, "--allow-actions") as page:
             browser.look_like(1280, 760, "light")
-            for name in scenes(tab, page, client):
+            for name in scenarios(tab, page, client):
                 browser.look_like(1280, 760, "dark" if name in ("console", "stream", "pickle") else "light")
                 save(name)
             browser.look_like(390, 760, "dark")
-            for name in scenes(tab, page, client) if everything else ():
+            for name in scenarios(tab, page, client) if everything else ():
                 save(f"phone-{name}")
             tab.open(page, "keys", match="cart:10")
             tab.wait("[data-state=complete]")

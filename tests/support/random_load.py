@@ -28,7 +28,7 @@ COUNTERS = 50
 LEAST = b"-9223372036854775808"
 
 
-class Scene:
+class Scenario:
     """One sequence of a group: its steps in order, and how many connections they take."""
 
     def __init__(self, group: Group, steps: Sequence[Step]) -> None:
@@ -36,11 +36,11 @@ class Scene:
         self.steps = list(steps)
 
 
-def draw_scenes(number: int, count: int) -> list[Scene]:
-    """So many scenes of all groups, by this seed."""
+def draw_scenarios(number: int, count: int) -> list[Scenario]:
+    """So many scenarios of all groups, by this seed."""
     groups = [load(name) for name in DATA_GROUPS]
     sequences = [group.sequences() for group in groups]
-    scenes: list[Scene] = []
+    scenarios: list[Scenario] = []
     rng = random.Random(number)
 
     @st.composite
@@ -62,10 +62,10 @@ def draw_scenes(number: int, count: int) -> list[Scene]:
         steps = [step for part in snippets for step in part.steps]
         kept = [step for step in steps if not is_unseen(step) and not is_disputed(step)]
         kept = [step for step in kept if not is_flush(step) or rng.random() < FLUSHES_KEPT]
-        scenes.append(Scene(groups[which], kept))
+        scenarios.append(Scenario(groups[which], kept))
 
     collect()
-    return scenes
+    return scenarios
 
 
 def is_unseen(step: Step) -> bool:
@@ -92,15 +92,20 @@ def is_flush(step: Step) -> bool:
 
 
 class Worker(threading.Thread):
-    """Plays scenes to the server whose port `port_of` gives, and keys of its own, until stopped."""
+    """Plays scenarios to the server whose port `port_of` gives, and keys of its own, until stopped."""
 
     def __init__(
-        self, name: str, seed_number: int, scenes: Sequence[Scene], port_of: Callable[[], int], pause_s: float
+        self,
+        name: str,
+        seed_number: int,
+        scenarios: Sequence[Scenario],
+        port_of: Callable[[], int],
+        pause_s: float,
     ) -> None:
         super().__init__(name=f"worker-{name}", daemon=True)
         self.prefix = name
         self.rng = random.Random(seed_number)
-        self.scenes = scenes
+        self.scenarios = scenarios
         self.port_of = port_of
         self.pause_s = pause_s
         self.leaving = threading.Event()
@@ -109,31 +114,32 @@ class Worker(threading.Thread):
     def run(self) -> None:
         while not self.leaving.is_set():
             try:
-                self.play(self.rng.choice(self.scenes))
+                self.play(self.rng.choice(self.scenarios))
             except OSError:
                 time.sleep(0.02)  # the primary is gone; another may be there soon
             time.sleep(self.rng.random() * self.pause_s)
 
-    def play(self, scene: Scene) -> None:
+    def play(self, scenario: Scenario) -> None:
         with contextlib.ExitStack() as stack:
             port = self.port_of()
             clients = [
-                stack.enter_context(WireClient(port, timeout_s=ANSWER_WITHIN_S)) for _ in range(scene.clients)
+                stack.enter_context(WireClient(port, timeout_s=ANSWER_WITHIN_S))
+                for _ in range(scenario.clients)
             ]
             clients[0].send_raw(self.own_writes())
-            if scene.clients == 1:
-                clients[0].send_raw(b"".join(encode(step.argv) for step in scene.steps))
-            for step in scene.steps if scene.clients > 1 else ():
+            if scenario.clients == 1:
+                clients[0].send_raw(b"".join(encode(step.argv) for step in scenario.steps))
+            for step in scenario.steps if scenario.clients > 1 else ():
                 clients[step.client].send_raw(encode(step.argv))
                 if self.rng.random() < 0.3:
                     for client in clients:
                         client.available()
             for client in clients:
                 self.wait_for_end(client)
-            self.commands += len(scene.steps)
+            self.commands += len(scenario.steps)
 
     def own_writes(self) -> bytes:
-        """Keys that no scene touches, in a database of their own: a data set that takes time."""
+        """Keys that no scenario touches, in a database of their own: a data set that takes time."""
         rng = self.rng
         number = rng.randrange(COUNTERS)
         commands: list[Sequence[Argument]] = [

@@ -14,7 +14,7 @@ from gossamer.base.compat import REDIS_88
 from gossamer.commands.table import ADMIN, MODULE
 from gossamer.engine.observation.command_docs import DOCS
 from scaling.requests import DATA_GROUPS
-from scaling.scenes import leaves
+from scaling.scenarios import leaves
 from support.engines import new_client
 
 # They wait for another server; OBJECT FREQ needs another eviction policy.

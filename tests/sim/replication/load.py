@@ -1,4 +1,4 @@
-"""What clients of simulated servers do: scenes of every command group, and WAIT with what it promises.
+"""What clients of simulated servers do: scenarios of every command group, and WAIT with what it promises.
 
 Owns the clients and what they were promised. `run.py` chooses their server.
 
@@ -13,34 +13,34 @@ from collections.abc import Callable
 
 from gossamer.engine.client import Client
 from sim.replication.simulator import Node, Simulator
-from support.random_load import Scene, draw_scenes
+from support.random_load import Scenario, draw_scenarios
 
-SCENES = 300
-POOL_NUMBER = 1  # all simulations choose from the same scenes, so that a seed can be replayed alone
-SCENE_MAX_BYTES = 2000  # larger ones take time and show nothing more
+SCENARIOS = 300
+POOL_NUMBER = 1  # all simulations choose from the same scenarios, so that a seed can be replayed alone
+SCENARIO_MAX_BYTES = 2000  # larger ones take time and show nothing more
 STEP_MS = 12
 
 
 @functools.cache
-def scenes() -> list[Scene]:
+def scenarios() -> list[Scenario]:
     """Of all groups; drawn once per process."""
-    drawn = draw_scenes(POOL_NUMBER, SCENES)
-    return [scene for scene in drawn if scene.steps and size_of(scene) <= SCENE_MAX_BYTES]
+    drawn = draw_scenarios(POOL_NUMBER, SCENARIOS)
+    return [scenario for scenario in drawn if scenario.steps and size_of(scenario) <= SCENARIO_MAX_BYTES]
 
 
-def size_of(scene: Scene) -> int:
-    return sum(len(word) for step in scene.steps for word in step.argv)
+def size_of(scenario: Scenario) -> int:
+    return sum(len(word) for step in scenario.steps for word in step.argv)
 
 
 class Workload:
-    """The clients of one scene at one server."""
+    """The clients of one scenario at one server."""
 
-    def __init__(self, simulator: Simulator, node: Node, scene: Scene, database: int) -> None:
+    def __init__(self, simulator: Simulator, node: Node, scenario: Scenario, database: int) -> None:
         self.simulator = simulator
         self.node = node
         self.life = node.lives
-        self.steps = list(scene.steps)
-        self.clients: list[Client] = [node.engine.new_client() for _ in range(scene.clients)]
+        self.steps = list(scenario.steps)
+        self.clients: list[Client] = [node.engine.new_client() for _ in range(scenario.clients)]
         for client in self.clients:
             node.engine.execute(client, [b"SELECT", b"%d" % database])
         simulator.count("scenarios")

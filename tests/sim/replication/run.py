@@ -21,7 +21,7 @@ from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.replication.primary_link import CONNECTED, NO_PRIMARY
 from gossamer.replication.replica import ONLINE
 from sim.replication.fingerprint import EMPTY
-from sim.replication.load import Waits, Workload, scenes
+from sim.replication.load import Waits, Workload, scenarios
 from sim.replication.simulator import Node, Simulator, is_settled
 
 Words = tuple[bytes | str | int, ...]
@@ -82,7 +82,7 @@ class Run:
             node.start()
         self.repeat(5, 60, self.write)
         self.repeat(300, 2500, self.fault)
-        self.repeat(200, 800, self.scene)
+        self.repeat(200, 800, self.scenario)
         self.repeat(500, 3000, self.read)
         self.repeat(300, 1500, self.wait)
 
@@ -166,12 +166,12 @@ class Run:
         if node.engine.server_flags.bits & SERVER_LOADING and not reply.startswith(b"-LOADING"):
             self.violate("half", f"node {node.number} answered {reply!r} while it loaded")
 
-    def scene(self) -> None:
+    def scenario(self) -> None:
         """A sequence of any group of commands, by clients of its own."""
         rng = self.simulator.random
         takers = [n for n in self.simulator.nodes if n.alive and not n.engine.is_replica]
         if takers:
-            Workload(self.simulator, rng.choice(takers), rng.choice(scenes()), rng.randrange(3))
+            Workload(self.simulator, rng.choice(takers), rng.choice(scenarios()), rng.randrange(3))
 
     def wait(self) -> None:
         node = self.primary

@@ -2,8 +2,8 @@
 
 Owns: the state when a command is measured. Must not know: whether a server or an engine plays it.
 
-A scene sends what comes before, calls stage.begin(), and sends what is measured. Twice as much of anything
-may take twice as long; a scene in which four times as much takes sixteen times as long is a way to stall a
+A scenario sends what comes before, calls stage.begin(), and sends what is measured. Twice as much of anything
+may take twice as long; a scenario in which four times as much takes sixteen times as long is a way to stall a
 server.
 """
 
@@ -35,7 +35,7 @@ class Stage:
         raise NotImplementedError
 
 
-Scene = Callable[[Stage, int], None]
+Scenario = Callable[[Stage, int], None]
 
 
 def leaves(table: dict[bytes, Command]) -> Iterator[Command]:
@@ -50,7 +50,7 @@ def prepare(stage: Stage, command: Command, sizes: Sizes) -> Request:
     return make_request(command, sizes)
 
 
-def command_scenes(command: Command) -> dict[str, Scene]:
+def command_scenarios(command: Command) -> dict[str, Scenario]:
     """The command with N of each thing."""
 
     def arguments(stage: Stage, n: int) -> None:
@@ -95,15 +95,15 @@ def command_scenes(command: Command) -> dict[str, Scene]:
         for _ in range(n):
             stage.send(0, *request)
 
-    scenes: dict[str, Scene] = {"elements": elements, "keys": keys}
+    scenarios: dict[str, Scenario] = {"elements": elements, "keys": keys}
     if len(make_request(command, Sizes(arguments=5))) > len(make_request(command, Sizes())):
-        scenes["arguments"] = arguments
+        scenarios["arguments"] = arguments
     if command.flags & READONLY:
-        scenes["queue at maxmemory"] = queue_without_memory
-        scenes["tracked keys"] = tracking
+        scenarios["queue at maxmemory"] = queue_without_memory
+        scenarios["tracked keys"] = tracking
     else:
-        scenes["queue"] = queue
-    return scenes
+        scenarios["queue"] = queue
+    return scenarios
 
 
 # -- many clients, many names -------------------------------------------------------------------------------
@@ -222,7 +222,7 @@ def keys_that_expire_together(stage: Stage, n: int) -> None:
         stage.send(0, "PEXPIREAT", f"k{number}", 1)
 
 
-SCENES: tuple[Scene, ...] = (
+SCENARIOS: tuple[Scenario, ...] = (
     one_waits_for_many_keys, many_wait_for_one_key, many_waits_with_time_outs, other_types_come_for_those_who_wait,
     messages_to_oneself_behind_a_large_reply, many_keys_watched, many_watch_one_key, many_channels, many_patterns,
     a_full_tracking_table, many_prefixes, many_clients_leave, a_script_with_many_calls, keys_that_expire_together,
@@ -233,11 +233,11 @@ SCENES: tuple[Scene, ...] = (
 QUADRATIC = frozenset(("lcs: elements", "keys: tracked keys"))
 
 
-def all_scenes(table: dict[bytes, Command]) -> dict[str, Scene]:
+def all_scenarios(table: dict[bytes, Command]) -> dict[str, Scenario]:
     """The crowds, and every command of a table over every kind of state, by name."""
-    scenes = {scene.__name__.replace("_", " "): scene for scene in SCENES}
+    scenarios = {scenario.__name__.replace("_", " "): scenario for scenario in SCENARIOS}
     for command in leaves(table):
         if is_measured(command):
-            for dimension, scene in command_scenes(command).items():
-                scenes[f"{command.full_name.decode()}: {dimension}"] = scene
-    return {name: scene for name, scene in scenes.items() if name not in QUADRATIC}
+            for dimension, scenario in command_scenarios(command).items():
+                scenarios[f"{command.full_name.decode()}: {dimension}"] = scenario
+    return {name: scenario for name, scenario in scenarios.items() if name not in QUADRATIC}
