@@ -15,6 +15,16 @@ def await_group(primary, members=3):
     primary.wait_for_info(quorum_state="serving", quorum_members=members, quorum_members_online=members)
 
 
+def await_log(primary, *replicas):
+    """Wait until the replicas have the primary's present log. A PING may extend it at any time."""
+    offset = int(primary.info()["quorum_log_offset"])
+    wait_until(
+        lambda: all(int(each.info().get("quorum_log_offset", 0)) >= offset for each in replicas),
+        60,
+        "the log",
+    )
+
+
 def lose_disk(server):
     server.crash()
     shutil.rmtree(server.directory)

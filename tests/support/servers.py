@@ -52,8 +52,8 @@ GIVEN: deque[int] = deque(maxlen=500)
 PORT_SHARES = 8  # the processes of one suite take their ports from different ones
 
 
-def free_port() -> int:
-    """A port that nothing listens on, and whose cluster bus port (10,000 higher) is free too.
+def free_port(count: int = 1) -> int:
+    """The first of `count` consecutive free ports, whose cluster bus ports (10,000 higher) are free too.
 
     It lies below the range from which the system takes the ports of outgoing connections: one of them
     would else now and then take the port before the server does. GOSSAMER_TEST_PORTS keeps two runs apart.
@@ -61,13 +61,15 @@ def free_port() -> int:
     first, _, end = os.environ.get("GOSSAMER_TEST_PORTS", "11000-21000").partition("-")
     ports = range(int(first), int(end))
     if worker := os.environ.get("PYTEST_XDIST_WORKER"):
-        ports = ports[int(worker.removeprefix("gw")) % PORT_SHARES :: PORT_SHARES]
-    recent = list(GIVEN)[-len(ports) // 2 :]
+        share = int(worker.removeprefix("gw")) % PORT_SHARES
+        ports = ports[len(ports) * share // PORT_SHARES : len(ports) * (share + 1) // PORT_SHARES]
+    recent = list(GIVEN)[-len(ports) // (2 * count) :]
     while True:
-        port = random.SystemRandom().choice(ports)
-        if port not in recent and can_bind(port) and can_bind(port + 10_000):
-            GIVEN.append(port)
-            return port
+        start = random.SystemRandom().randrange(len(ports) - count + 1)
+        chosen = ports[start : start + count]
+        if all(port not in recent and can_bind(port) and can_bind(port + 10_000) for port in chosen):
+            GIVEN.extend(chosen)
+            return chosen[0]
 
 
 def can_bind(port: int) -> bool:

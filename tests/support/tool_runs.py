@@ -13,7 +13,7 @@ from functools import cached_property
 from support.clusters import ClusterOfProcesses
 from support.manager import run_tool
 from support.quorum import QUORUM, await_group
-from support.servers import ServerAbsent, ServerProcess, can_bind, free_port, program_of, wait_until
+from support.servers import ServerAbsent, ServerProcess, free_port, program_of, wait_until
 
 # Lines that change something. <...> marks the target that they write to.
 WRITING = [
@@ -283,9 +283,7 @@ class Stage(ExitStack):
     @cached_property
     def ports(self):
         """The first of three consecutive free ports."""
-        first = free_port()
-        while not all(can_bind(first + offset) for offset in (1, 2, 10_001, 10_002)):
-            first = free_port()
+        first = free_port(3)
         self.watched_ports = [first, first + 1, first + 2]
         self.callback(run_tool, ["cluster", "down", "--dir", str(self.directory / "local")])
         return first

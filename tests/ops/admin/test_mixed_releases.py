@@ -5,6 +5,7 @@ import pytest
 from support.clusters import ClusterOfProcesses
 from support.data_path import AT_ONCE
 from support.manager import run_tool
+from support.servers import wait_until
 
 pytestmark = pytest.mark.peers
 
@@ -18,4 +19,5 @@ def test_add_node_and_doctor_warn_of_different_back_lengths(kind, warns):
         old, new = (f"127.0.0.1:{each.nodes[0].port}" for each in (cluster, spare))
         status, _, errors = run_tool(["cluster", "add-node", new, old, "--replica"])
         assert (status, "16,378" in errors) == (0, warns)
+        wait_until(lambda: b"slave" in cluster.call(0, "CLUSTER", "NODES"), what="gossip")
         assert ("[encodings]" in run_tool(["doctor", old])[1]) == warns

@@ -11,7 +11,7 @@ from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings
 from support.data_path import at, fails, succeeds, tool
 from support.manager import run_tool
-from support.quorum import AOF, QUORUM, Servers, Writer, await_group, restart
+from support.quorum import AOF, QUORUM, Servers, Writer, await_group, await_log, restart
 from support.sentinels import NAME, SentinelGroup
 from support.tool_runs import Server
 
@@ -59,7 +59,7 @@ def metrics(reading, server):
 def test_the_tools_follow_a_group_that_loses_its_members(servers):
     primary, first, second = servers.group()
     assert "serving, 3 of 3 members online, term 1" in succeeds("quorum", "status", second)
-    assert "3/3 members, term 1, commit lag" in succeeds("stat", primary, 0.1, 1)
+    assert "3/3 members, term 1, commit lag" in succeeds("stat", primary, 2, 1)  # the interval is its timeout
     reading = reading_of(primary)
     assert not reading.alerts and [row.quorum for row in reading.rows][1:] == ["member", "member"]
     wanted = {"quorum_members": 3, "quorum_term": 1, "quorum_serving": 1, "quorum_commit_lag_seconds": 0}
@@ -95,7 +95,8 @@ def test_the_doctor_reports_a_dead_primary_that_it_knows_only_from_a_replica(ser
 def test_the_doctor_finds_settings_that_undermine_the_quorum(servers):
     primary, first, _ = servers.group()
     plain, switched = servers.start(AOF, primary), servers.start(AOF, primary)
-    switched.value("CONFIG", "SET", "durability", "quorum")
+    switched.wait_for_info(master_link_status="up")  # it refuses the change while it loads a snapshot
+    assert switched.value("CONFIG", "SET", "durability", "quorum") == b"OK"
     first.value("CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
     await_group(primary, 4)
     plain.wait_for_info(master_link_status="up")
@@ -217,9 +218,10 @@ def test_force_asks_first_and_keeps_the_longest_log(servers):
     primary, behind, ahead, *others = servers.group(members=5)
     assert "nothing needs to be forced" in fails("quorum", "force", primary, "--yes")
     primary.value("SET", "early", 1)
+    await_log(primary, behind)  # with the last change of members
     behind.crash()
     primary.value("SET", "late", 1)
-    ahead.wait_for_info(quorum_log_offset=primary.info()["quorum_log_offset"])
+    await_log(primary, ahead)
     for server in (primary, *others):
         server.crash()
     restart(behind, primary)

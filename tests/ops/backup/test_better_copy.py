@@ -9,6 +9,7 @@ import pytest
 
 from gossamer.cli.main import main
 from gossamer.ops.backup import create, retention
+from gossamer.ops.backup.archiver import LATE_MS
 from gossamer.ops.backup.create import BackupError
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.records import backups_in
@@ -123,8 +124,8 @@ def test_the_last_backup_is_restored_regardless_of_clock_changes(source, target,
 def test_the_archiver_continues_when_the_clock_is_set_back(source, target, tmp_path, monkeypatch):
     real = time.time
     with following(source.port, tmp_path) as lines:
-        monkeypatch.setattr(time, "time", lambda: real() - 3600)
         set_clock(monkeypatch, -1 / 24)
+        monkeypatch.setattr(time, "time", lambda: real() - 3600)
         wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
         do(source, "SET later 1")
     assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET later") == b"1"
@@ -156,7 +157,7 @@ def test_a_backup_that_was_removed_as_a_leftover_is_not_declared_complete(source
 def test_keys_that_only_an_archive_has_outlive_an_empty_restart(source, target, tmp_path, capfd):
     with following(source.port, tmp_path) as lines:
         fill(source)
-        archived_until(tmp_path, now_ms() + 200)
+        archived_until(tmp_path, now_ms() + LATE_MS)
         assert run("restore", tmp_path, target, *UNATTENDED) == 1  # its snapshot is empty
         restart(source)
         wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
@@ -224,6 +225,7 @@ def test_a_live_copy_keeps_the_keys_of_one_shard_that_restarts_empty(target):
 def test_a_live_copy_stops_when_the_source_restarts_from_an_old_snapshot(source, target):
     fill(source)
     with copying(source.port, target.port) as running:
+        source.wait_for_info(rdb_bgsave_in_progress=0)  # the child that sent the snapshot blocks SAVE
         do(source, "SET saved 1", "SAVE", "SET unsaved 1")
         wait_until(lambda: do(target, "EXISTS unsaved"))
         restart(source)
@@ -387,7 +389,7 @@ def test_a_live_copy_continues_when_the_same_process_changes_its_replication_id(
 def test_the_latest_archive_is_refused_if_a_restart_lost_archived_writes(target, tmp_path, capfd, lost):
     with ServerProcess("redis-server", [*AT_ONCE, *AOF]) as source, following(source.port, tmp_path) as lines:
         fill(source)
-        restart_without(source, *lost, arrived=lambda: archived_until(tmp_path, now_ms() + 200))
+        restart_without(source, *lost, arrived=lambda: archived_until(tmp_path, now_ms() + LATE_MS))
         wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
         do(source, "SET later 1")
     assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
@@ -478,7 +480,7 @@ def test_a_move_does_not_reset_an_old_node_that_has_the_last_copy(monkeypatch, t
         retire = replace_nodes.retire
 
         def lose_the_new_copy(*arguments):
-            wait_until(lambda: do(leaving, "ROLE")[0] == b"slave")
+            leaving.wait_for_info(role="slave", master_link_status="up")  # a handshake would go on
             do(leaving, "CONFIG SET masterauth wrong", "CLIENT KILL TYPE master")
             do(heir, "CLIENT KILL TYPE replica", "FLUSHALL", "CONFIG SET repl-backlog-ttl 1")
             wait_until(lambda: b"repl_backlog_active:0" in do(heir, "INFO replication"))  # a new history

@@ -81,9 +81,8 @@ def test_a_live_copy_follows_failovers_of_its_source_and_its_target(servers):
     with Writer(source) as writer, copying(source[0].port, target[0].port) as copy:
         source[1].crash()  # the next primary is behind, and has to fetch
         writer.await_more()
-        wait_until(
-            lambda: target[0].value("SCARD", "numbers") >= len(writer.acknowledged) - 3, 60, "the copy"
-        )
+        written = len(writer.acknowledged)
+        wait_until(lambda: target[0].value("SCARD", "numbers") >= written, 60, "the copy")
         source[0].crash()
         restart(source[1])
         wait_until(

@@ -5,12 +5,13 @@ from contextlib import ExitStack
 
 import pytest
 
+from gossamer.ops.common.quorum import quorum_in
 from support.data_path import at, fails, succeeds, tool
-from support.quorum import AOF, QUORUM, Writer, await_group
-from support.servers import PACKAGE_ROOT, can_bind, free_port, wait_until
+from support.quorum import AOF, QUORUM, Writer, await_group, await_log
+from support.servers import PACKAGE_ROOT, free_port, wait_until
 from support.tool_runs import Cluster, Server
 
-SETTINGS = ["--repl-diskless-sync-delay", "0"]
+SETTINGS = ["--repl-diskless-sync-delay", "0", "--cluster-node-timeout", "15000"]
 
 
 class Nodes(ExitStack):
@@ -20,8 +21,7 @@ class Nodes(ExitStack):
 
     def shard(self):
         """A cluster of one shard."""
-        options = [*SETTINGS, *QUORUM, "--cluster-node-timeout", "15000"]
-        members = self.enter_context(Cluster(["gossamer"], 1, 2, options)).nodes
+        members = self.enter_context(Cluster(["gossamer"], 1, 2, [*SETTINGS, *QUORUM])).nodes
         await_group(members[0])
         return members
 
@@ -66,9 +66,7 @@ def test_create_sets_the_directive_and_failover_replaces_a_dead_primary_without_
 
 
 def test_up_keeps_the_durability_and_the_data_across_down(nodes):
-    port = free_port()
-    while not all(can_bind(port + offset + bus) for offset in range(9) for bus in (0, 10_000)):
-        port = free_port()
+    port = free_port(9)
     up = ["cluster", "up", "--dir", "local", "--port", port]
     assert "--replicas 2" in fails(*up, "--replicas", 1, "--durability", "quorum")
     nodes.callback(tool, "cluster", "down", "--dir", "local")
@@ -109,14 +107,16 @@ def test_rolling_keeps_a_majority_up(nodes, tmp_path):
     assert "would have no quorum" in fails(*rolling, "--wait", 1)
     members[2].value("CONFIG", "SET", "durability", "quorum")
     await_group(members[0])
-    tolerated = []
+    others_online = []  # a primary that has just stepped down may not be online itself
 
     def restart_each():
         for _ in members:
             wait_until(lambda: list(tmp_path.glob("restart-*")), 120, "a restart command")
             request = next(tmp_path.glob("restart-*"))
             node = next(each for each in members if request.name == f"restart-{each.port}")
-            tolerated.append(serving(members).info()["quorum_failures_tolerated"])
+            group = quorum_in(serving(members).info())
+            online = {each.address for each in group.members if each not in group.offline()}
+            others_online.append(len(online - {at(node)}))
             node.crash()
             node.start()
             request.unlink()
@@ -126,7 +126,7 @@ def test_rolling_keeps_a_majority_up(nodes, tmp_path):
     with Writer(members) as writer:
         succeeds(*rolling)
         writer.await_more()
-    assert tolerated == ["1"] * 3 and not writer.lost_on(serving(members))
+    assert others_online == [2] * 3 and not writer.lost_on(serving(members))
 
 
 @pytest.mark.peers
@@ -149,7 +149,7 @@ def test_move_keeps_the_quorum_and_leads_out_to_valkey(nodes):
 def test_force_recovers_a_shard_from_one_replica(nodes):
     primary, first, survivor = nodes.shard()
     primary.value("SET", "kept", 1)
-    survivor.wait_for_info(quorum_log_offset=primary.info()["quorum_log_offset"])
+    await_log(primary, survivor)
     primary.crash()
     first.crash()
     succeeds("quorum", "force", survivor, "--yes")

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import json
-import socket
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -128,20 +126,10 @@ def test_a_rolling_restart_lets_replicas_take_over_first(nodes: ClusterOfProcess
                 client.send("SHUTDOWN", "NOSAVE")
 
 
-def free_run_of_ports() -> int:
-    """The first of three free ports, whose bus ports are free too."""
-    while True:
-        first = free_port()
-        with suppress(OSError):
-            for distance in (0, 1, 2, 10000, 10001, 10002):
-                socket.create_server(("127.0.0.1", first + distance)).close()
-            return first
-
-
 @pytest.mark.parametrize("server", ["redis-server", pytest.param("", marks=pytest.mark.slow)])
 def test_up_and_down_keep_a_cluster_with_its_data(server: str, tmp_path: Path) -> None:
     program = program_of(server)[0] if server else ""
-    directory, port = tmp_path / "nodes", free_run_of_ports()
+    directory, port = tmp_path / "nodes", free_port(3)
     words = ["--dir", str(directory), "--server", program]
     try:
         status, output, errors = run(["up", "--shards", "3", "--port", str(port), *words])

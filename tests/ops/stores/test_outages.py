@@ -2,6 +2,7 @@
 
 import getpass
 import itertools
+import math
 import random
 import signal
 import subprocess
@@ -13,6 +14,7 @@ from contextlib import closing
 import pytest
 
 from gossamer.ops.common.whole_file import INCOMPLETE
+from gossamer.ops.data.replica_snapshot import PAUSE_S, ReplicaSnapshot
 from gossamer.ops.stores.stores import PART_BYTES, StoreError, open_location
 from support.links import Link
 from support.manager import run_tool
@@ -164,7 +166,16 @@ def test_deleting_needs_no_bulk_request(s3):
     assert store.files() == {}
 
 
-def test_a_snapshot_is_read_again_if_the_server_drops_the_waiting_backup(sftp):
+def test_a_snapshot_is_read_again_if_the_server_drops_the_waiting_backup(sftp, monkeypatch):
+    read, last_read_s = ReplicaSnapshot.read, [math.inf]
+
+    def timed_read(snapshot, size):
+        last_read_s[0] = math.inf  # waiting for the server is no pause
+        data = read(snapshot, size)
+        last_read_s[0] = time.monotonic()
+        return data
+
+    monkeypatch.setattr(ReplicaSnapshot, "read", timed_read)
     with server("--rdbcompression", "no") as source, server() as target:
         for number in range(10):
             source.value("SET", number, NOISE)
@@ -172,7 +183,7 @@ def test_a_snapshot_is_read_again_if_the_server_drops_the_waiting_backup(sftp):
         def outage():
             wait_until(lambda: sftp.carried_bytes > 1 << 20)
             sftp.stall(600)
-            time.sleep(1.5)
+            wait_until(lambda: time.monotonic() - last_read_s[0] > PAUSE_S)
             source.value("CLIENT", "KILL", "TYPE", "replica")  # as repl-timeout does
             sftp.heal()
 
