@@ -44,6 +44,7 @@ def test_it_waits_until_the_sentinel_has_found_a_new_replica() -> None:
 def test_a_replica_without_a_link_neither_holds_up_a_failover_nor_is_promoted() -> None:
     with SentinelGroup(["gossamer"], ["gossamer"] * 3, quorum=1, down_after_ms=30_000) as made:
         made.wait_ready()
+        made.tolerate_pauses()
         primary, linked, unlinked = made.servers
         with unlinked.client() as client, primary.client() as writer:
             client.call(

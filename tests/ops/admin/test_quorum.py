@@ -163,6 +163,7 @@ def test_failover_under_sentinel_passes_over_a_replica_that_is_no_member():
     with SentinelGroup(["gossamer"], ["gossamer"] * 4, 1, 30_000, server_arguments=AOF) as group:
         *members, outsider = group.servers
         group.wait_ready(60)
+        group.tolerate_pauses()
         outsider.value("CONFIG", "SET", "replica-priority", 1)
         for member in members:
             member.value("CONFIG", "SET", "durability", "quorum")
