@@ -192,6 +192,50 @@ def test_a_restore_notices_a_promoted_replica_without_sentinels(source, after, n
         assert f"the replica {at(new)} was promoted" in fails("restore", source, old)
 
 
+def test_a_replica_that_was_promoted_earlier_is_found_among_the_seeds(source, no_wait, tmp_path, monkeypatch):
+    with ServerProcess(REDIS, AT_ONCE) as old, ServerProcess(REDIS, AT_ONCE) as new:
+        targets = tmp_path / "targets.toml"
+        targets.write_text(f'[pair]\nseeds = ["{at(old)}", "{at(new)}"]\n')
+        monkeypatch.setenv("GOSSAMER_TARGETS", str(targets))
+        replicate(new, old)
+        do(new, "REPLICAOF NO ONE")
+        old.wait_for_info(connected_slaves=0)
+        for words in (["restore", source, "@pair"], ["keys", "delete", "@pair", "*", "--yes"]):
+            assert f"the replica {at(new)} was promoted" in fails(*words)
+        replicate(old, new)
+        succeeds("restore", source, "@pair")
+        assert data(new) == data(source)
+
+
+def test_keys_reports_a_primary_that_crashes_before_the_sentinels_notice(group, monkeypatch):
+    def crash_and_check(*arguments):
+        group.old.crash()
+        return check(*arguments)
+
+    check = FailoverCheck.failover_since
+    monkeypatch.setattr(FailoverCheck, "failover_since", crash_and_check)
+    group.fill()
+    assert f"{at(group.old)} no longer answers" in fails("keys", "delete", group.url, "*", "--yes")
+
+
+def test_the_browser_reports_a_restart(server):
+    source = DataSource(at(server), "live", 1000)
+    source.attach(parse_target(at(server)))
+    with pytest.raises(BrowseError, match="has restarted"), source.changing():
+        server.crash()
+        server.start()
+
+
+def test_the_browser_reports_a_cluster_primary_that_crashes_but_not_one_that_was_down():
+    with ClusterOfProcesses([REDIS], 2, 0) as cluster:
+        source = DataSource("cluster", "live", 1000)
+        source.attach(parse_target(at(cluster.nodes[0])))
+        with pytest.raises(BrowseError, match="no longer answers"), source.changing():
+            cluster.nodes[1].crash()
+        with source.changing():
+            pass
+
+
 def test_a_restore_is_repeated_after_a_failover_and_a_failback(source, after):
     def fail_over_and_back():
         wait_until(lambda: do(second, "GET a") == b"1", WAIT_S)

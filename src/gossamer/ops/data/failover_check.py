@@ -2,8 +2,9 @@
 
 A replaced primary goes on acknowledging writes until it is demoted, and then discards them. With redis-sentinel that
 takes about ten seconds, and only the leader of the failover knows of it at first. So every Sentinel is asked, also
-if the user named a server. Without a Sentinel that answers, the known replicas are asked whether one was promoted.
-A cluster's nodes report their own failovers, so discovery is enough there.
+if the user named a server. Without a Sentinel that answers, the known replicas and the target's other seeds are
+asked whether one was promoted. A cluster's nodes report their own failovers, so discovery is enough there.
+A primary that has just crashed is still named by all of them, so it must also answer after the writes.
 """
 
 from __future__ import annotations
@@ -53,6 +54,10 @@ class FailoverInProgress(DataError):
 def last_promotion(fields: Mapping[str, str]) -> str:
     """The replication ID that a server's last promotion ended, from its INFO; empty if there was none."""
     return fields.get("master_replid2", "").replace(NO_HISTORY, "")
+
+
+def promotions(primaries: Mapping[Address, Mapping[str, str]]) -> dict[Address, str]:
+    return {address: last_promotion(fields) for address, fields in primaries.items()}
 
 
 def is_replaced(before: Mapping[T, str], after: Mapping[T, str]) -> bool:
@@ -115,8 +120,15 @@ class FailoverCheck:
         self.replicas = {address: min(each, until_s) for address, each in self.replicas.items()}
         self.replicas |= {node.address: math.inf for shard in system.shards for node in shard.replicas}
 
-    def primaries(self, waits: bool = True) -> dict[Address, str]:
-        """The current primaries, each with its `last_promotion`. Raises FailoverInProgress if one does not end."""
+    def primaries(self, waits: bool = True) -> dict[Address, dict[str, str]]:
+        """The current primaries, each with its INFO if that is available. Raises FailoverInProgress."""
+        found = self.settle(waits)
+        if self.system.kind == "cluster":
+            return {address: self.ask(address, info_of) or {} for address in found}
+        return found
+
+    def settle(self, waits: bool = True) -> dict[Address, dict[str, str]]:
+        """Like `primaries`, but leaves out the INFO of a cluster's nodes."""
         with self.lock:
             started_s = time.monotonic()
             self.replicas = {address: each for address, each in self.replicas.items() if each > started_s}
@@ -124,21 +136,31 @@ class FailoverCheck:
                 with suppress(Unreachable, Refused):  # the tool's own requests report that
                     self.observe(self.find(with_nodes(self.target, self.system)))
                 if self.system.kind == "cluster":
-                    return {shard.primary.address: "" for shard in self.system.shards if shard.primary.slots}
+                    return {shard.primary.address: {} for shard in self.system.shards if shard.primary.slots}
                 primary = self.system.shards[0].primary
                 fields = self.inspect(primary.address)
                 if not (reason := self.failover_of(primary, fields)):
-                    return {primary.address: last_promotion(fields)}
+                    return {primary.address: fields}
                 if not waits or time.monotonic() > started_s + self.wait_limit_s:
                     raise FailoverInProgress(f"a failover is in progress: {reason}")
                 time.sleep(POLL_S)
 
-    def failover_since(self, before: Mapping[Address, str]) -> str:
+    def failover_since(self, before: Mapping[Address, Mapping[str, str]]) -> str:
         """Why writes to these primaries may be lost; empty if they are still the primaries."""
         try:
-            return "a failover has replaced a primary" if is_replaced(before, self.primaries(False)) else ""
+            after = self.primaries(False)
         except FailoverInProgress as error:
             return str(error)
+        if is_replaced(promotions(before), promotions(after)):
+            return "a failover has replaced a primary"
+        for address, fields in before.items():
+            if fields and not after[address]:
+                return f"{address} no longer answers"
+            if fields and after[address].get("run_id") != fields.get("run_id"):
+                return f"{address} has restarted"
+            if fields and after[address].get("role") != fields.get("role"):
+                return f"{address} has changed its role"
+        return ""
 
     def inspect(self, primary: Address) -> dict[str, str]:
         """The primary's INFO, if it is available. Also finds the Sentinels that monitor it."""
@@ -171,7 +193,7 @@ class FailoverCheck:
             return failover_by_sentinels(views, primary, fields.get("run_id", ""))
         if "master_replid" not in fields or quorum_in(fields).is_serving:
             return ""
-        for address in sorted(self.replicas.keys() - {primary.address}):
+        for address in sorted({*self.replicas, *self.target.seeds} - {primary.address}):
             theirs = self.ask(address, replication_fields) or {}
             if theirs.get("role") == "master" and last_promotion(theirs) == fields["master_replid"]:
                 return f"the replica {address} was promoted, and {primary.address} still accepts writes"

@@ -360,7 +360,7 @@ class SystemRouter(Router):
             self.failover_check.observe(self.system)
 
     def settle(self, waits: bool = True) -> None:
-        self.failover_check.primaries(waits)
+        self.failover_check.settle(waits)
         with contextlib.suppress(DataError):
             self.adopt(self.failover_check.system)
 
