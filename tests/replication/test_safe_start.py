@@ -120,6 +120,55 @@ def test_a_replica_that_is_slow_to_report_its_keys_does_not_count_as_empty(start
     assert primary.info()["safe_start_state"] == "outdated"
 
 
+def replica_with_keys(start, primary, announced_port):
+    """A Redis replica that has restarted from its AOF, and announces another port than its own."""
+    replica = start(*AOF, kind="redis-server")
+    fill(replica, "old", 5)
+    replica.terminate()
+    replica.arguments += ["--replicaof", "127.0.0.1", str(primary.port)]
+    replica.arguments += ["--replica-announce-port", str(announced_port)]
+    replica.start()
+    return replica
+
+
+@pytest.fixture
+def closed_port():
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("leads_to_primary", [False, True])
+def test_an_unreachable_replica_does_not_count_as_having_reported(start, closed_port, leads_to_primary):
+    primary = start(*GUARD, "--safe-start-replicas", "1")
+    replica = replica_with_keys(start, primary, primary.port if leads_to_primary else closed_port)
+    wait_until(lambda: replica.log_tail().count("NOMASTERLINK Safe start") >= 2, 60, "a second refusal")
+    assert primary.info()["safe_start_state"] == "waiting" and replica.value("DBSIZE") == 5
+    primary.value("REPLICAOF", "NO", "ONE")
+    await_copy(replica, 0)
+
+
+@pytest.mark.peers
+def test_a_first_start_syncs_an_unreachable_replica_by_default(start, closed_port):
+    primary = start(*GUARD)
+    fill(primary, "new", 3)
+    await_copy(start("--replica-announce-port", str(closed_port), kind="redis-server", primary=primary), 3)
+    assert "assumed to be empty" in primary.log_tail()
+
+
+@pytest.mark.peers
+def test_a_replica_that_replies_late_is_asked_again(start):
+    primary = start(*GUARD)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        replica = replica_with_keys(start, primary, silent.getsockname()[1])
+        primary.wait_for_log("has not replied to INFO in time")
+        assert replica.value("DBSIZE") == 5
+        replica.value("CONFIG", "SET", "replica-announce-port", "0")
+        await_state(primary, "outdated")
+    assert replica.value("DBSIZE") == 5
+
+
 def logged_in(server, password, *words):
     with server.client() as client:
         return client.pipeline([["AUTH", password], words])[1].plain()

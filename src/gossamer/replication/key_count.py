@@ -1,5 +1,5 @@
 """Asks a Redis or Valkey replica for its key count. After a restart from its AOF, such a replica sends the same PSYNC
-as an empty one. Gossamer replicas report the count in the handshake. A replica that cannot be reached counts as empty.
+as an empty one. Gossamer replicas report the count in the handshake.
 
 Invariant: a password is sent to a replica only if it would give that replica no further rights on this server.
 """
@@ -52,7 +52,7 @@ def logins_for(engine: Engine, replica: Replica) -> list[list[bytes]]:
 
 @final
 class KeyCountRequest(OutgoingHandler):
-    """Sets `replica.keys` or `replica.key_count_error`, and then calls `then` between commands."""
+    """Records the key count in `replica`, or why it is unknown, and then calls `then` between commands."""
 
     def __init__(self, engine: Engine, replica: Replica, on_done: Callable[[Replica], None]) -> None:
         self.engine: Engine = engine
@@ -62,14 +62,17 @@ class KeyCountRequest(OutgoingHandler):
         self.send: Callable[[bytes], None] | None = None
         self.close: Callable[[], None] | None = None
         self.logins: list[list[bytes]] = logins_for(engine, replica)
+        self.is_connected: bool = False
         self.is_logging_in: bool = False
         self.is_over: bool = False
+        self.is_overdue: bool = False
         self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
 
     def start(self, environment: ReplicationEnvironment) -> None:
         replica = self.replica
         replica.is_being_probed = True
         replica.keys = 0
+        replica.is_unreachable = True  # until it replies
         # Use the peer address, not the announced one: a client must not be able to direct this server to another host.
         host = replica.client.address.rpartition(b":")[0].strip(b"[]")
         self.is_over = not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0")
@@ -81,6 +84,7 @@ class KeyCountRequest(OutgoingHandler):
         environment.add_timer(PROBE_POLL_MS, self.poll)
 
     def on_connected(self) -> None:
+        self.is_connected = True
         self.request([b"INFO"])
 
     def request(self, argv: list[bytes]) -> None:
@@ -112,6 +116,7 @@ class KeyCountRequest(OutgoingHandler):
         self.replica.key_count_error = ""
         lines = reply.split(b"\r\n") if isinstance(reply, bytes) else []
         if b"role:slave" in lines:  # otherwise another server answers at its address
+            self.replica.is_unreachable = False
             for line in lines:
                 self.replica.keys = add_keys(self.replica.keys, line)
 
@@ -119,8 +124,12 @@ class KeyCountRequest(OutgoingHandler):
         self.is_over = True
 
     def poll(self) -> int:
-        if not self.is_over and self.engine.loop_state.now_us < self.deadline_us:
+        # One more poll after the deadline: if this server was stalled, the replica's answer may still be unread.
+        was_overdue: bool = self.is_overdue
+        self.is_overdue = self.engine.loop_state.now_us >= self.deadline_us
+        if not self.is_over and not (was_overdue and self.is_overdue):
             return PROBE_POLL_MS
+        self.replica.is_key_count_late = self.is_connected and not self.is_over
         close = self.close
         if close is not None:
             close()

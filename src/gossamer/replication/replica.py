@@ -45,6 +45,8 @@ class Replica:
         self.keys: i64 = -1  # its key count; -1 if it was not asked
         self.reported_keys: i64 = -1  # from REPLCONF key-count, which makes a request unnecessary
         self.key_count_error: str = ""  # its reply, if it refused to reveal the count
+        self.is_key_count_late: bool = False  # it accepted the connection, but did not reply in time
+        self.is_unreachable: bool = False  # its client port cannot be reached, or leads to another server
         self.copy: Copy | None = None  # its key count and history, if it has safe-start-guard
         self.quorum_log: bytes = b""  # its position, if it has `durability quorum`
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything

@@ -184,12 +184,33 @@ class SafeStart:
             reason = objection(offered, copy)
             if relation(offered, copy) == UNRELATED and (not self.has_resumed or self.is_refused(copy)):
                 reason = "it has another replication history"
-        elif replica.key_count_error and self.started_empty and not self.decided:
-            reason = (
-                f"this server started empty, and the replica does not reveal whether it has keys: it replies "
-                f"{replica.key_count_error} to this server's masterauth and requirepass"
-            )
+        elif not reason and self.started_empty and not self.decided:
+            reason = self.unknown_count_objection(replica)
         self.assess(replica, copy, reason)
+
+    def unknown_count_objection(self, replica: Replica) -> str:
+        """Why a server that started empty must not assume that this replica is empty too; empty if it may.
+
+        An unreachable replica looks the same at a first start and after a lost disk, however often it retries. So it
+        is refused only while `safe-start-replicas` demands its report.
+        """
+        unknown = "this server started empty, and the replica does not reveal whether it has keys"
+        if replica.key_count_error:
+            return (
+                f"{unknown}: it replies {replica.key_count_error} to this server's masterauth and requirepass"
+            )
+        if replica.is_key_count_late:
+            return f"{unknown}: it has not replied to INFO in time, and is asked again"
+        if not replica.is_unreachable:
+            return ""
+        if self.waiting and self.engine.config.settings.safe_start_replicas > 0:
+            return f"{unknown}: its client port cannot be reached"
+        if not self.holding:
+            self.log.warning(
+                f"Safe start: the client port of replica {replica.label()} cannot be reached, so it is assumed to be "
+                "empty. Set safe-start-replicas to protect such replicas."
+            )
+        return ""
 
     def is_refused(self, copy: Copy) -> bool:
         return copy.replication_id in self.refused.values()
