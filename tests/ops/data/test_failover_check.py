@@ -49,8 +49,13 @@ class Group(SentinelGroup):
         return self.leader.state("SENTINEL", "MASTER", NAME)
 
     def begin_failover(self):
-        wait_until(lambda: self.leader.call("SENTINEL", "FAILOVER", NAME).raw == b"+OK\r\n", WAIT_S)
-        wait_until(lambda: self.state().get("failover-state") == "wait_promotion", WAIT_S)
+        def has_begun():
+            stage = self.state().get("failover-state")
+            if stage is None:  # also after an accepted one was aborted because the replica answered late
+                self.leader.call("SENTINEL", "FAILOVER", NAME)
+            return stage == "wait_promotion"
+
+        wait_until(has_begun, WAIT_S)
 
     def promote(self, *commands):
         """The old primary stays writable."""
