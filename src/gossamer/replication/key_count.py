@@ -52,7 +52,7 @@ def logins_for(engine: Engine, replica: Replica) -> list[list[bytes]]:
 
 @final
 class KeyCountRequest(OutgoingHandler):
-    """Records the key count in `replica`, or why it is unknown, and then calls `then` between commands."""
+    """Records the key count in `replica`, or why it is unknown, and then calls `on_done` between commands."""
 
     def __init__(self, engine: Engine, replica: Replica, on_done: Callable[[Replica], None]) -> None:
         self.engine: Engine = engine
