@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.clusters import ClusterOfProcesses
-from support.servers import wait_until
+from support.servers import free_port, wait_until
 
 KEY = "{06S}a"  # in slot 0
 NO_FAILOVER = ("--cluster-replica-no-failover", "yes")
@@ -47,7 +49,24 @@ def test_a_replica_does_not_copy_another_node_that_has_its_primarys_address() ->
         primary.crash()
         for file in [*primary.directory.glob("*.rdb"), primary.directory / "nodes.conf"]:
             file.unlink()
-        primary.arguments += ["--repl-diskless-sync-delay", "5"]  # the default; the bus must be faster
         primary.start()
         wait_until(lambda: b"master_port:0\r" in cluster.call(1, "INFO"), 30.0, "the end of the link")
         assert cluster.call(1, "DBSIZE") == b":1\r\n"
+
+
+@pytest.mark.parametrize("cluster_enabled", ["yes", "no"])
+def test_a_replica_refuses_another_server_at_that_address_without_the_cluster_bus(cluster_enabled) -> None:
+    arguments = [*NO_FAILOVER, "--repl-diskless-sync-delay", "0"]
+    with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=arguments) as cluster:
+        primary, replica = cluster.nodes
+        with primary.client() as client:
+            assert client.call("SET", KEY, "1").raw == b"+OK\r\n"
+            assert client.call("WAIT", 1, 30000).raw == b":1\r\n"
+        primary.crash()
+        for file in [*primary.directory.glob("*.rdb"), primary.directory / "nodes.conf"]:
+            file.unlink()
+        primary.arguments += ["--cluster-enabled", cluster_enabled, "--cluster-port", str(free_port())]
+        primary.start()
+        wait_until(lambda: "is not the cluster node" in replica.log_tail(), 30.0, "the refusal")
+        assert cluster.call(1, "DBSIZE") == b":1\r\n"
+        assert primary.info()["sync_full"] == "0"

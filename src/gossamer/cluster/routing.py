@@ -158,6 +158,10 @@ class Router(ClusterRouting):
     def owns_slots(self) -> bool:
         return self.core.state.myself.slot_count > 0
 
+    def primary_id(self) -> bytes:
+        primary = self.core.state.myself.primary
+        return b"" if primary is None else primary.node_id
+
     def holds_all_slots(self) -> bool:
         state = self.core.state
         primary = state.myself.primary or state.myself

@@ -181,6 +181,10 @@ class ClusterRouting:
     def owns_slots(self) -> bool:
         return False
 
+    def primary_id(self) -> bytes:
+        """The node ID of this replica's primary; empty on a primary."""
+        return b""
+
     def holds_all_slots(self) -> bool:
         """Whether this node's shard owns all slots."""
         return False

@@ -50,6 +50,7 @@ ASKED_VERSION: Final = 5
 ASKED_PSYNC: Final = 6
 ASKED_QUORUM: Final = 7
 ASKED_KEY_COUNT: Final = 8
+ASKED_NODE_ID: Final = 9
 ASKED_COPY: Final = 20  # this and the next two precede PSYNC if safe-start-guard is on
 ASKED_INFO: Final = 21
 ASKED_INFO_END: Final = 22
@@ -283,6 +284,8 @@ class PrimaryLink:
         if self.asked[0] == ASKED_INFO_END and not line.startswith((b"+", b"-")):
             self.guard.read_info_line(line)
             return
+        if self.asked[0] == ASKED_NODE_ID and line == b"$%d" % ID_BYTES:
+            return  # the ID is on the next line
         what: i64 = self.asked.pop(0)
         text = line.decode("utf-8", "replace")
         if what == ASKED_PING:
@@ -315,6 +318,8 @@ class PrimaryLink:
                 self.abort_link(
                     "this replica belongs to a quorum group, and its primary does not support one"
                 )
+        elif what == ASKED_NODE_ID:
+            self.check_node_id(line)
         elif what == ASKED_CAPABILITIES and line[1:] == SEND_KEY_COUNT:
             if not self.guard.is_on():
                 self.send_request(
@@ -348,9 +353,29 @@ class PrimaryLink:
         self.send_request(ASKED_VERSION, [b"REPLCONF", b"version", ANNOUNCED_VERSION])
         if self.replicas.quorum.is_on():
             self.send_request(ASKED_QUORUM, self.replicas.quorum.introduction())
+        if self.primary_node_id() and self.is_guarded() and self.engine.keyspace.size() > 0:
+            self.send_request(ASKED_NODE_ID, [b"CLUSTER", b"MYID"])
         request = self.guard.begin_handshake()
         if request and self.is_guarded():
             self.send_request(ASKED_COPY, request)
+
+    def primary_node_id(self) -> bytes:
+        """The cluster node ID of this replica's primary; empty outside a cluster."""
+        cluster = self.engine.backends.cluster
+        return b"" if cluster is None else cluster.primary_id()
+
+    def check_node_id(self, line: bytes) -> None:
+        """Handle the reply to CLUSTER MYID, and refuse a server that has only taken over the primary's address.
+
+        The cluster bus notices that too, but a full sync could replace the shard's only copy first.
+        """
+        expected = self.primary_node_id()
+        if line.startswith(b"-") and b"cluster support disabled" not in line:
+            self.log.notice(
+                f"(Non critical) Master does not reveal its node ID: {line.decode('utf-8', 'replace')}"
+            )
+        elif expected and line != expected:
+            self.abort_link(f"the server at this address is not the cluster node {expected.decode()}")
 
     def login_request(self) -> list[bytes]:
         config = self.engine.config
