@@ -2,6 +2,9 @@
 
 Owns: the data set's replication position at startup and in each snapshot, and sending the stream to the replicas. A
 server calls `before_flush()` at the end of each iteration and `on_cron()` several times a second.
+
+`quorum` implements `durability quorum` (replication/quorum/): the primary and its replicas are members of a group, and
+a write is acknowledged once a majority has it.
 """
 
 from collections.abc import Callable
@@ -141,7 +144,7 @@ class Replication:
             return
         quorum.receive()
         quorum.release_replies()
-        self.feed_replicas()  # first, so that the members sync while this server does
+        self.feed_replicas()  # first, so that the other members fsync while this server does
         self.persistence.before_flush()
         quorum.after_sync()
 
@@ -177,7 +180,7 @@ class Replication:
         backlog = self.replicas.stream.backlog
         client = replica.client
         if not client.closed and not self.replicas.may_be_sent(replica, replica.position):
-            replica.version = 0  # this disconnect is not a rejection of its RDB version
+            replica.version = 0  # so that this disconnect does not count as a rejected RDB version
             client.transport.close()
             return
         sent: i64 = 0

@@ -2,6 +2,9 @@
 
 A requirement is the name of a command. An option or a value type is represented by a command that came with it, and an
 RDB version by `rdb-<version>`. Anything that Redis 6.2 supports has no requirement.
+
+The `back-lengths` requirements concern the length stored after each listpack entry, which releases encode in two ways
+(datatypes/back_lengths.py).
 """
 
 from typing import Final
@@ -52,7 +55,7 @@ MODULE_TYPES: Final = {
 }  # fmt: skip
 
 # Commands with newer options: where options begin, and what each word requires. An older Gossamer has XDELEX
-# without the options that came with it, so those are represented by a later command.
+# but not the options that came with it (KEEPREF, DELREF, ACKED), so a later command, DELEX, represents those options.
 _REFERENCES: Final = dict.fromkeys([b"keepref", b"delref", b"acked"], b"delex")
 _OPTIONS: Final[dict[bytes, tuple[int, dict[bytes, bytes]]]] = {
     b"set": (3, dict.fromkeys([b"ifeq", b"ifne", b"ifdeq", b"ifdne"], b"delex")),
@@ -93,7 +96,7 @@ def may_require(name: bytes) -> bool:
 
 
 def of_write(name: bytes, argv: list[bytes]) -> list[bytes]:
-    """The requirements of a command in the stream for which `may_require` holds."""
+    """The requirements of a command in the stream. Call it only if `may_require` is true."""
     if name in _OPTIONS:
         return _of_options(name, argv)
     if name == FIELD_EXPIRY or name == b"hsetex":
@@ -118,7 +121,7 @@ def may_be_refused(name: bytes, compat: Compat) -> bool:
 
 
 def of_request(name: bytes, argv: list[bytes], compat: Compat) -> list[bytes]:
-    """The requirements of a client's request for which `may_be_refused` holds."""
+    """The requirements of a client's request. Call it only if `may_be_refused` is true."""
     if name in _EXPIRE_FIELDS:
         return [FIELD_EXPIRY]
     if name in _RESTORES:
@@ -173,7 +176,7 @@ def _of_payload(payload: bytes) -> list[bytes]:
 def met_by(commands: set[bytes], reports_valkey: bool) -> set[bytes]:
     """The requirements that a server with these commands meets."""
     met = commands | {rdb_version(version) for version, name in RDB_READERS.items() if name in commands}
-    # Valkey cannot read RDB version 12 (Redis 7.4). An older Gossamer, which announces a version like Valkey, can.
+    # Valkey cannot read RDB version 12 (Redis 7.4). An older Gossamer can, although it too sends its version.
     if reports_valkey and REDIS_82 not in commands:
         met.discard(rdb_version(12))
     return met

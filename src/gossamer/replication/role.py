@@ -1,6 +1,6 @@
 """A server's role, primary or replica. This is the only place that changes it.
 
-REPLICAOF (from a client or a Sentinel), FAILOVER, PSYNC ... FAILOVER and the cluster all call it. It owns every
+REPLICAOF (from a client or a Sentinel), FAILOVER, PSYNC ... FAILOVER and the cluster all call Role. It owns every
 step of a change: the configuration, the engine, the stream to replicas, and the link to the primary.
 
 Invariant: `engine.is_replica` is true exactly while this server adds nothing to the stream: it follows a primary, or
@@ -90,7 +90,7 @@ class Role(RoleBackend):
         self.link.incoming.database = max(self.replicas.stream.database, 0)
 
     def fetch(self, host: bytes, port: i64) -> None:
-        """As a quorum candidate, replicate from one of our replicas while still reporting the primary role."""
+        """As an unelected `durability quorum` primary, sync from a replica while still reporting the primary role."""
         link = self.link
         link.follow(host, port)
         link.is_fetching = True

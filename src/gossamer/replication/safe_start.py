@@ -1,6 +1,8 @@
 """The primary's side of `safe-start-guard`: a primary that starts with less data must not overwrite its replicas.
 
-In cluster mode it also applies, without the wait, to the replicas that a node had when it stopped.
+In cluster mode the guard also applies, without the wait, to the replicas that a node had when it stopped.
+A server is "guarded" if it has `safe-start-guard` on. Its "copy" is a summary of its data set: key count and
+replication history (base/copies.py). The primary is in one of four states:
 
     waiting   after the start: no writes and no syncs, while the replicas report what they hold
     outdated  a replica has more, and nothing was written here: PING fails too, so that Sentinels promote it
@@ -78,7 +80,7 @@ class SafeStart:
     def advance(self) -> None:
         """End the wait when it is over. Writes are delayed for `safe-start-delay`, and refused after that."""
         if self.holding and self.engine.backends.cluster is not None:
-            # Checked here too, because the cluster never calls it on a node without slots.
+            # This may end the outdated state. The cluster calls it too, but never on a node without slots.
             self.holds_for_cluster()
         if not self.waiting:
             return
@@ -135,7 +137,7 @@ class SafeStart:
     def unrelated_refusal(self, copy: Copy) -> str:
         """Why an unrelated replica with a higher offset or more keys must not be overwritten; empty if it may.
 
-        This applies only before the primary's first write.
+        This applies only before the primary's first write, which sets `history.unchanged` to None.
         """
         if self.decided or self.history.unchanged is None or copy.keys == 0:
             return ""
@@ -239,7 +241,7 @@ class SafeStart:
         if is_unexpected and own.keys > 0 and relation(own, copy) == UNRELATED:
             return  # a replica of another shard, whose primary once had this address
         if own.offset > 0 and relation(own, copy) != BEHIND:
-            self.history.add_rival(copy.replication_id)  # so a failover does not discard its writes either
+            self.history.add_rival(copy.replication_id)  # so that a failover keeps this server's writes too
         if not self.decided and self.history.unchanged is not None and self.is_outranked_by(copy):
             self.yield_to_replica(endpoint, copy.offset + 1)
 

@@ -35,7 +35,7 @@ class SnapshotVersions:
     def choose(self, endpoint: bytes, reports_valkey: bool, configured: int) -> int:
         """The version for a replica that asks for a snapshot."""
         if configured == VERSION_VALKEY:
-            configured = NEWEST_FOR_VALKEY  # a newer one is written only if hash fields have TTLs
+            configured = NEWEST_FOR_VALKEY  # a newer version is written only if hash fields have TTLs
         version = min(self.learned.get(endpoint, configured), configured)
         return min(version, NEWEST_FOR_VALKEY) if reports_valkey else version
 

@@ -1,6 +1,7 @@
 """The outgoing replication stream: every write as a command, database selection, and PINGs.
 
 Owns the encoding of writes and the replication ID. Must not know the replicas; backlog.py stores the bytes.
+A "requirement" is a feature that a replica must support to apply a write (requirements.py).
 
 Invariants: `database` is the one that a replica at the end of the stream has selected, -1 if the next command must
 select it; `offset()` counts every byte, including those still in `writer`.
@@ -159,7 +160,7 @@ class ReplicationStream(WriteFeed):
         self.writer.raw(_PING)
 
     def feed_marker(self, text: bytes) -> None:
-        """Send a marker to Gossamer replicas, as a command that has no effect on any server."""
+        """Send `text` to Gossamer replicas (an entry of the quorum log) in a PING, which other servers ignore."""
         self.writer.bulk_array([b"PING", text])
 
     def feed_acknowledgement_request(self) -> None:

@@ -1,7 +1,9 @@
 """The replica's side of `safe-start-guard`: it refuses a full sync from a primary that has a worse data set.
 
 It learns what the primary holds before PSYNC, so a refusal costs the primary no fork: from `REPLCONF copy` if the
-primary is guarded too, else from INFO. If neither is allowed, the snapshot is checked before it replaces anything.
+primary has the guard too, else from INFO. If neither is allowed, the snapshot is checked before it replaces anything.
+
+A "copy" is a summary of a server's data set: key count and replication history (base/copies.py).
 """
 
 from __future__ import annotations
@@ -114,7 +116,7 @@ class SyncGuard:
         if not reason:
             return False
         if relation(primary, own) != BEHIND:
-            self.history.add_rival(primary.replication_id)  # so that it stays refused even if it gains keys
+            self.history.add_rival(primary.replication_id)  # keeps the primary refused even if it gains keys
         self.record_refusal(reason)
         return True
 

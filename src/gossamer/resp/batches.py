@@ -20,7 +20,7 @@ _TAKEN: Final[list[bytes]] = []  # placeholder for a request that was popped
 
 
 def short_length(data: bytes, at: i64, mark: i64) -> i64:
-    """Parse a line like `$12`; returns number << 4 | line length including CR LF, or -1 for any other line."""
+    """Parse a line like `$12` that starts with `mark`. Returns `number << 4 | line length` (with CR LF), or -1."""
     if 0 <= at <= i64(len(data)) - 8:  # one or two digits, from one load
         word = read_i64_le(data, at)
         first: i64 = word >> 8 & 15

@@ -51,7 +51,7 @@ def _write_head(out: BytesWriter, size: i64, protocol: i64) -> None:
 
 
 def _write_long(out: BytesWriter, value: float, protocol: i64) -> bool:
-    """Append a double with many digits. Its length is filled in afterwards; False if RESP2 needs a one-digit length."""
+    """Append a double with many digits. RESP2 reserves two digits for the length; False if that needs only one."""
     start: i64 = len(out)
     _write_head(out, 10, protocol)
     write_shortest(out, value)

@@ -75,7 +75,7 @@ def find_line_end(data: bytes, end_mark: bytes, start: i64) -> i64:
 
 
 def line_bytes(data: bytes, start: i64) -> i64:
-    """The length of a count line for the size limit: up to its CR, or all bytes so far."""
+    """The length of a `*` or `$` line, for the size limit: up to its CR, or all bytes so far."""
     end: i64 = find_line_end(data, b"\r", start)
     return i64(len(data)) - start if end < 0 else end + 1 - start
 

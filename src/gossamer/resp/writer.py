@@ -35,8 +35,8 @@ class ReplyWriter:
     def __init__(self, compat: Compat = REDIS_72) -> None:
         self.out: BytesWriter = BytesWriter()
         self.protocol: i64 = 2
-        # Zero-copy: a long string that belongs at an offset of `out` but was not copied there. Only a connection
-        # enables this, for one command, and collects it immediately afterwards.
+        # Zero-copy: `attached` is a long string that belongs at offset `attached_at` of `out` but was not copied there.
+        # Only a connection sets `may_attach`, for one command, and it collects the string immediately afterwards.
         self.may_attach: bool = False
         self.attached: bytes = b""
         self.attached_at: i64 = 0

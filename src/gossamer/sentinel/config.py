@@ -4,10 +4,10 @@ Owns: the directives, the order in which they take effect, the error messages (r
 a rewritten file. Must not know the file (config/file.py keeps the user's lines, order and comments), nor
 when it is written.
 
-    sentinel monitor <name> <host> <port> <quorum>        applied first: other lines refer to its name
+    sentinel monitor <name> <host> <port> <quorum>        applied before the lines that refer to its name
     sentinel known-replica <name> <host> <port>           state: written as it is discovered
 
-Invariants: what rows() writes, load() reads into an equal state. A row replaces the line with the same
+Invariants: load() reads the output of rows() back into an equal state. A row replaces the line with the same
 directive for the same primary, so that comments stay with their lines. A word with blanks or quotes is
 quoted.
 """

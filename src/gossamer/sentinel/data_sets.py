@@ -54,7 +54,7 @@ def has_lost_data(core: SentinelCore, primary: Instance) -> bool:
 
 
 def is_outside_group(primary: Instance, replica: Instance) -> bool:
-    """Whether the shard has a quorum group, whose members would not follow this replica."""
+    """Whether the servers form a `durability quorum` group without this replica, and so would not follow it."""
     if replica.has_quorum_log or (primary.info_refreshed_ms and b"\nquorum_state:" not in primary.info):
         return False
     return primary.has_quorum_log or any(each.has_quorum_log for each in primary.replicas.values())

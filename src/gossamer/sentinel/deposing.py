@@ -2,7 +2,7 @@
 
 Until then it accepts writes that will be lost. A Sentinel that merely sees a primary where it expects a
 replica has to wait some seconds (roles.py: demote), because its own configuration may be the stale one.
-Here it asks the other Sentinels instead for the epoch of their last vote about this primary.
+Here, instead of waiting, it asks the other Sentinels for the epoch of their last vote about this primary.
 
 Owns when REPLICAOF is sent, and the checks before it.
 

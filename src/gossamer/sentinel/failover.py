@@ -69,7 +69,7 @@ def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
 
 
 def may_retry_early(core: SentinelCore, primary: Instance) -> bool:
-    """Whether to retry early: the last failover found no replica, but one that has the lost data is now eligible."""
+    """Whether the last failover found no replica, but one that has the data lost by the primary is now eligible."""
     return (
         primary.found_no_replica
         and primary.leader_epoch == primary.failover_epoch
@@ -148,7 +148,8 @@ def is_eligible(core: SentinelCore, primary: Instance, replica: Instance) -> boo
 def preference(replica: Instance) -> tuple[bool, int, int, int, bool, bytes]:
     """The sort key for promotion, smallest first: priority, offset, key count, run id (an unknown one last).
 
-    A deposed primary comes last of all: it has writes of its own, but lacks those of the present primary.
+    A deposed primary (a former one that is not a replica yet) comes last of all: it has writes of its own, but lacks
+    those of the present primary.
     """
     return (
         replica.is_deposed and replica.role_reported == ROLE_PRIMARY,
@@ -277,8 +278,8 @@ def detect_end(core: SentinelCore, primary: Instance) -> None:
     """End the failover when the other replicas follow, or when it has taken too long.
 
     If the promoted replica goes down now, wait for it only until the timeout. This Sentinel can help to declare it
-    down only after the failover has ended and it is monitored as the primary. (redis-sentinel waits forever, so its
-    vote is missing.)
+    down only after the failover has ended and the replica is monitored as the primary. (redis-sentinel waits forever,
+    so its vote is missing.)
     """
     promoted = primary.promoted_replica
     is_late = timed_out(core, primary)

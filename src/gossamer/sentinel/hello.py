@@ -109,8 +109,8 @@ def send_hello(core: SentinelCore, instance: Instance) -> bool:
 def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
     """Send hello messages to all at the next tick, because the configuration has changed.
 
-    If `down-after-milliseconds` is about a second, delay them slightly. A redis-sentinel connects at most once a
-    second, so it could flag the new primary as down before its first attempt to connect to it.
+    If `down-after-milliseconds` is about a second, delay the messages slightly. A redis-sentinel connects at most once
+    a second, so it could flag the new primary as down before even trying to connect.
     """
     hold_ms = 0
     if not primary.flags & FORCE_FAILOVER:

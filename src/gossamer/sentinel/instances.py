@@ -141,7 +141,7 @@ class Connection:
         self.instance: Instance = instance
         self.purpose: int = purpose
         self.opened_ms: int = opened_ms
-        self.is_established: bool = False  # the connection is established
+        self.is_established: bool = False  # the other side has accepted it
         # Messages connection only: handshake replies still expected before any message.
         self.greetings: int = 0
         self.handle: object | None = None

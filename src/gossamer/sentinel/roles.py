@@ -5,7 +5,7 @@ Owns the REPLICAOF transaction sent to servers, and when it is sent outside a fa
 Invariants: during this Sentinel's failover, only the failover reconfigures servers. (redis-sentinel points
 replicas at the old primary if that returns meanwhile.) Outside a failover, REPLICAOF is sent only while the
 primary looks healthy, and after a delay. The delay is long enough for the newest configuration to reach all
-Sentinels, so that one with a stale configuration does not undo it.
+Sentinels, so that a Sentinel with a stale configuration does not undo a failover.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ def check_objectively_down(core: SentinelCore, primary: Instance) -> None:
 
 
 def forget_old_replies(core: SentinelCore, primary: Instance) -> None:
-    """Expire other Sentinels' replies after a few seconds. In TILT they are not refreshed."""
+    """Expire other Sentinels' replies after a few seconds. They can get that old in TILT, when none are requested."""
     valid_ms = core.state.timings.ask_period * ASK_VALIDITY_PERIODS
     for sentinel in primary.sentinels.values():
         if abs(core.now_ms - sentinel.last_primary_down_reply_ms) > valid_ms:
@@ -144,7 +144,7 @@ def vote(core: SentinelCore, primary: Instance, epoch: int, candidate: bytes) ->
 def is_new_and_alive(core: SentinelCore, primary: Instance) -> bool:
     """Whether a primary was promoted a moment ago and has answered since: if so, no vote for a failover is cast.
 
-    A redis-sentinel may consider it down for a moment: it tries to connect only once a second, and still
+    A redis-sentinel may consider the new primary down for a moment, since it connects only once a second, and still
     counts others' reports about the old primary. If the primary stays down, that Sentinel asks again and gets
     the vote.
     """

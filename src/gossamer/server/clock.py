@@ -62,7 +62,7 @@ class SystemClock(Clock):
 
 @final
 class SystemDelay:
-    """Sleeps, for the directives that deliberately slow a server down."""
+    """Sleeps, for the directives that deliberately slow a server down. A delay of -N sleeps 1 us once in N calls."""
 
     def __init__(self, rng: Random64) -> None:
         self.rng: Random64 = rng

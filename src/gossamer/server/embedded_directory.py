@@ -1,9 +1,11 @@
 """The data directory of `gossamer.open()`, and the protocol for any server that starts on it.
 
+An "embedded server" is one that `gossamer.open()` started. It ends when its last client process is gone.
+
     appendonlydir/            the data
     gossamer-embedded/        marks the directory; accessible to the owner only
         settings.conf         defaults for every server here
-        socket                where that server listens, once it has loaded the data
+        socket                where the running server listens, once it has loaded the data
         users.lock            held shared by each client process, or exclusively by a stopping embedded server
         spawn.lock            held by the client process that starts a server or changes the settings
         start.lock            held by a server from its start until it listens

@@ -30,7 +30,7 @@ class SystemOutputFile(OutputFile):
 
     def write(self, data: bytes) -> None:
         if self.is_new:
-            run_signal_handlers()  # a second SIGINT ends a long save
+            run_signal_handlers()  # so that a second SIGINT can end a long save
         written = os.write(self.descriptor, data)
         while written < len(data):
             written += os.write(self.descriptor, memoryview(data)[written:])

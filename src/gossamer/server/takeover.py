@@ -1,4 +1,4 @@
-"""How a server process (`gossamer serve` or an embedded one) takes over a `gossamer.open()` directory."""
+"""How a server process takes over a `gossamer.open()` directory, whether that call or `gossamer serve` started it."""
 
 import os
 from contextlib import suppress
@@ -51,7 +51,7 @@ def take_over(server: Server) -> None:
     def listen() -> None:
         # A relative path is always short enough, and stays valid if the directory is moved.
         path = os.path.relpath(directory.socket_path)
-        try:  # its directory keeps other users out
+        try:  # 0o666 is safe: the socket's directory keeps other users out
             sock = listen_unix(path, 0o666, settings.tcp_backlog)
         except ListenError as refusal:
             raise LoadingFailed(str(refusal)) from None

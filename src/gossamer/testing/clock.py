@@ -19,7 +19,7 @@ from mypy_extensions import i64
 from gossamer.base.clock import Clock
 from gossamer.server.clock import SystemClock
 
-FOLLOWED_FROM_US = 10_000  # follow a mocked time.time() from this offset on; less is measurement noise
+FOLLOWED_FROM_US = 10_000  # follow a mocked time.time() if it differs by more than this; less is noise
 
 
 def wall_us() -> int | None:
@@ -27,7 +27,7 @@ def wall_us() -> int | None:
     read = time.time
     if type(read) is BuiltinFunctionType:
         return round(time.time() * 1_000_000)
-    if isinstance(getattr(read, "side_effect", None), Iterator):  # calling it would use up the test's values
+    if isinstance(getattr(read, "side_effect", None), Iterator):  # a call would use up the mock's values
         return None
     try:
         seconds = read()
@@ -51,7 +51,7 @@ class TestClock(Clock):
         self.travelled_us: i64 = 0  # the offset that freezegun or time-machine has applied
         self.stopped_at_us: i64 | None = start_us
         self.is_simulated = start_us is not None  # simulated time: waiting advances the clock instantly
-        # The clock is stopped, and the Runtime advances it towards system time, timer by timer.
+        # The clock is stopped, and the Runtime (runtime/runtime.py) advances it towards system time, timer by timer.
         self.is_stepped = False
         self.on_shift: Callable[[int], None] = self.jump
 

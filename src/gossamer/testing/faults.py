@@ -86,7 +86,7 @@ class Fault:
     def end(self) -> None:
         """Restore the commands' normal behavior."""
         commands, self.commands = self.commands, []
-        for command in commands:  # an ended fault that an active one wraps stays in place, as a no-op
+        for command in commands:  # if an active fault wraps this one, this one stays in place as a no-op
             while isinstance(command.function, FaultyHandler) and not command.function.fault.commands:
                 command.function = command.function.function
 

@@ -61,7 +61,8 @@ class Session:
             if self.url:
                 from gossamer.testing.process.external import ExternalServer
 
-                self.server = ExternalServer(self.url).start()  # a rejected server must never be reset
+                # Assign only after start() has checked that the server is empty, because clean() would flush it.
+                self.server = ExternalServer(self.url).start()
             else:
                 from gossamer.testing.server import Server
 

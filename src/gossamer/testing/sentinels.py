@@ -27,7 +27,7 @@ FILE = "sentinel.conf"
 
 
 class SentinelInstance(Instance):
-    """One Sentinel of a Runtime."""
+    """One Sentinel of a Runtime, a set of in-process servers that share a clock and a network."""
 
     server: SentinelServer
 

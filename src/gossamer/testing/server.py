@@ -2,6 +2,7 @@
 
 Owns the server's lifecycle: its directives, its files, and the state that reset() restores. Requests run in the
 thread that sends them, without a socket. Once `url` or `port` is read, a thread also serves clients on that port.
+The server runs as an Instance of a Runtime, which provides its clock and in-memory network (runtime/runtime.py).
 """
 
 from __future__ import annotations
@@ -457,7 +458,7 @@ class Server(Startable):
 
 
 class Node(Server):
-    """One server of a topology. kill(), restart(), pause(), fail(), client() and execute() affect only it."""
+    """One server of a group. kill(), restart(), pause(), fail(), client() and execute() affect only it."""
 
     def __init__(self, runtime: Runtime, port: int, **options: Any) -> None:
         super().__init__(**options)

@@ -2,7 +2,7 @@
 
 Owns which requests exist, and the stream of readings; `serving.py` decides who has access. Must not know how the
 numbers are measured. The page is one document without outside resources, assembled from monitor.html, .css and
-.js beside this file.
+.js beside this file. A "reading" is everything that the page shows about one moment (ops/monitor/readings.py).
 
     GET /                 the page
     GET /events           server-sent events: `history` once, then a `reading` for each sample

@@ -1,7 +1,7 @@
 """The HTTP server of the monitor and of the data browser: who has access, and the headers of every response.
 
 A password protects everything (any user name; HTTP Basic, which browsers, curl and Prometheus support). A change
-needs the same Origin and a custom header, which another site cannot send (CSRF).
+must also come from the same Origin and carry a custom header, which another site cannot send (CSRF).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Declarations of CLUSTER, READONLY, READWRITE and ASKING. Their code is imported on first use.
 
 Every server has these commands, but most only reply that Cluster is disabled and need not load its code. Invariant:
-cluster/commands.py has a handler for each name declared here.
+gossamer/cluster/commands.py has a handler for each name declared here.
 """
 
 from typing import Final
@@ -11,7 +11,7 @@ from gossamer.engine.engine import Caller
 
 
 def handler(name: bytes) -> Handler:
-    """A handler that delegates to the one of that name in cluster/commands.py."""
+    """A handler that delegates to the one of that name in gossamer/cluster/commands.py."""
 
     def call(client: Caller, argv: list[bytes]) -> None:
         from gossamer.cluster.commands import HANDLERS

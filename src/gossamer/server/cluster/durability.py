@@ -1,5 +1,8 @@
 """A cluster node with `durability quorum`: connects the cluster state machine to the quorum group of its shard.
 
+The group is the shard's primary and replicas. They elect a leader for a term and replicate one log; an entry is
+committed once a majority has it (replication/quorum/).
+
 Owns when the slot state is written to the log and restored from it (cluster/logged_slots.py).
 
 Invariant: cluster logic changes the data set of a group member only while `is_leading()`.

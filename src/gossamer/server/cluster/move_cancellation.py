@@ -1,6 +1,6 @@
 """The source's side of cancelling a key-by-key move under `durability quorum`, as SETSLOT STABLE does.
 
-Keys that stayed on the target would be hidden, and a later move would revive them. So the target first discards its
+Keys left on the target would be unreachable, and a later move would revive them. So the target first discards its
 copies of keys that the source still has, then closes the slot (ends its importing state). It refuses to close a slot in
 which it has other keys. Like MIGRATE, this blocks the server, so no key changes meanwhile.
 
@@ -59,7 +59,7 @@ def close_on_target(router: Router, slot: i64, connection: MigrationTarget) -> b
     reply = call(connection, fence_request(group.group_id()))
     if reply.startswith(b"-"):
         return b"+OK" if is_unsupported(reply) else reply
-    if not group.has_lease():  # a newer primary may have moved keys that are still here
+    if not group.has_lease():  # a newer primary may exist, and may have moved keys that are still here
         raise CommandError(b"TRYAGAIN No majority has confirmed this primary lately: the slot stays open")
     reply = call(connection, close_request(slot))
     if reply != HAS_KEYS_REPLY:

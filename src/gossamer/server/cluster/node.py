@@ -166,7 +166,7 @@ class SystemClusterBackend(ClusterBackend):
         group = self.node.group
         is_candidate: bool = self.node.engine.is_replica and group.service.is_on()
         if is_candidate or (group.exists() and not group.is_leading()):
-            return  # the next leader deletes the keys, according to the log
+            return  # with `durability quorum`, the next leader deletes the keys, according to its log
         self.node.engine.keyspace.delete_slots(slots)
         self.node.router.usage.reset(slots)
 

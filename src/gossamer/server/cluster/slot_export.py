@@ -5,7 +5,7 @@ Tracks which keys were sent. cluster/migration/jobs.py decides the migration's n
 Keys are sent one by one, slot by slot, between commands. Nothing forks, and keys are read only as fast as the
 target accepts them. A write to a key that was already sent is forwarded; a write to a key not yet sent needs
 nothing. If a command touches both sent and unsent keys, all its keys are resent at the end of the event loop iteration.
-Linked keys, such as those of a compaction rule, are always sent together, because a write to one can change the others.
+Keys are linked if a write to one can change the others, as with a time series compaction rule. They are sent together.
 Such a link may be gone by the end of the iteration. So if any command was not forwarded, the keys that the iteration
 wrote indirectly (not as key arguments) are resent too.
 
@@ -250,7 +250,7 @@ class SlotExport(OutgoingHandler):
         until_us: i64 = clock.now_us() + ITERATION_US
         while clock.now_us() < until_us:
             if self.pending:
-                db_key = self.pending.popitem()[0]  # popping the first item gets slower each time
+                db_key = self.pending.popitem()[0]  # the last item: popping the first gets slower each time
                 self.send_group(db_key, False)
             elif self.queued_slots:
                 self.begin_slot(self.queued_slots.pop())

@@ -1,6 +1,6 @@
 """Removes the copies that an interrupted MIGRATE may have left on its target, under `durability quorum`.
 
-If a client deleted such a key here, ASK would lead to the old copy. So after a failover, and after a MIGRATE that
+If a client deleted a copied key here, ASK would lead to the old copy. So after a failover, and after a MIGRATE that
 failed, the keys of the slot are read-only (`Router.frozen_slots`) until the target has discarded its copies of them.
 """
 
@@ -121,7 +121,7 @@ class DiscardRequest(OutgoingHandler):
         if self.has_sent_keys:
             self.finish()
         elif self.router.core.group.has_lease() and not self.router.engine.loop_state.runs_command():
-            self.send_keys()  # we hold the lease, so our fence came before any later leader's
+            self.send_keys()  # we are still the leader, so our fence came before any later leader's
         else:
             self.owner.cancel()
 

@@ -1,7 +1,8 @@
 """One connection: bytes in, requests to the engine, replies out.
 
 Owns the socket, the request parser and unsent output. Replies accumulate in the client's writer and are sent once
-per event loop iteration, for all connections together, after writes have been made durable.
+per event loop iteration, for all connections together, after writes have been made durable. With `durability quorum`,
+replies are held until the writes are committed, that is, until a majority of servers has them (engine/reply_hold.py).
 
 Invariants: `unsent` is empty unless the socket buffer was full, and then the poller watches for WRITE; a closed
 connection never touches its socket again.
@@ -79,7 +80,7 @@ class Transport:
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
-# a longer request joins no prefetch group: it runs while still in the CPU cache
+# a longer request runs at once, while still in the CPU cache, instead of joining a prefetch group (server/loop.py)
 SINGLE_REQUEST_MAX_BYTES: Final = 4096
 FREE_REPLY_BYTES: Final = 16384  # exempt from output limits, like Redis's static reply buffer
 
@@ -177,8 +178,8 @@ class Connection(ClientEndpoint):
         return self.read_more(True)
 
     def read_more(self, is_first: bool) -> bool:
-        """Read more input. EOF closes the connection immediately only on an iteration's first read, when no reply
-        is pending."""
+        """Read more input. EOF closes the connection only on an iteration's first read, because after a later read
+        replies may be pending."""
         if is_closed(self):  # closed by on_writable() in this event; the descriptor may be reused
             return False
         asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))

@@ -162,7 +162,7 @@ class OutgoingConnection(Endpoint):
             except (BlockingIOError, InterruptedError):
                 sent = 0
             except OSError:
-                sent = len(data)  # the next read reports the error
+                sent = len(data)  # drop the data; the next read reports the error
             if sent == len(data):
                 return
         self.unsent.put(data, sent)

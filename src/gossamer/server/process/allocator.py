@@ -57,7 +57,8 @@ def empty_free_lists() -> None:
 class Allocator:
     """Trims the heap when `used_memory` has fallen or resident memory has outgrown it, and on MEMORY PURGE.
 
-    The excess is resident memory minus `used_memory`. If trimming does not reduce it, defragmentation follows.
+    The excess is resident memory minus `used_memory`. If trimming does not reduce it, defragmentation follows: a pass
+    over the data set (keyspace/defrag.py), which runs in short slices.
     """
 
     def __init__(self, memory: MemoryAccount, settings: Settings) -> None:
@@ -66,7 +67,7 @@ class Allocator:
         self.trim: Callable[[int], object] | None = None
         self.highest_bytes: i64 = 0  # peak `used_memory` since the last trim
         self.next_us: i64 = 0
-        self.owns_process: bool = False  # an embedded server leaves the garbage collector alone
+        self.owns_process: bool = False  # if False, the process's garbage collector is left alone
         self.defragmenter: Defragmenter = Defragmenter(memory.engine.keyspace)
         self.min_excess: i64 = 0  # lowest excess since the last pass that gained little
         self.trimmed_excess: i64 = 0  # excess after the last trim

@@ -59,7 +59,7 @@ class FileLock:
 
     def close(self) -> None:
         closer, self.closer = self.closer, None
-        if closer is not None and closer.detach():  # calling it would do nothing in an atexit handler
+        if closer is not None and closer.detach():  # closer() would do nothing in an atexit handler
             os.close(self.descriptor)
 
 
@@ -77,7 +77,7 @@ def flock(descriptor: int, operation: str) -> None:
 
 
 def is_free(path: str, shared: bool = False) -> bool:
-    """Whether such a lock could be taken now."""
+    """Whether a FileLock with these arguments could be taken now."""
     probe = FileLock(path, shared)
     try:
         return probe.try_acquire()

@@ -38,7 +38,7 @@ class SystemPipe(ChildPipe):
             self.reader = -1
         view = memoryview(data)
         while view:
-            # A separate statement: inside the slice, mypyc would call it twice.
+            # A separate statement: inside the slice, mypyc would call os.write() twice.
             written = os.write(self.writer, view)
             view = view[written:]
 

@@ -25,7 +25,7 @@ class Launch:
         self.directory = os.getcwd()
 
     def problem(self) -> str:
-        """Why it cannot be restarted, or empty."""
+        """Why the process cannot be restarted, or empty."""
         if os.access(self.executable, os.X_OK) and os.path.isdir(self.directory):
             return ""
         return f"no permission to run {self.executable} in {self.directory}"

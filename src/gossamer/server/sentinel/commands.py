@@ -1,7 +1,7 @@
 """A Sentinel's commands: its own, and those that it shares with a data server.
 
 Owns the list of commands (those in a real Sentinel's `COMMAND LIST`) and INFO's sections. The state machine's
-commands are in sentinel/commands.py.
+commands are in gossamer/sentinel/commands.py.
 """
 
 from collections.abc import Callable

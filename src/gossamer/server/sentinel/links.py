@@ -1,6 +1,6 @@
 """A Sentinel's connections to the instances that it monitors: encodes commands and decodes replies.
 
-Owns sockets, TLS, and matching replies to requests. Must not know what they mean.
+Owns sockets, TLS, and matching replies to requests. Must not know what the replies mean.
 
 Invariants: replies on a command connection match their requests in order; no callback follows once a connection is
 closed by either side. Memory is bounded: a connection with a reply above REPLY_MAX_BYTES is closed, and one with

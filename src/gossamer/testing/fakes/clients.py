@@ -1,7 +1,7 @@
 """fakeredis's clients for redis-py and its forks: the library's own classes with in-process connections.
 
 Owns the arguments that only fakeredis knows (`server`, `version`, `server_type`, `connected`), for clients,
-pools and connections. Must not know which library's classes these classes are mixed with.
+pools and connections. The classes here are mixins, and must not know which library they are mixed into.
 
 Invariant: `connection_pool` of a fake client only ever holds a pool of in-process connections. Every constructor
 and factory of the libraries assigns that attribute before it connects, and FakePool sees each assignment.
@@ -164,7 +164,7 @@ class FakeClient:
 
 @cache
 def signature_of(kind: type[FakeClient]) -> tuple[dict[str, None], dict[str, Any], bool]:
-    """The library's parameters, our defaults for them, and whether an intermediate class accepts more."""
+    """The library's constructor parameters, our defaults for them, and whether a class in between may accept more."""
     order: list[Any] = [base for base in kind.__mro__ if "__init__" in vars(base)]
     following = order[order.index(FakeClient) + 1 :]
     library = next(base for base in following if base.__module__.partition(".")[0] in ("redis", "valkey"))

@@ -64,7 +64,7 @@ class FakeServer:
     _servers_map = shared  # test suites clear it under this name
     unnamed: ClassVar[weakref.WeakValueDictionary[str, FakeServer]] = weakref.WeakValueDictionary()
     started: Server | None = None  # started by the first connection
-    host = ""  # set for a private server
+    host = ""  # set for a server made by private()
     reusable: server_pool.Reusable | None = None
 
     def __init__(

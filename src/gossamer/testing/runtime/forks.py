@@ -1,4 +1,4 @@
-"""What happens to the in-process servers when the process forks.
+"""What happens to the in-process servers when the process forks. A Runtime (runtime.py) is a set of such servers.
 
 Invariants: the child never touches a socket or a file of the parent's servers. It has a private copy of their
 data, without ports and without an append only file. A server with `dir=` does not run in the child at all, since

@@ -1,6 +1,6 @@
 """Lets clients that carry another server's credentials authenticate to one that has no password.
 
-Fake and mocked clients use the application's real settings. Only such a connection's initial login is accepted
+Fake and mocked clients use the application's real settings. Only the first login of their connections is accepted
 unchecked, and only while the server has no password and no user of that name.
 """
 

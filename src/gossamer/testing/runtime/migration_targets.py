@@ -1,7 +1,7 @@
-"""MIGRATE between servers of one Runtime: the other servers run while the source waits for their reply.
+"""MIGRATE between the in-process servers of one Runtime: the others run while the source waits for their reply.
 
 Owns the connections to servers in this process. Any other target is reached through real sockets, but never by a
-fake server or while a mock is active.
+FakeServer (the fakeredis replacement) or while `mocked()` is active.
 """
 
 from __future__ import annotations

@@ -4,7 +4,8 @@ Owns: the servers, the lock that guards them all, and the thread that serves rea
 Requests from a client without a real socket run immediately, in the client's thread.
 
 Invariants: a thread holds `lock` while it touches a server, and releases it while it waits. With a simulated clock
-(`clock.is_simulated`), only the caller's thread runs the servers, so that the same seed gives the same run.
+(`clock.is_simulated`: time passes only while a caller waits), only the caller's thread runs the servers, so that the
+same seed gives the same run.
 """
 
 from __future__ import annotations
@@ -340,8 +341,8 @@ class Runtime:
     def pass_time(self, by_us: int) -> None:
         """Implement clock.shift().
 
-        A group of servers is stepped only until all its timeouts have taken effect. Further heartbeats would change
-        nothing, so the remaining time is skipped.
+        A group of servers is advanced timer by timer only until all its timeouts have taken effect. Further heartbeats
+        would change nothing, so the remaining time is skipped.
         """
         with self.lock:
             instances = [instance for instance in self.instances if isinstance(instance, DataInstance)]

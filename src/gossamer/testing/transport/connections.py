@@ -195,7 +195,7 @@ def bound_class(mixin: type, base: type, connect: Connect) -> type:
 
 @cache
 def in_process_class(given: Any, ours: type) -> type:
-    """The class that takes the place of `given`. An application's own subclass keeps its other methods."""
+    """The in-process connection class that replaces `given`. An application's own subclass keeps its other methods."""
     if not isinstance(given, type) or given.__module__.partition(".")[0] in ("redis", "valkey"):
         return ours
     return given if issubclass(given, InProcess) else type(given.__name__, (ours.__bases__[0], given), {})

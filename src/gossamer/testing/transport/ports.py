@@ -35,7 +35,7 @@ class Ports:
         """Reserve this port, or a free one. Raises OSError."""
         sock = PlainSocket()
         try:
-            if IS_POSIX:  # on Windows it would share the port with a running server
+            if IS_POSIX:  # on Windows, SO_REUSEADDR would share the port with a running server
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             sock.bind((host, port))
             sock.listen(1)

@@ -1,4 +1,7 @@
-"""The routes that change data. Each is refused unless its source is writable."""
+"""The data browser's routes that change data. Each is refused unless its data source is writable.
+
+A "cell" is a string as the page sends and receives it: a JSON object with its text (ops/browse/text.py).
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ def remove(key: Key, given: Parameters) -> None:
 
 
 def preview(given: Parameters) -> Document:
-    """Start a scan for a deletion, or with `id` report on it."""
+    """Start a scan that lists the keys to be deleted, or with `id` report on that scan."""
     workspace = given.workspace
     given.source().check_writable()
     if given.text("id"):

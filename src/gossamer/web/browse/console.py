@@ -1,4 +1,4 @@
-"""The routes of the Console view, and publishing for the Channels view."""
+"""The routes of the data browser's Console view, and publishing for its Channels view."""
 
 from __future__ import annotations
 

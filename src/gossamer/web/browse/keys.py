@@ -1,4 +1,4 @@
-"""The routes of the Keys and Memory views, which share their scans."""
+"""The routes of the data browser's Keys and Memory views, which share their scans."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def scan_of(given: Parameters) -> KeyScan:
 
 
 def list_keys(given: Parameters) -> Document:
-    """The state of the scan, and a page of each open folder."""
+    """The state of the scan, and a page of each open folder (a key prefix, such as `user:`)."""
     scan = scan_of(given)
     status = scan.status()
     folders = [

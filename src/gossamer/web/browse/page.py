@@ -1,4 +1,4 @@
-"""`gossamer browse`: the HTTP server of the data browser, which extends the monitor's.
+"""`gossamer browse`: the HTTP server of the data browser. It extends that of the monitor (web/monitor.py).
 
     GET /keys /memory /console /channels /recovery    the same document; its script shows the view of the URL
     GET /servers, and the monitor's routes            only for a live system

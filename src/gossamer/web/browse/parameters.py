@@ -1,4 +1,8 @@
-"""The parameters of one API request, checked and converted."""
+"""The parameters of one API request of the data browser, checked and converted.
+
+Bytes arrive as escaped text (`name`), or as a "cell": a JSON object with the text and whether it is escaped.
+ops/browse/text.py defines both.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The routes of the Recovery view."""
+"""The routes of the data browser's Recovery view, which compares a backup with the live system and restores keys.
+
+A "verdict" is the result of the comparison for one key, such as `missing` or `changed` (ops/browse/recovery.py).
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ def compare_key(given: Parameters) -> Document:
 
 
 def restore(given: Parameters) -> Document:
-    """Restore one key, or the keys with some verdicts in the comparison `id`."""
+    """Restore one key, or all keys that have one of the given verdicts in the comparison `id`."""
     workspace = given.workspace
     backup, live = workspace.source("backup"), workspace.main
     if given.text("id"):

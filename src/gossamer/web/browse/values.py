@@ -1,4 +1,7 @@
-"""The routes of the value pane."""
+"""The routes of the data browser's value pane, which shows one key.
+
+A "cell" is a string as the page sends and receives it: a JSON object with its text (ops/browse/text.py).
+"""
 
 from __future__ import annotations
 
