@@ -1,7 +1,7 @@
 """Which modules are compiled, and whether this process runs them compiled.
 
 Owns: the module lists that the build reads (as text, so they must stay literals) and the build mode check.
-Invariant: an install has either all hot modules compiled or none, so checking one is enough.
+Invariant: an install has either all of HOT_MODULES compiled or none, so checking one is enough.
 """
 
 from importlib.machinery import EXTENSION_SUFFIXES

@@ -22,11 +22,17 @@ class Clock:
         raise NotImplementedError
 
     def wake_us(self) -> i64:
-        """now_us(), after checking for wall clock adjustments. Call once per iteration, and before storing a time."""
+        """now_us(), after checking for wall clock adjustments.
+
+        Call once per iteration of the event loop, and before storing a time.
+        """
         return self.now_us()
 
     def monotonic_us(self) -> i64:
-        """The time for leases, unaffected by even the smallest wall clock adjustment. Its origin is arbitrary."""
+        """The time for a quorum leader's lease: no wall clock adjustment, however small, affects it.
+
+        Its origin is arbitrary.
+        """
         return self.now_us()
 
     def unix_us(self) -> i64:
@@ -35,7 +41,7 @@ class Clock:
 
 
 def no_delay(delay_us: i64) -> None:
-    """Sleep for a directive that slows the server down. A negative -n means a brief sleep in one of n calls.
+    """Sleep for a directive that slows the server down. A delay of -n means a brief sleep in one of n calls.
 
     This default does not sleep.
     """

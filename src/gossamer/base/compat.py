@@ -209,7 +209,7 @@ class Compat:
         return self.name
 
     def has(self, marks: str) -> bool:
-        """Whether a table entry with these marks belongs to this release."""
+        """Whether a table entry belongs to this release. `marks` are its row names, such as "since_74 redis"."""
         known = self.known_marks.get(marks)
         if known is None:
             known = all([self.has_any(mark.split("|")) for mark in marks.split()])

@@ -25,7 +25,8 @@ class Copy:
     """What is known about one copy. An empty `replication_id` means that its history is unknown.
 
     `offset` is the last byte of the replication stream that it contains. After a promotion, it shares the history
-    `previous_id` up to `previous_offset`. The other attributes are set only with `safe-start-guard`.
+    `previous_id` up to `previous_offset`. The attributes from `ancestors` on are set only with the directive
+    `safe-start-guard`.
     """
 
     def __init__(

@@ -97,7 +97,7 @@ def extend_checksum(crc: i64, word: i64) -> i64:
 
 
 def pattern_slot(pattern: bytes) -> i64:
-    """The slot of every key that matches a glob pattern, or -1: its hash tag must come before any wildcard."""
+    """The slot of every key that matches a glob pattern, or -1 if a wildcard comes before the end of its hash tag."""
     start: i64 = -1
     for index in range(len(pattern)):
         code: i64 = pattern[index]

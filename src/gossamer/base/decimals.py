@@ -33,8 +33,8 @@ def ten_to(power: i64) -> i64:
 def scan_decimal(data: bytes, start: i64, stop: i64) -> tuple[i64, i64, i64, i64]:
     """Parse a decimal at the start of a range. Returns (integer part, fraction, decimal places, end).
 
-    The form is an optional minus (skipped), digits, a point and digits, up to MAX_DIGITS on each side. Only the
-    first digits are required; without them the end is -1.
+    The form is an optional minus (skipped), digits, a point and digits, up to MAX_DIGITS on each side. Only the digits
+    before the point are required; without them the end is -1.
     """
     if start < stop and data[start] == 45:
         start += 1
@@ -98,7 +98,7 @@ def _nearest_quotient(digits: i64, places: i64) -> float:
     bits = double_bits(float(digits) / float(divisor))
     shift: i64 = 1075 - (bits >> 52)
     fraction: i64 = bits & FRACTION_MASK
-    # The spacing of doubles changes near a power of two.
+    # Near a power of two the spacing of doubles changes, so leave those numbers to the general parser.
     if shift < 0 or fraction < 4 or fraction > FRACTION_MASK - 4:
         return NOT_PLAIN
     # Both operands may overflow 64 bits, but their difference fits.
@@ -147,7 +147,7 @@ def write_padded(out: BytesWriter, value: i64, width: i64) -> None:
 
 
 def write_parts(out: BytesWriter, negative: bool, whole: i64, fraction: i64, places: i64) -> None:
-    """Append a decimal; without places it has no point."""
+    """Append a decimal; if `places` is 0, it has no point."""
     if negative:
         out.append(45)
     write_padded(out, whole, digit_count(whole))

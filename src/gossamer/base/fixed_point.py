@@ -20,7 +20,8 @@ _LOW_MASK: Final = (1 << 60) - 1
 _POINT: Final = 22  # fractional bits of `high`
 _POINT_MASK: Final = (1 << _POINT) - 1
 _WHOLE_LIMIT: Final = 1 << 38  # the sum of two such numbers still fits
-_LEAST_HIGH: Final = 32  # from here on, a long double ends at least two bits before `low` does
+# From this value of `high` on, `low` has at least two bits beyond a long double's precision, for rounding.
+_LEAST_HIGH: Final = 32
 _HIGH_SCALE: Final = 4194304.0  # 2**22
 _LOW_SCALE: Final = 1152921504606846976.0  # 2**60
 _LEAST_DOUBLE: Final = 1e-9  # above 2**-30, so all 53 bits are within the 82

@@ -3,9 +3,10 @@
 The body of each function here is its definition, and is what runs in interpreted mode. In compiled modules the build
 replaces each call by the function of the same name in intrinsics.h. None contains format or policy logic.
 
-Rules for callers: pass arguments by position, and never let one modify a container that an earlier argument was
-read from (compiled code borrows arguments, so that reading `items[i]` writes no reference count). Every range must
-be in bounds: compiled code raises IndexError otherwise. Numbers are unsigned, little-endian and 1 to 8 bytes wide.
+Rules for callers: pass arguments by position, and never let the evaluation of an argument modify a container that an
+earlier argument was read from (compiled code borrows arguments, so that reading `items[i]` writes no reference count).
+Every range must be in bounds: compiled code raises IndexError otherwise. Numbers are unsigned, little-endian and 1 to 8
+bytes wide.
 """
 
 import math
@@ -73,7 +74,7 @@ def find_byte(data: bytes, byte: i64) -> i64:
 
 
 def hash_of(data: bytes) -> i64:
-    """hash(), without the integer that mypyc would allocate for half of all results."""
+    """hash(), without allocation: half of all results exceed mypyc's 63-bit integers, and would be boxed."""
     return hash(data)
 
 
@@ -118,7 +119,10 @@ def copy_span(target: bytearray, at: i64, data: bytes | bytearray, start: i64, e
 
 
 def spliced(data: bytes, start: i64, end: i64, piece: bytes | BytesWriter, width: i64, head: i64) -> bytes:
-    """A copy with a range replaced by `piece`, and the number `head` in its first `width` bytes (at most `start`)."""
+    """A copy of `data` with a range replaced by `piece`, and its first `width` bytes by the number `head`.
+
+    Requires width <= start.
+    """
     middle = piece if isinstance(piece, bytes) else piece.getvalue()
     return b"".join((int.to_bytes(head, width, "little"), data[width:start], middle, data[end:]))
 

@@ -64,7 +64,7 @@ _SMALL: Final[list[bytes | None]] = [None] * _SMALL_INTS
 _HALF_WORD_LIMIT: Final = 100000000  # eight digits fill a 64-bit word
 _WORD_LIMIT: Final = 10000000000000000  # sixteen fill two
 _INT64_MAX_TENTH: Final = 922337203685477580
-# Integers up to here are printed in full, even by releases that otherwise print the shortest form.
+# Doubles with an integer value up to here are printed in full, even by releases that otherwise print the shortest form.
 _INTEGRAL_LIMIT: Final = 4611686018427387904.0
 _INFINITY: Final = float("inf")
 
@@ -430,14 +430,14 @@ def add_long_double(left: bytes, right: bytes) -> bytes:
 
 
 def parse_long_double(data: bytes) -> tuple[int, int]:
-    """Significand and exponent; an infinity is a number beyond the range. Raises NotANumber."""
+    """Significand and exponent; an infinity is returned as a number too large for a long double. Raises NotANumber."""
     if is_infinite_long_double(data):
         return -1 if data.startswith(b"-") else 1, _BIT_LENGTH_LIMIT + 2
     return _parse_long_double(data)
 
 
 def sum_long_double(left: tuple[int, int], right: tuple[int, int]) -> tuple[int, int]:
-    """The rounded sum, which may lie beyond the range."""
+    """The rounded sum, which may be too large for a long double."""
     exponent = min(left[1], right[1])
     total = (left[0] << (left[1] - exponent)) + (right[0] << (right[1] - exponent))
     return _round_significand(total, exponent, 0)
@@ -511,7 +511,7 @@ def _long_int(digits: str) -> int:
 
 
 def _round_significand(significand: int, exponent: int, below: int) -> tuple[int, int]:
-    """The nearest long double (ties to even); `below` means that the exact number is a little larger."""
+    """The nearest long double (ties to even); `below` is 1 if non-zero bits were cut off `significand`."""
     magnitude = abs(significand)
     excess = max(magnitude.bit_length() - _MANTISSA_BITS, _LEAST_EXPONENT - exponent)
     if excess <= 0:

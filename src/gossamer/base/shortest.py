@@ -143,9 +143,9 @@ def shortest_digits(value: float) -> tuple[i64, i64]:
 
 
 def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64, i64]:
-    """Digits of a number within `delta` below `upper`, as near to `distance` below it as the last digit allows.
+    """Digits of a number from upper - delta to upper, as near to upper - distance as the last digit allows.
 
-    All are fixed-point numbers with `point` fractional bits. Also returns the last digit's power of ten.
+    These three are fixed-point numbers with `point` fractional bits. Also returns the last digit's power of ten.
     """
     unit = read_i64_le(_TWOS, 8 * point)
     digits: i64 = (upper >> 32 & _MASK32) >> (point - 32)

@@ -104,11 +104,11 @@ def count_registers(registers: bytes | bytearray) -> bytes:
 
 
 def find_run(data: bytes, start: i64, wanted: i64) -> i64:
-    """Find a register, below 65536, in the runs of a sparse HyperLogLog (datatypes/hyperloglog.py) from `start` on.
+    """Find register `wanted` (below 65536) in the runs of a sparse HyperLogLog (datatypes/hyperloglog.py).
 
-    Stops at the run that holds it, at a run that is cut off, or at the end. Returns three numbers of RUN_FIELD_BITS,
-    from the highest: the offset of the preceding run (0 if there is none), the offset reached, and the registers before
-    it. All count from `start`.
+    Stops at the run that holds it, at a run that is cut off, or at the end. Returns three numbers packed into one,
+    RUN_FIELD_BITS each, highest first: the offset of the preceding run (0 if there is none), the offset reached, and
+    the number of registers before that offset. All count from `start`, where the search begins.
     """
     before = position = start
     first = 0
@@ -133,7 +133,7 @@ def find_run(data: bytes, start: i64, wanted: i64) -> i64:
 def merge_integers(operation: i64, left: bytes, right: bytes, limit: i64) -> bytes:
     """The intersection, union or difference of two intsets (datatypes/intset.py), in the least width that holds it.
 
-    A `limit` other than 0 keeps only that many of the lowest numbers; a union has none.
+    A `limit` other than 0 keeps only that many of the lowest numbers; a union takes no limit.
     """
     formats = {2: "h", 4: "i", 8: "q"}
     one, other = (

@@ -34,7 +34,7 @@ def main(argv: list[str]) -> int:
 
 
 def select(names: Sequence[str]) -> tuple[list[Subcommand], list[str]]:
-    """The subcommand that is named, or all of a tool such as `cluster`; and the options that follow."""
+    """The subcommands that `names` selects (one, or all of a group such as `cluster`), and the options that follow."""
     known = {name: each for name, each in all_subcommands().items() if each.needs}
     for length in (2, 1):
         if (name := " ".join(names[:length])) in known:
@@ -71,10 +71,10 @@ def covers(needs: Sequence[str], command: str) -> bool:
 
 
 def rules_of(needs: Sequence[str]) -> str:
-    """The rules, without subcommands whose whole command is granted."""
+    """The ACL rules that grant `needs`. A subcommand is left out if its whole command is granted."""
     if "client|no-touch" in needs:
         needs = [*needs, "client", *(f"-{each}" for each in CLIENT_ADMINISTRATION if not covers(needs, each))]
-    if "&*" in needs:  # servers refuse another channel after it
+    if "&*" in needs:  # servers refuse a channel rule after `&*`
         needs = [each for each in needs if each == "&*" or each[0] != "&"]
     kept = [each for each in dict.fromkeys(needs) if "|" not in each or each.partition("|")[0] not in needs]
     return " ".join(each if each[0] in "&-" else f"+{each}" for each in kept)

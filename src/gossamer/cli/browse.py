@@ -72,7 +72,7 @@ def is_host_name(location: str) -> bool:
 
 
 def open_embedded(path: str, resources: ExitStack) -> None:
-    """Open an embedded store. That starts its server if necessary, and keeps it running."""
+    """Open a directory with `gossamer.open`. That starts its server if necessary, and keeps it running."""
     import gossamer
 
     try:

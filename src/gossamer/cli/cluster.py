@@ -1,7 +1,7 @@
 """Declares the subcommands of `gossamer cluster`. The work is done in `ops/cluster/`.
 
-Each function reads the positional arguments and returns the job. The options are in `cluster_options.py`, and
-the syntax of redis-cli --cluster in `cluster_syntax.py`.
+Each function reads the positional arguments and returns a `Job`, the function that runs the subcommand. The options are
+in `cluster_options.py`, and the syntax of redis-cli --cluster in `cluster_syntax.py`.
 """
 
 from __future__ import annotations
@@ -153,7 +153,7 @@ def rolling(line: Line) -> Job:
 def call(line: Line) -> Job:
     from gossamer.ops.cluster.data import run_call
 
-    line.writes = False  # that depends on the command, which the connection checks
+    line.writes = False  # the called command may be a read; the connection checks that
     words = line.after_seed(-1)
     return lambda session: run_call(session, words)
 

@@ -23,7 +23,7 @@ from gossamer.ops.common.targets import Address, access_from_environment, with_s
 
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"
 AFTER_CALL: Final = ("--only-", "--dry-run", "--simulate")  # still options at the end of a called command
-# Accepted everywhere: a subcommand that does not declare them never prompts and changes nothing anyway.
+# Every subcommand accepts these options: one that does not declare them never prompts and changes nothing anyway.
 ALWAYS_MET: Final = ("--yes", "--dry-run", "--simulate", "--no-auth-warning")
 HELP: Final = """\
 usage: gossamer cluster SUBCOMMAND [options] ...
@@ -126,7 +126,7 @@ class Line:
         self.default_access = options.access
 
     def parse_addresses(self, text: str) -> list[Address]:
-        """The addresses of HOST:PORT, HOST:PORT@BUS, a URL or @NAME. Its login applies to all nodes."""
+        """The addresses of HOST:PORT, HOST:PORT@BUS, a URL or @NAME. A login in `text` applies to all nodes."""
         if "://" not in text and not text.startswith("@") and text.rpartition("@")[2].isdigit():
             text = text.rpartition("@")[0] or text
         target = target_of(self.arguments, text, writes=self.writes)

@@ -1,6 +1,7 @@
 """The connection options of every subcommand, and the targets that they apply to.
 
-The syntax of targets and the order of precedence are in `ops/common/targets.py`.
+A target names the servers to work on (see TARGET_HELP). The syntax of targets and the order of precedence are in
+`ops/common/targets.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from gossamer.ops.common.targets import Access, Target, Tls, parse_target, passw
 TARGET_HELP: Final = "HOST:PORT, redis://..., sentinel://HOST:PORT/NAME, or @NAME from the targets file"
 DEFAULT_TARGET: Final = "127.0.0.1:6379"
 DISCOVERY: Final = "info cluster|nodes"  # the commands that find all servers of a system
-FIND_SENTINELS: Final = "pubsub|numsub subscribe &__sentinel__:hello"  # to notice their failovers
+# The commands that find a system's Sentinels, in order to notice their failovers.
+FIND_SENTINELS: Final = "pubsub|numsub subscribe &__sentinel__:hello"
 
 
 def text_option(flags: str, metavar: str, help: str, dest: str = "", not_with: str = "") -> Option:

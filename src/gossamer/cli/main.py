@@ -17,7 +17,7 @@ from typing import Final
 from gossamer.cli.tools import TOOLS, module_of, subcommands_of
 from gossamer.ops.common.console import drop_output
 
-# These run servers, and take no target.
+# These subcommands run servers. Unlike the tools (tools.py), they take no address of a server to work on.
 SERVERS: Final = {
     "serve": "start a server; accepts the arguments of redis-server: [file.conf] [--directive value ...] [-]",
     "sentinel": "start a Sentinel; accepts the arguments of redis-sentinel: sentinel.conf [--directive value ...]",

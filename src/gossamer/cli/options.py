@@ -34,8 +34,8 @@ class Arguments(argparse.Namespace):
 class Option:
     """An option or a positional argument. `settings` are those of argparse's `add_argument`.
 
-    `only_with` (any of them) and `not_with` are flags, separated by spaces. `needs` lists the additional server
-    commands that the option needs.
+    `only_with` and `not_with` are flags, separated by spaces: the option needs at least one flag of the first, and
+    conflicts with each of the second. `needs` lists the additional server commands that the option needs.
     """
 
     def __init__(

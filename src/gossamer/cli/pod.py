@@ -1,6 +1,7 @@
 """Declares `gossamer pod`. The work is done in `ops/kubernetes/`.
 
-Like `serve`, these are the main processes of pods and not tools: they take no target, and have no dry run.
+Like `serve`, these are the main processes of pods and not tools: they take no address of a server to work on, and have
+no dry run. A release is one installation of the Helm chart.
 """
 
 from __future__ import annotations

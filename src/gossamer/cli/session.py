@@ -1,4 +1,7 @@
-"""Runs a subcommand that reports through a `ClusterSession`: those of `cluster`, and the administration tools."""
+"""Runs the subcommands of `cluster` and the administration tools, such as `doctor` and `failover`.
+
+Each is a `Job`: a function that prints and prompts through a `ClusterSession`, and returns the exit status.
+"""
 
 from __future__ import annotations
 

@@ -274,7 +274,7 @@ def read_lines(options: ShellOptions) -> int:
 
 
 def run_mode(given: Words, options: ShellOptions) -> int:
-    """Run one of the modes that send their own requests."""
+    """Run a mode: an option such as --scan or --stat, which sends its own requests."""
     address = options.target.seeds[0]
     shell = Shell(options)
     try:
@@ -298,7 +298,7 @@ Mode = Callable[[Connection, Words, ShellOptions], int]
 
 
 def mode_of(given: Words) -> Mode:
-    """The function behind a mode."""
+    """The function that runs the selected mode, such as --pipe or --bigkeys."""
     if given.mode == "--pipe":
         return pipe
     return sample_keys if given.mode in ("--bigkeys", "--memkeys", "--hotkeys") else run_inspection_mode

@@ -21,7 +21,10 @@ UNSUPPORTED: Final = (
 
 
 def option(usage: str, help: str, **settings: Any) -> Option:
-    """Declare an option from its usage, such as `-p PORT`. It is `harmless`: redis-cli accepts any combination."""
+    """Declare an option from its usage, such as `-p PORT`.
+
+    It is `harmless`: where it has no effect it causes only a warning, because redis-cli accepts any combination.
+    """
     name, _, metavar = usage.partition(" ")
     if metavar:
         return Option(name, metavar=metavar, help=help, harmless=True, **settings)

@@ -1,4 +1,4 @@
-"""`gossamer stat`: its arguments, redis-stat's and some more. What it does is in `ops/` and `web/`."""
+"""Declares `gossamer stat`, with the arguments of redis-stat and some more. The work is done in `ops/` and `web/`."""
 
 from __future__ import annotations
 

@@ -45,7 +45,9 @@ class Subcommand:
     options: Sequence[Option]
     writes: Writes  # anything but NOTHING adds --dry-run
     examples: Sequence[str]  # complete command lines
-    needs: str = ""  # in ACL syntax: "info config|get &channel". If set, the connection options are added
+    # The server commands that it sends, in ACL syntax: "info config|get &channel". If set, the connection options are
+    # added.
+    needs: str = ""
     details: str = ""
     usage: str = ""  # what follows the name; by default, derived from the options
     exit_status: str = "0 success; 1 error; 2 usage error"

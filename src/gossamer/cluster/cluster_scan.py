@@ -1,8 +1,8 @@
 """CLUSTERSCAN: iterate over all keys of a cluster, slot by slot, even while slots move (as in Valkey 9.1).
 
 A cursor is fingerprint-{tag}-position. The tag hashes to the next slot to scan, so clients route the command
-by the usual rules and MOVED redirects them. The position refers to this process's table for that slot. If the
-fingerprint is another process's, the scan of the slot restarts.
+by the usual rules and MOVED redirects them. The position refers to one server process's hash table for that slot, and
+the fingerprint identifies that process. If it is not this process, the scan of the slot restarts.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@ Owns opening and closing links, saving, and the header of every message. Makes n
 Invariant: a vote or claim is in nodes.conf before the message with it is sent. `save_now` saves at once and
 returns whether it succeeded. Other changes set `unsaved`, and settle() (machine.py) saves them before the
 event loop blocks.
+
+A claim is a primary's statement that it owns slots. A handover is the last step of an atomic slot migration
+(migration/handover.py). With `durability quorum`, a shard is a Raft group with a leader and a log
+(docs/design/quorum.md).
 """
 
 from __future__ import annotations
@@ -91,7 +95,8 @@ class Core:
         self.started_ms: i64 = 0
         self.late_ms: i64 = 0  # how late the next tick is, after a short stall
         self.in_minority_ms: i64 = 0  # when a majority of primaries was last unreachable
-        self.refused_until_ms: i64 = 0  # reported as replaced: do not serve until then (succession.py)
+        # Another node has reported that this one was replaced in a failover: do not serve until then (succession.py).
+        self.refused_until_ms: i64 = 0
         self.election: Election = Election()
         self.manual: ManualFailover = ManualFailover()
         self.pace: FailoverStagger = FailoverStagger()

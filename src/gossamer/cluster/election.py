@@ -6,6 +6,8 @@
 voting.py is the voter's side. Invariants: a vote counts only for the epoch in which it was requested; a
 replica whose data is too old requests no votes. A manual failover needs neither the delay nor a failed
 primary. The scenarios that comments name are simulator tests in tests/sim/cluster/.
+
+With `durability quorum`, a shard is also a Raft group, its quorum group (docs/design/quorum.md).
 """
 
 from __future__ import annotations
@@ -266,7 +268,7 @@ def on_vote(core: Core, message: Message, sender: Node) -> None:
 
 
 def win(core: Core) -> None:
-    # The old primary may have voted in this epoch. If its successor voted too, the shard would count twice.
+    # Use up this node's vote: the old primary may have voted in this epoch, and the shard must not count twice.
     core.state.last_vote_epoch = max(core.state.last_vote_epoch, core.election.epoch)
     if not core.save_now():
         return  # after a crash this node would not know that it is the primary
@@ -280,7 +282,7 @@ def win(core: Core) -> None:
 
 
 def inherit_claims(core: Core, old: Node) -> None:
-    """Continue the handovers in which the old primary had claimed the slots.
+    """Continue the slot handovers (migration/handover.py) in which the old primary had claimed the slots.
 
     The old primary claimed them only after this replica had the keys. It may also have finished the handover and
     accepted writes, which arrived by replication while the bus lagged. Aborting would lose those writes (scenario

@@ -1,4 +1,4 @@
-"""Epochs: the logical clock that orders slot claims.
+"""Epochs: the logical clock that orders claims, the statements of primaries that they own slots.
 
     current epoch   the greatest epoch that this node has seen; it never decreases
     config epoch    the epoch of a primary's last election. Of two claims to a slot, the greater epoch wins
@@ -47,8 +47,8 @@ def bump_without_consensus(core: Core) -> None:
     """Give this node a new greatest config epoch, without a vote.
 
     The epoch is broadcast before any claim with it is saved. Otherwise, after a crash, a replica could be
-    elected in the same epoch, and this node could return and win its slots back with stale data. If none of
-    these packets arrives, succession.py decides in favour of the replica.
+    elected in the same epoch, and this node could return and win its slots back with stale data. If the broadcast
+    reaches no node, succession.py decides in favour of the replica.
     """
     state = core.state
     state.current_epoch = greatest(core) + 1

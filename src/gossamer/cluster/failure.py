@@ -27,7 +27,7 @@ from gossamer.cluster.wire import FAIL, FAILED, PFAIL
 
 REPORT_TIMEOUTS: Final = 2  # a failure report is valid for this many node-timeouts
 RETURN_TIMEOUTS: Final = 2  # node-timeouts before FAIL is cleared on a primary that still has slots
-WRITABLE_DELAY_MS: Final = 2000  # after the start: a failover may have happened meanwhile
+WRITABLE_DELAY_MS: Final = 2000  # after a start, as the node may have been failed over
 REJOIN_MIN_MS: Final = 500
 REJOIN_MAX_MS: Final = 5000
 

@@ -1,8 +1,9 @@
 """Keeps a node with `durability quorum` in its shard while it has no log, for example after the loss of its disk.
 
-Without a log it knows no group ID. By the usual rule it would follow whichever node takes the shard's last slot, which
-may be the target of a move that its nodes.conf has missed. So it remembers the other nodes of its shard, and follows
-only a new owner that is one of them, their primary, or in their group.
+Such a shard is a Raft group (docs/design/quorum.md), and the group's ID is in its log. By the usual rule, a node
+without the log would follow whichever node takes the shard's last slot. That could be a node of another shard, if
+nodes.conf has missed a slot migration. So the node remembers the other nodes of its shard, and follows only a new owner
+that is one of them, their primary, or in their group.
 """
 
 from __future__ import annotations

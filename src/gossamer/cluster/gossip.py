@@ -180,8 +180,8 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
 
     Every server since Redis 7.0 understands hostnames, and 7.0 sends its own even to unknown nodes. Shard ids
     and node names go only to nodes that have sent a shard id, because 7.0 logs a warning for each unknown
-    extension. Under that rule two Gossamer nodes would wait for each other, so they first send a hostname
-    with extra NUL padding, which no other server sends or rejects. Client addresses go only to Valkey: Redis
+    extension. Under that rule neither of two Gossamer nodes would send a shard id first. So they identify themselves by
+    a hostname with extra NUL padding, which no other server sends or rejects. Client addresses go only to Valkey: Redis
     8 uses the same extension number for a secret.
     """
     myself = core.state.myself
@@ -269,7 +269,7 @@ def record_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
 
 
 def read_group(message: Message, sender: Node) -> None:
-    """Record the sender's `durability quorum` group. Unlike the shard ID, its ID exists in every compat mode."""
+    """Record the sender's `durability quorum` group. Unlike a shard ID, a group ID is sent under every `compat`."""
     if not sender.is_in_group:
         if sender.groups:
             sender.groups = []

@@ -20,7 +20,7 @@ def record(core: Core, source: Node, slot: i64) -> None:
 
 
 def read_claim(core: Core, sender: Node, claimed: bytes) -> None:
-    """Drop the slots that `sender` no longer claims for another shard, since it has learned that they moved."""
+    """Forget the slots that `sender` has stopped claiming, or all of its slots if it has joined this shard."""
     state = core.state
     before = state.imported.pop(sender.node_id)
     slots = {slot for slot in before if claimed[slot >> 3] >> (slot & 7) & 1}

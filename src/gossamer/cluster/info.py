@@ -42,7 +42,8 @@ def info_text(core: Core, migrations: int) -> bytes:
     lines.append(b"total_cluster_links_buffer_limit_exceeded:%d" % core.links_over_limit)
     if state.settings.compat.cluster_info_migrations:
         lines.append(b"cluster_slot_migration_active_tasks:%d" % migrations)
-        # Slots are trimmed at once, so there never is a background trim to count.
+        # Redis "trims" (deletes) the keys of migrated slots in the background. Here that happens at once, so these
+        # counts are 0.
         for name in (b"running", b"current_job_keys", b"current_job_trimmed"):
             lines.append(b"cluster_slot_migration_active_trim_%b:0" % name)
         for name in (b"started", b"completed", b"cancelled"):

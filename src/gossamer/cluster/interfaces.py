@@ -22,7 +22,10 @@ from gossamer.cluster.wire import Message
 
 
 class ShardGroup:
-    """The quorum group of this node's shard (`durability quorum`). The defaults describe a node without one."""
+    """The Raft group that this node's shard forms with `durability quorum` (docs/design/quorum.md).
+
+    The defaults describe a node without a group.
+    """
 
     def exists(self) -> bool:
         """Whether this node has the log of a group."""
@@ -36,7 +39,7 @@ class ShardGroup:
         return b""
 
     def lineage(self) -> bytes:
-        """The group's ID and, for a forced group, the former group's ID, as sent in EXT_QUORUM_GROUP."""
+        """The text of EXT_QUORUM_GROUP: the group's ID and, after `gossamer quorum force`, its former ID."""
         return b""
 
     def contains(self, node: Node) -> bool:
@@ -59,7 +62,7 @@ class ShardGroup:
         return False
 
     def cancel_move(self, slot: i64, target: Node) -> None:
-        """Check that a migrating slot can be closed without leaving keys on its target. Raises CommandError."""
+        """Make the target of a slot's migration stop importing it. Raises CommandError if keys would be left there."""
 
     def may_assign_slots(self) -> bool:
         """Whether this node may change its slots now: False while the group's log would override the change."""
@@ -105,7 +108,7 @@ class ClusterBackend:
         raise NotImplementedError
 
     def save_soon(self) -> None:
-        """Write the state to nodes.conf and sync it later: it survives a process crash at once."""
+        """Write the state to nodes.conf and sync it later. It survives a process crash even before the sync."""
         self.save()
 
     # -- replication --------------------------------------------------------------------------------------
@@ -154,7 +157,7 @@ class ClusterBackend:
         """Stop counting the former replicas for lacks_data(), because this node is leaving its cluster."""
 
     def offset_asked_by(self, replica: Node) -> i64:
-        """The offset in a replica's last PSYNC, if it has data that this server lacks."""
+        """The offset in a replica's last PSYNC, if that replica has data that this server lacks; otherwise 0."""
         return 0
 
     def pause_writes(self, until_ms: i64) -> None:

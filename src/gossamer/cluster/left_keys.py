@@ -33,7 +33,7 @@ class StreamWatch(WriteFeed):
         self.effects: Effects = effects
 
     def switch(self, on: bool) -> None:
-        """Watch the primary's writes only while needed: a feed slows down every write."""
+        """Start or stop watching the primary's writes. Watch only while needed: it slows down every write."""
         self.effects.switch_feed(self, on)
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:

@@ -1,9 +1,13 @@
 """The slots of a shard with `durability quorum`, as recorded in its replicated log.
 
-nodes.conf and the bus are asynchronous, so a member that is promoted may have slot state that is older than its data.
-The leader therefore writes the shard's slot state into the log, and each new leader starts from that:
+Such a shard is a Raft group (docs/design/quorum.md). nodes.conf and the bus are asynchronous, so a member that is
+promoted may have slot state that is older than its data. The leader therefore writes the shard's slot state into the
+log, and each new leader starts from that:
 
     OWNED-RANGES;OPEN-SLOTS;PEER-ID:ITS-GROUP,...;ARRIVING-RANGES;HANDOVER-RECORD|HANDOVER-RECORD
+
+Open slots are migrating or importing key by key, and peers are the nodes at their other end. Arriving slots are being
+imported by an atomic migration, whose last step is the handover (migration/handover.py).
 
 Invariants: a shard serves only slots that it owns in the log. No claim of another shard makes it delete keys or leave
 its group. A handover advances, and an imported slot is announced, only after the log has committed that state.
@@ -147,7 +151,7 @@ def claim(core: Core, slots: list[int]) -> None:
 
 
 def reclaim(core: Core) -> None:
-    """On the leader, at every tick: claim the slots that a stale claim had won, once that is withdrawn."""
+    """On the leader, at every tick: take back the slots that a stale claim had won, once that claim is withdrawn."""
     state = core.state
     for open_slot, source in state.importing.items():
         if core.group.contains(source):  # a former primary had finished the import

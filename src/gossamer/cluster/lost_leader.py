@@ -1,8 +1,9 @@
-"""Failover of a quorum primary that the cluster can reach, but a majority of its own group cannot.
+"""Failover of a primary with `durability quorum` that the cluster can reach, but most of its own shard cannot.
 
-It refuses commands and is never flagged FAIL. So the members report the loss to each other (HAS_LOST_LEADER). Once they
-are a majority of the group, one of them requests votes as in CLUSTER FAILOVER FORCE. The group's own election keeps
-every acknowledged write. A minority does nothing: the primary may be serving without it.
+Such a shard is a Raft group, and the primary is its leader (docs/design/quorum.md). Without a majority the leader
+refuses commands, yet it is never flagged FAIL. So the members tell each other that they have lost it (HAS_LOST_LEADER).
+Once they are a majority of the group, one of them requests votes as in CLUSTER FAILOVER FORCE. The group's own election
+keeps every acknowledged write. A minority does nothing: the primary may be serving without it.
 """
 
 from __future__ import annotations

@@ -229,8 +229,8 @@ class Cluster:
             elif node.ping_sent_ms == 0 and now_ms - node.pong_received_ms > timeout_ms // 2:
                 gossip.send_heartbeat(core, link, self.greeting(node))
             elif node.ping_sent_ms and now_ms - link.pinged_ms > timeout_ms // 2:
-                # The PING or its PONG was dropped, so ping again. The link is not replaced while the node's own
-                # PINGs arrive, and only a PONG clears PFAIL.
+                # The PING or its PONG was dropped, so ping again. Otherwise the node would stay PFAIL: the link is not
+                # replaced while the node's own PINGs arrive, and only a PONG clears PFAIL.
                 gossip.send_heartbeat(core, link, PING)
             elif core.manual.replica is node and core.manual.end_ms:
                 gossip.send_heartbeat(core, link, PING)

@@ -128,7 +128,7 @@ def add_from_gossip(core: Core, entry: GossipEntry) -> None:
 def read_address(core: Core, link: Link, message: Message, sender: Node) -> None:
     """Update a node's address from its PING."""
     if link is sender.link:
-        return  # this side chose the address
+        return  # this node opened the link, so the PING reveals no new address
     ip = named_address(core, link, message)
     if ip:
         move_to(core, sender, ip, message.port, message.bus_port, message.plain_port)

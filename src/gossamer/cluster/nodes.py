@@ -6,6 +6,10 @@ means never. nodes.conf and packets hold Unix time: `State.unix_ms()` converts t
 Invariants, maintained only by the methods here: `owners[s] is node` exactly when bit s is set in
 `node.slots`, and `node.slot_count` counts them; a replica is in its primary's `replicas`, once; `nodes` and
 `order` hold the same nodes.
+
+A claim is a primary's announcement that it owns slots. A handover is the last step of an atomic slot migration
+(migration/handover.py). With `durability quorum`, a shard is a Raft group, its quorum group, with a replicated log
+(docs/design/quorum.md).
 """
 
 from __future__ import annotations
@@ -55,7 +59,8 @@ class ClusterSettings:
         self.forgotten_ms: i64 = 60_000
         self.manual_failover_ms: i64 = 5000
         self.kept_migrations: i64 = 1000
-        self.migration_lag_bytes: i64 = 0  # pause once at most this much is unsent; -1: at once
+        # The source of a migration pauses writes when at most this much is unsent; -1: without waiting.
+        self.migration_lag_bytes: i64 = 0
         self.migration_offer_ms: i64 = 10_000  # how long the target has to accept a handover
         self.announced_ip: bytes = b""
         self.voters: dict[bytes, None] = {}  # ids; set by quorum.name_voters
@@ -233,7 +238,7 @@ def ranges_of(slots: list[int]) -> list[tuple[int, int]]:
 
 @final
 class UnconfirmedClaim:
-    """Slots that this node has claimed, but whose sources have not confirmed it (migration/unconfirmed.py)."""
+    """This node's claim to imported slots, until their sources have confirmed it (migration/unconfirmed.py)."""
 
     def __init__(self, former_epoch: i64) -> None:
         self.former_epoch: i64 = former_epoch  # this node's config epoch before the claim
@@ -361,7 +366,10 @@ class State:
         self.assign_ranges(node, ranges_of(slots), bitmap)
 
     def assign_ranges(self, node: Node, ranges: list[tuple[int, int]], bitmap: bytes) -> None:
-        """Give slot ranges to a node. `bitmap` is its claim; the object is reused if it equals the result."""
+        """Give slot ranges to a node.
+
+        `bitmap` is the slots that the node claims. If it equals the result, that object is stored instead of a copy.
+        """
         losers: dict[Node | None, None] = {}
         taken = 0
         for first, last in ranges:
@@ -392,9 +400,10 @@ class State:
         return None
 
     def has_unconfirmed_claim(self, but: bytes) -> bool:
-        """Whether a new epoch would also renew a claim to slots that their source may be reclaiming.
+        """Whether this node owns slots of an unfinished incoming handover.
 
-        The handover named `but` is ignored.
+        A new epoch would renew the claim to them too, although their source may be taking them back. The handover named
+        `but` is ignored.
         """
         slots = self.myself.slots
         for record in self.handovers.values():

@@ -8,7 +8,9 @@ comma as the hostname.
     vars currentEpoch 6 lastVoteEpoch 5 [term 4] [replaced-ID EPOCH]... [unclaimed-FIRST-SLOT LAST-SLOT]...
          [unheardClaim FORMER-EPOCH,SLOTS-IN-HEX,SOURCE-ID...] [handover RECORD]... [imported SOURCE-ID,SLOTS-IN-HEX]...
 
-Redis and Valkey skip a variable that they do not know; earlier Gossamer releases skip it if its value is a number.
+Gossamer's own variables are explained in succession.py (`term`, `replaced`), migration/unconfirmed.py (`unheardClaim`),
+migration/record.py (`handover`) and imported.py. Redis and Valkey skip a variable that they do not know; earlier
+Gossamer releases skip it if its value is a number.
 
 Invariant: `read_file` restores the state that `file_text` wrote, whenever it was written. A file that cannot
 be parsed is rejected, and the error names the line: a node that guesses its slots would lose writes.

@@ -1,4 +1,4 @@
-"""Slot ownership: primaries' claims are compared with the known owners by config epoch.
+"""Slot ownership: the slots that a primary claims in its packets are compared with the known owners by config epoch.
 
 - A slot goes to a primary that claims it with a greater config epoch than its owner's, or if it has no owner.
 - If a slot that this node is importing changes owner, the import continues from the new owner.
@@ -7,7 +7,8 @@
 - A node with a stale claim is sent the newer one (UPDATE).
 
 A primary that loses its last slot becomes a replica of the new owner; one that loses only some slots deletes
-their keys. For the slots of a handover, both are deferred until it ends (migration/handover.py).
+their keys. For slots in a handover, the last step of an atomic migration (migration/handover.py), both are deferred
+until it ends.
 
 The scenarios that comments name are simulator tests in tests/sim/cluster/.
 """
@@ -203,7 +204,10 @@ def is_replaced(state: State, primary: Node, node: Node) -> bool:
 
 
 def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, lost: list[int]) -> None:
-    """After slots went to `node`: become its replica if none are left, otherwise delete the lost keys."""
+    """After slots went to `node`: become its replica if this shard has none left, otherwise delete the lost keys.
+
+    `from_us` counts the slots that this shard lost; `lost` lists those that have keys here.
+    """
     state = core.state
     if core.group.exists():
         if from_us and core.group.contains(node) and (node.is_in_group or my_primary.slot_count == 0):

@@ -117,7 +117,7 @@ def refusal_of(core: Core, mark: bytes, primary: Node) -> bytes:
     """Why this node refuses its vote to a replica whose list has this hash; empty if it may vote."""
     mine = core.state.settings.voters_mark
     if not core.state.settings.voters:
-        return b""  # a replica with a list needs this vote and those of its voters
+        return b""  # safe: a replica with a list also needs a majority of that list
     if primary is core.state.myself and core.is_silent:
         return b""  # this node has asked the replica to replace it, and accepts no writes
     if mark != mine:

@@ -3,7 +3,7 @@
 When part of a large cluster fails, every node repeatedly gets reports about each failed node from hundreds of
 others. So a report is stored as one byte, indexed by the reporter's `Node.number`.
 
-Invariants: a report is valid for `lasts_ms`, to a precision of one sixteenth; `count` is the number of
+Invariants: a report is valid for `validity_ms`, to a precision of one sixteenth; `count` is the number of
 nonzero bytes.
 """
 
@@ -14,13 +14,13 @@ from typing import Final, final
 from librt.vecs import append, vec
 from mypy_extensions import i64, u8
 
-PARTS: Final = 16  # time units per `lasts_ms`
+PARTS: Final = 16  # time units ("parts") per `validity_ms`
 LATEST: Final = 250  # the largest timestamp stored in a byte, in those units
 
 
 @final
 class Reports:
-    """The reports about one node. `lasts_ms`: how long each report is valid."""
+    """The reports about one node. In its methods, `validity_ms` is how long each report is valid."""
 
     def __init__(self) -> None:
         self.started_ms: i64 = 0

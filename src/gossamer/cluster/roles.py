@@ -88,7 +88,10 @@ def follow(core: Core, primary: Node) -> None:
 
 
 def follow_in_shard(core: Core, successor: Node) -> None:
-    """Become a replica of the successor in this quorum group, which restores the shard's slots from the log."""
+    """Become a replica of this shard's new primary, with `durability quorum`.
+
+    The new primary restores the shard's slots from the replicated log (logged_slots.py).
+    """
     state = core.state
     core.log(LOG_WARNING, b"Reconfiguring myself as a replica of %b, of my shard" % successor.node_id)
     for slot in slots_of(state.myself.slots):
@@ -98,13 +101,13 @@ def follow_in_shard(core: Core, successor: Node) -> None:
 
 
 def leave_replica(core: Core) -> None:
-    """If this node's primary is itself a replica, replicate its primary instead: the middle node may fail."""
+    """If this node's primary is itself a replica, replicate that node's primary instead: the middle node may fail."""
     primary = core.state.myself.primary
     primary_of_primary = None if primary is None else primary.primary
     if primary_of_primary is None or primary_of_primary is core.state.myself:
         return
     if core.group.exists() and not core.group.contains(primary_of_primary):
-        return  # a member changes its shard only by CLUSTER REPLICATE
+        return  # with `durability quorum`, a node changes its shard only by CLUSTER REPLICATE
     text = b"I'm a sub-replica! Reconfiguring myself as a replica of grandmaster %b"
     core.log(LOG_WARNING, text % primary_of_primary.node_id)
     follow(core, primary_of_primary)

@@ -6,7 +6,7 @@
     unassigned  CLUSTERDOWN
     migrating   run if all keys are here, ASK if none is, TRYAGAIN if some are
     importing   run after ASKING; TRYAGAIN if one of several keys is missing
-    fenced      a handover is undecided: writes get TRYAGAIN
+    fenced      an atomic migration is changing its owner (migration/handover.py): writes get TRYAGAIN
 
 Invariant: routing changes no cluster state. While a slot migrates, a key is on one of two nodes, and the
 redirection sends the client there.
@@ -98,9 +98,11 @@ class Router(ClusterRouting):
         self.keyspace: KeyspaceState = engine.state
         self.slot_jobs: SlotJobs = SlotJobs(core, engine)
         self.key_sources: KeySources = KeySources()
-        self.frozen_slots: set[int] = set()  # migrating slots of which the target may have stale copies
+        # Migrating slots that are read-only, since their target may have stale keys (server/cluster/stale_copies.py).
+        self.frozen_slots: set[int] = set()
         self.failed_transfers: i64 = 0
-        self.fingerprint: bytes = core.backend.random_id()[:8]  # identifies this process's key order
+        # Identifies this process in CLUSTERSCAN cursors, whose positions are valid only here (cluster_scan.py).
+        self.fingerprint: bytes = core.backend.random_id()[:8]
         self.usage: SlotUsage = SlotUsage(engine)
         self.request_slot: i64 = -1  # slot of the request that was checked last
         self.script_crosses: bool = False  # that request ran a script that may use several slots
@@ -140,7 +142,7 @@ class Router(ClusterRouting):
         slot: i64 = self.request_slot
         if command.single_key > 0:
             slot = key_slot(argv[command.single_key])
-        # An unblocked command: request_slot is stale.
+        # Find the slot again: request_slot is stale if the command was blocked meanwhile.
         elif not is_exec and command.name not in RUNNING_SCRIPTS:
             slot = self.keys_of(client, command, argv).slot
         if slot < 0:
@@ -263,7 +265,7 @@ class Router(ClusterRouting):
         return b"MOVED " + self.moved_target(client, slot, owner)
 
     def is_fenced(self, slot: i64, command: Command, writes: bool) -> bool:
-        """Whether a handover rejects a request.
+        """Whether a request is rejected because its slot is in a handover, the last step of an atomic migration.
 
         Early in a handover, writes are paused instead, and routed again later.
         """

@@ -206,9 +206,9 @@ def primary_argument(core: Core, node_id: bytes, unknown: bytes) -> Node:
 
 
 def setslot(client: Caller, argv: list[bytes]) -> None:
-    """SETSLOT slot IMPORTING id | MIGRATING id | STABLE | NODE id [TIMEOUT ms]; TIMEOUT only as Valkey.
+    """SETSLOT slot IMPORTING id | MIGRATING id | STABLE | NODE id [TIMEOUT ms]; TIMEOUT only when emulating Valkey.
 
-    As in Valkey, it is replicated first, so that a promoted replica can continue the migration.
+    As in Valkey, the command is replicated before it is applied, so that a promoted replica can continue the migration.
     """
     core = core_of(client)
     state = core.state

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @final
 class SlotUsage(WriteFeed):
-    """Per-slot CPU and network counters. As a write feed, it counts the bytes sent to replicas."""
+    """Per-slot CPU and network counters. It receives every propagated write, to count the bytes sent to replicas."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine

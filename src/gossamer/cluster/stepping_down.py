@@ -1,4 +1,4 @@
-"""A primary steps down in favour of a replica: before shutdown, and after restarting with less data than it.
+"""A primary steps down in favour of a replica: before shutdown, and after restarting with less data than the replica.
 
 The bus has no message for this, so the primary sends CLUSTER FAILOVER to the replica, as an operator would;
 that works with Redis and Valkey too. Before a shutdown this is an ordinary manual failover, which loses no
@@ -31,7 +31,8 @@ def successor(core: Core, with_data: bool) -> Node | None:
     seen_after_ms: i64 = core.now_ms - core.state.settings.node_timeout_ms
     for replica in core.state.myself.replicas:
         if replica.flags & NO_FAILOVER or replica.offset_ms == 0 or replica.offset_ms < seen_after_ms:
-            continue  # PFAIL and FAIL are stale here: without PINGs no PONG clears them
+            # Judge by its last packet, not by PFAIL or FAIL: if this node sends no PINGs, no PONG clears them.
+            continue
         if core.group.exists() and not replica.is_in_group:
             continue
         offset: i64 = replica.offset

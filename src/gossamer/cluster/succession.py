@@ -1,14 +1,15 @@
 """Keeps a primary that was replaced in a failover from winning its slots back with stale data.
 
-While partitioned, it can reach any config epoch without a vote: by SETSLOT NODE, BUMPEPOCH or a collision.
+While partitioned, such a primary can reach any config epoch without a vote: by SETSLOT NODE, BUMPEPOCH or a config
+epoch collision. So two more numbers are kept for each node:
 
     term        the epoch in which a node last won a vote, took over or became a replica; its packets carry it
     replaced    the epoch of the failover in which this node saw another one lose all its slots
 
 A replaced node wins no slot from an owner whose epoch is at least the failover's. This lasts until its term reaches
-the failover's epoch, or it drops the claim. It gets an UPDATE that stops it from serving, and the owner moves to a
-greater epoch, which settles the conflict on all nodes. Both numbers are in nodes.conf. Redis and Valkey nodes
-have no term, so only their config epochs count.
+the failover's epoch, or it drops the claim. The replaced node gets an UPDATE that stops it from serving, and the owner
+moves to a greater epoch, which settles the conflict on all nodes. `term` and `replaced` are saved in nodes.conf. Redis
+and Valkey nodes have no term, so only their config epochs count.
 
 The scenarios that comments name are simulator tests in tests/sim/cluster/succession_scenarios.py.
 """

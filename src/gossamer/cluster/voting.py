@@ -34,7 +34,8 @@ def on_request(core: Core, message: Message, sender: Node) -> None:
             and known.config_epoch > message.config_epoch
             and not state.is_verifying_claim()
         ):
-            ownership.send_update(core, sender, known)  # its failed primary cannot send it the newer epoch
+            # Tell the replica its primary's newer config epoch, which a failed primary cannot do itself.
+            ownership.send_update(core, sender, known)
         return
     primary = sender.primary
     assert primary is not None
@@ -103,7 +104,10 @@ def claim_refusal(core: Core, message: Message, config_epoch: i64) -> bytes:
 
 
 def grant_epoch(core: Core, primary: Node, epoch: i64) -> bool:
-    """Vote for the config epoch that a primary needs for a slot handover. The request may be repeated."""
+    """Vote for the config epoch that a primary needs to claim migrated slots (migration/handover.py).
+
+    The request may be repeated.
+    """
     state = core.state
     if not quorum.has_vote(state, state.myself) or (
         core.granted[0] == epoch and core.granted[1] == primary.node_id

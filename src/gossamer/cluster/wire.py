@@ -10,7 +10,7 @@ header of 2,256 bytes and a payload that depends on its type; numbers are big-en
                          32 offset u64
 
 * The first eight bytes are a hash of the sender's `cluster-voters`, the ninth its features, the next eight a
-  term; other servers neither set nor read them.
+  term (succession.py); other servers neither set nor read them.
 
 Slot s is bit s % 8, from the lowest, of byte s / 8. Gossip entries have 104 bytes each; extensions follow
 them: length u32 (including this header, a multiple of 8), type u16, 0 u16, data.
@@ -97,7 +97,8 @@ PAUSED: Final = 1  # a primary that has stopped writes for a manual failover
 FORCE_ACK: Final = 2  # vote although the primary is up
 HAS_EXTENSIONS: Final = 4  # the sender understands extensions
 
-# Features, which only Gossamer sets.
+# Features, which only Gossamer sets. A handover is the last step of an atomic slot migration (migration/handover.py). A
+# quorum group is a shard with `durability quorum`.
 FEATURES_AT: Final = 2224
 SUPPORTS_HANDOVER: Final = 1
 LISTS_HANDOVERS: Final = 2  # this packet carries all handover records of its sender
@@ -121,7 +122,7 @@ EXT_CLIENT_TLS_PORT: Final = 7
 EXT_ZONE: Final = 8
 EXT_HANDOVER: Final = 0x4700  # Gossamer only (migration/rounds.py)
 EXT_HANDOVER_ANSWER: Final = 0x4701
-EXT_QUORUM_GROUP: Final = 0x4702  # the group's ID and, for a forced group, the former group's ID
+EXT_QUORUM_GROUP: Final = 0x4702  # the group's ID and, after `gossamer quorum force`, its former ID
 
 
 @final

@@ -296,7 +296,10 @@ def short_number(text: bytes) -> i64:
 
 
 def sum_short_numbers(walk: ArrayWalk) -> i64:
-    """Advance an ascending walk over the short numbers that follow in its slice; returns their sum."""
+    """Advance an ascending walk while short_number() accepts the elements; returns their sum.
+
+    It stays within the current slice, the block of indexes that is stored together (datatypes/arrays.py).
+    """
     if walk.part.count != len(walk.elements):  # it has gaps
         return 0
     elements = walk.elements
@@ -318,7 +321,7 @@ def sum_short_numbers(walk: ArrayWalk) -> i64:
 def aggregate_integers(walk: ArrayWalk, operation: bytes) -> tuple[bool, i64, bool]:
     """Aggregate the leading elements while they and the result are small integers, for which i64 is exact.
 
-    Returns (whether any were aggregated, their result, whether the walk stopped at an element that was not).
+    Returns (whether any were aggregated, their result, whether the walk stopped early, at an unaggregated element).
     """
     is_sum, is_min = operation == b"sum", operation == b"min"
     found = False

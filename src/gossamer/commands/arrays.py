@@ -261,7 +261,11 @@ def arlastitems(session: Session, argv: list[bytes]) -> None:
 
 
 def arinfo(session: Session, argv: list[bytes]) -> None:
-    """ARINFO key [FULL]. Gossamer has no slice directory; it computes the figures that Redis would report."""
+    """ARINFO key [FULL]
+
+    An array is stored in slices, blocks of consecutive indexes (datatypes/arrays.py). Redis finds them through a
+    directory. Gossamer has none, and computes the figures that Redis would report.
+    """
     is_full: bool = len(argv) == 3 and argv[2].lower() == b"full"
     if len(argv) > 2 and not is_full:
         raise CommandError(SYNTAX)

@@ -79,7 +79,7 @@ def bit_offset(session: Session, argument: bytes, bits: i64) -> i64:
 
 
 def wrapped_product(offset: i64, bits: i64) -> i64:
-    """The low 64 bits of the product as a signed number: the real servers ignore an overflow."""
+    """The low 64 bits of the product as a signed number: Redis and Valkey ignore an overflow."""
     product = int(offset) * int(bits) & 0xFFFFFFFFFFFFFFFF
     return i64(product - (1 << 64) if product >> 63 else product)
 
@@ -198,7 +198,7 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
     if compat.bit_range_parsed_first:
         if size > 5 or (size == 3 and not compat.bitcount_end_optional):
             raise CommandError(SYNTAX)
-        if compat.bitcount_end_optional:  # then the unit is checked before the end
+        if compat.bitcount_end_optional:  # these releases check BYTE | BIT before `end`
             wanted.parse_numbers(argv[:3], 2)
             wanted.parse_unit(argv, 4)
         wanted.parse_numbers(argv, 2)

@@ -274,7 +274,7 @@ _SEARCH: Final = 2  # GEOSEARCH, GEOSEARCHSTORE
 @final
 @mypyc_attr(acyclic=True)
 class Search:
-    """The arguments of a search. As in the real servers, the source key is looked up before parsing."""
+    """The arguments of a search. As in Redis and Valkey, the source key is looked up before parsing."""
 
     def __init__(self, session: Session, kind: i64, may_store: bool, zset: ZSet | None) -> None:
         self.has_polygons: bool = session.limits.compat.geo_polygons or session.state.is_replaying()

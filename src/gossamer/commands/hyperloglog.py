@@ -1,7 +1,7 @@
 """Commands on HyperLogLogs, which are strings: PFADD, PFCOUNT, PFMERGE, PFDEBUG and PFSELFTEST.
 
-PFCOUNT of one key caches the cardinality in the string. That is a change without a keyspace event. As in the real
-servers, AOF and replicas get the PFCOUNT itself.
+PFCOUNT of one key caches the cardinality in the string. That is a change without a keyspace event. As in Redis and
+Valkey, AOF and replicas get the PFCOUNT itself.
 
 "Found last" refers to the key that the most recent db.find*() call found.
 """

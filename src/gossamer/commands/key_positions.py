@@ -42,7 +42,7 @@ def has_keys(command: Command) -> bool:
 
 
 def find_keys(command: Command, argv: list[bytes], with_channels: bool = False) -> list[KeyReference]:
-    """The keys of a request whose arity is right; none where the arguments contradict each other.
+    """The keys of a request, whose arity must be valid. Empty if the arguments contradict each other.
 
     with_channels adds channels, which are not keys but belong to a slot (SPUBLISH).
     """

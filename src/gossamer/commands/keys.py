@@ -92,7 +92,7 @@ def random_shown_key(session: Session) -> bytes | None:
         key = db.random_key()
         if key is None or not db.is_hidden(key):
             return key
-    left = int(session.rng.below(shown))  # nearly all keys are hidden: pick a visible key by its rank
+    left = int(session.rng.below(shown))  # nearly all keys are in those slots: pick another by its rank
     for slot, count in enumerate(db.counts_by_slot()):
         if slot not in session.state.hidden_slots:
             if left < count:

@@ -243,7 +243,7 @@ def lset(session: Session, argv: list[bytes]) -> None:
         raise CommandError(NO_SUCH_KEY)
     index = integer_argument(argv[2])
     if session.limits.compat.since_72:
-        index &= 0xFFFFFFFF  # the real servers use 32 bits of the index
+        index &= 0xFFFFFFFF  # Redis and Valkey use 32 bits of the index
         if index > 0x7FFFFFFF:
             index -= 0x100000000
     value.prepare_growth(len(element), 1)

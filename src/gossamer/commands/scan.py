@@ -1,8 +1,8 @@
 """SCAN, and what it shares with HSCAN, SSCAN and ZSCAN: cursors, options, the shape of the reply.
 
-A cursor is a position in the hash space read with its bits reversed (see datatypes/packed_table.py), so the
-guarantee of SCAN holds whatever grows or shrinks between two calls. One call reads whole buckets until it has
-seen COUNT items or 10 * COUNT buckets.
+A cursor is a position in the hash space read with its bits reversed (see datatypes/packed_table.py), so SCAN's
+guarantee holds even if the table grows or shrinks between two calls. One call reads whole buckets until it has seen
+COUNT items or 10 * COUNT buckets.
 
 HSCAN, SSCAN and ZSCAN take these steps, so that errors come in Redis's order: parse_scan_cursor, the key lookup
 (reply_empty_scan if it is missing), parse_scan_options, then scan_table for a hash table. A listpack or intset is
@@ -33,7 +33,7 @@ SCAN_SET: Final = 2
 SCAN_ZSET: Final = 3
 
 _COUNT_DEFAULT: Final = 10
-_COUNT_LIMIT: Final = 1 << 40  # more would only overflow the bound on buckets
+_COUNT_LIMIT: Final = 1 << 40  # a larger COUNT could overflow 10 * COUNT
 _CURSOR_MASK: Final = 0x7FFFFFFFFFFFFFFF
 _CURSOR_LIMIT: Final = 1 << 64
 _BLANKS: Final = b" \t\n\v\f\r"

@@ -40,7 +40,8 @@ class Session:
         self.propagated: list[list[bytes]] | None = None  # None: propagate the command unchanged
         self.block_keys: list[bytes] | None = None
         self.block_timeout_ms: i64 = 0  # 0: forever
-        self.block_polls: bool = False  # the cron retries the command: elapsed time alone may unblock it
+        # Retry the blocked command periodically, because elapsed time alone may unblock it.
+        self.block_polls: bool = False
         self.block_argv: list[bytes] | None = None  # the request to run again; None: the original
         self.block_last_argv: list[bytes] | None = None  # run at the timeout, or when the key is deleted
         # Redis 7.0 only: while a blocked command is retried, the key that became ready. No other key may serve it.
@@ -53,8 +54,8 @@ class Session:
     def changed(self, key: bytes, event_class: i64, event: bytes, changes: i64 = 1) -> None:
         """Report that `key` of the selected database changed: every write must do so.
 
-        Counts the changes (of elements, as save points do), breaks WATCH, wakes blocked clients, and
-        publishes the keyspace event.
+        Counts `changes` (the number of changed elements) towards the save points, breaks WATCH, wakes blocked
+        clients, and publishes the keyspace event.
         """
         self.changed_in(self.db, key, event_class, event, changes)
 
@@ -73,7 +74,7 @@ class Session:
     def put(self, key: bytes, value: Value, event_class: i64, event: bytes, changes: i64 = 1) -> None:
         """Set `key` to this value, replacing any old value and expire time, and report the change.
 
-        As in the real servers, clients blocked on the key are served only if the key is new.
+        As in Redis and Valkey, clients blocked on the key are served only if the key is new.
         """
         key_exists = self.db.find_write(key)
         self.replacing(key, value.type_name())
@@ -121,7 +122,7 @@ class Session:
         self.propagate_removal(key, self.limits.lazyfree_lazy_expire)
 
     def check_newer_data(self, what: bytes) -> None:
-        """Refuse a write that the emulated release has no commands for: a real replica would skip it."""
+        """Refuse a write that the emulated release has no commands for: a Redis or Valkey replica would skip it."""
         limits = self.limits
         if not (limits.compat.holds_rdb_14_data or limits.allow_newer_data or self.state.is_replaying()):
             raise CommandError(

@@ -293,7 +293,7 @@ def srandmember(session: Session, argv: list[bytes]) -> None:
 
 
 def lookup_sets(session: Session, argv: list[bytes], start: i64, stop: i64) -> list[Set | None]:
-    """The sets at argv[start:stop]; every one is looked at, so that a wrong type anywhere is an error."""
+    """The sets at argv[start:stop]. Every key is looked up, so that a wrong type anywhere is an error."""
     found: list[Set | None] = []
     index: i64 = start
     while index < stop:

@@ -210,10 +210,10 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
 
 
 def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list[bytes] | None:
-    """The first `wanted` elements in the order of their numbers; None as in sorted_integers().
+    """The first `wanted` elements in numeric order; None unless all are integers that sorted_integers() accepts.
 
-    Only the numbers are kept, since their text can be rebuilt. The buffer holds more than `wanted`, so that it is
-    rarely sorted and cut.
+    Only the numbers are kept, since their text can be rebuilt. `kept` may grow well beyond `wanted`, so that it rarely
+    has to be sorted and cut.
     """
     kept: list[int] = []
     bound: i64 = I64_MAX  # no number from here on is among the first `wanted`

@@ -66,7 +66,11 @@ def interval_end(argument: bytes) -> bytes:
 
 
 def lookup_entries(session: Session, key: bytes, for_write: bool) -> Stream | None:
-    """The stream at key, without unpacking its groups (named_group() unpacks one); raises WRONGTYPE."""
+    """The stream at key; raises WRONGTYPE.
+
+    Its consumer groups may still be in their compact stored form (datatypes/stream_packing.py). named_group() there
+    unpacks one.
+    """
     db = session.db
     if not (db.find_write(key) if for_write else db.find_read(key)):
         return None

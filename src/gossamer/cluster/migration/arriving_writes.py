@@ -40,7 +40,7 @@ def is_allowed(client: Client, command: Command, argv: list[bytes], slots: froze
 
 
 def has_memory(engine: Engine, command: Command) -> bool:
-    """Evict before a command that may use memory; False if usage stays above `maxmemory`."""
+    """Evict keys before a command that may use memory; False if usage stays above `maxmemory`."""
     if engine.server_flags.bits & SERVER_MAXMEMORY and command.flags & DENYOOM:
         return engine.backends.hooks.free_memory()
     return True

@@ -330,4 +330,4 @@ def finish(client: Caller, argv: list[bytes]) -> None:
     for job in jobs.active():
         if job.name == words.get(b"name") and job.state == ON_PRIMARY:
             jobs.finish(job, SUCCESS if state == SUCCESS else FAILED, words.get(b"message", b""))
-    client.reply.ok()  # also if the claim arrived first on the bus and ended the job
+    client.reply.ok()  # also if the job has already ended, because the bus announced the new owner first

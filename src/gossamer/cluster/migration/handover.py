@@ -1,16 +1,17 @@
 """The last step of an atomic migration between Gossamer nodes: the change of owner, committed or aborted.
 
-Each arrow is one complete round (rounds.py), and each stage is in nodes.conf before its round begins. A
-fenced slot accepts no writes.
+Each side keeps a record with its stage (record.py). Each arrow below is one complete round of requests and answers
+(rounds.py), and each stage is in nodes.conf before its round begins. A fenced slot accepts no writes. To claim slots is
+to announce on the bus that one owns them.
 
     target   prepared -> electing -> claimed -> confirmed -> serves the slots
     source   fenced ---------------------------------------> released -> deletes its keys
 
-A target that restarts, and a replica that is promoted, abort unless the outcome is decided or the replica
-inherits the target's claim (election.py). Then the roles are swapped: the source wins the slots with a newer
-epoch, and the target deletes its copy.
+A target that restarts, and a replica that is promoted, abort unless the outcome is decided or the replica inherits the
+target's claim (election.py). After an abort the roles are swapped: the source wins the slots with a newer epoch, and
+the target deletes its copy.
 
-Invariants: no timeout lifts a fence. A shard serves the slots again only under a claim that a quorum and both
+Invariants: no timeout lifts a fence. A shard serves the slots again only under a claim that a majority and both
 shards have accepted. A copy of the keys is deleted only after another primary has reported that it serves
 them. The new epoch is won by a vote, so a primary that has been replaced cannot get one.
 
@@ -264,7 +265,7 @@ def have_replicas_caught_up(core: Core, record: Handover) -> bool:
     A replica with offset 0 has no data yet, and cannot be elected.
     """
     if core.group.exists():
-        return True  # the record follows the writes in the log, and any successor has both
+        return True  # `durability quorum`: any successor has the record and the writes before it in its log
     for replica in core.state.myself.replicas:
         answer = record.answers.get(replica.node_id)
         if answer is None:
@@ -278,7 +279,7 @@ def have_replicas_caught_up(core: Core, record: Handover) -> bool:
 def missing_replica(core: Core) -> Node | None:
     """A failed replica that could still return and be elected. While there is one, this node imports no slots."""
     if core.group.exists():
-        return None  # a member fetches what it lacks before it serves
+        return None  # with `durability quorum`, an elected replica fetches what it lacks before it serves
     for replica in core.state.myself.replicas:
         if replica.is_failed() and election.is_electable(core, replica):
             return replica

@@ -89,8 +89,10 @@ class MigrationJob:
         self.pause_ends_ms: i64 = 0
         self.grant_is_due: bool = False  # the target has asked for the slots
         self.paused_ms: i64 = 0  # when the source paused writes
-        self.claim_deadline_ms: i64 = 0  # import: the source is certain to stay paused until then
-        self.last_offset: i64 = 0  # the offset that this node's replicas must reach first
+        # For an import: the source is certain to stay paused until this time.
+        self.claim_deadline_ms: i64 = 0
+        # For an import: the offset that this node's replicas should reach before it asks for the slots.
+        self.last_offset: i64 = 0
         self.pause_length_ms: i64 = 0
         self.hands_over: bool = False  # both ends support the protocol of handover.py
         self.record: Handover | None = None

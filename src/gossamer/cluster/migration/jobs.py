@@ -1,6 +1,6 @@
 """Atomic slot migration: slots change owner together with all their keys (CLUSTER MIGRATESLOTS, as Valkey 9).
 
-Owns the jobs of one node, as source and as target, and their state transitions. The source connects to the
+Owns one node's migrations ("jobs"), as source and as target, and their state transitions. The source connects to the
 target's client port. ExportLink sends the keys and writes.
 
     source: ESTABLISH -> target: +OK            the source still owns the slots; imported keys are hidden
@@ -18,7 +18,7 @@ imported by a failed job are deleted, also after a crash (`ClusterBackend.keep_a
 after `repl-timeout` without traffic.
 
 A node never has one job REQUESTED and another GRANTED: its new epoch would win back the slots that it has
-just granted. Of two paused jobs the smaller name goes first, so that a cycle of nodes cannot deadlock.
+just granted. Of two paused jobs, the one with the smaller name goes first, so that a cycle of nodes cannot deadlock.
 """
 
 from __future__ import annotations
@@ -68,7 +68,8 @@ PAUSE_MS: Final = 10_000  # how long the target has to receive PAUSED and answer
 GRANTED_MS: Final = 2000  # the minimum pause after a grant, for the new owner's claim to arrive
 DRAIN_MS: Final = 1000  # pause after this time, even if the send buffer is still large
 REPLICAS_MS: Final = 2000  # how long the target waits for its replicas to receive every write
-HANDOVER_PAUSE_MS: Final = 1000  # after this time only the slots of the handover refuse writes
+# How long a handover pauses all writes. After that, only writes to its slots are refused.
+HANDOVER_PAUSE_MS: Final = 1000
 SMALL_BYTES: Final = 64 * 1024
 TOO_MUCH_BYTES: Final = 32 << 20  # a larger send buffer pauses writers
 VERSION_WITH_JOBS: Final = 9
@@ -157,12 +158,12 @@ class SlotJobs:
             self.fail(job, b"Unexpected state machine transition")
 
     def try_pause(self, job: MigrationJob) -> None:
-        """Pause writes once the send buffer is small, or after DRAIN_MS, so that it can drain."""
+        """Pause writes so that the send buffer can drain: as soon as the buffer is small, or else after DRAIN_MS."""
         link = job.link
         now_ms: i64 = self.core.now_ms
         if link is None or self.core.manual.end_ms or self.is_claiming():
             return
-        # A slow script is running, and has not propagated its writes yet.
+        # Wait while a slow script is running: it has not propagated its writes yet.
         if self.engine.loop_state.running is not None:
             return
         lag_bytes: i64 = self.core.state.settings.migration_lag_bytes

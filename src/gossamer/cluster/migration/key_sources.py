@@ -5,6 +5,8 @@
     CLUSTER SYNCSLOTS CLOSE slot             stop importing the slot, unless keys of it are here
 
 Invariant: a group has one connection at a time, so a delayed RESTORE of a deposed primary overwrites nothing.
+
+The source's shard is a Raft group (docs/design/quorum.md). It moves keys with MIGRATE, which sends RESTORE commands.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@
 
 Invariant: while a node has the record, it accepts no write for the slots, and only handover.py deletes their
 keys.
+
+A handover is the last step of an atomic slot migration: the change of owner. It advances in rounds of requests and
+answers (rounds.py).
 """
 
 from __future__ import annotations
@@ -25,8 +28,8 @@ RELEASED: Final = b"released"  # the other shard serves the slots: this copy of 
 NO_RECORD: Final = b"none"  # only in answers
 STAGES: Final = frozenset((FENCED, PREPARED, ABORTED, ELECTING, CLAIMED, CONFIRMED, RELEASED))
 EPOCH_DIGITS_MAX: Final = 18
-# With `durability quorum`, a node serves reads of the slots for READS_MS after its record began. The other side
-# waits for EXCUSED_AFTER_MS, which is longer, before it continues without a failed node.
+# With `durability quorum`, a node serves reads of the slots for READS_MS after its record began. The other side waits
+# longer than that, EXCUSED_AFTER_MS, before it continues without a failed node.
 READS_MS: Final = 1000
 EXCUSED_AFTER_MS: Final = 1250
 

@@ -1,7 +1,8 @@
 """The request-reply rounds of a slot handover: which nodes are asked, their answers, and when a round is complete.
 
-A primary's PINGs carry its records, each with the number of its open round. The receiver saves what it has
-learned from the packet, and answers with a second PONG. A replica keeps a copy of its primary's records.
+A handover is the last step of an atomic slot migration (handover.py); a record is one node's state of it (record.py). A
+primary's PINGs carry its records, each with the number of its open round. The receiver saves what it has learned from
+the packet, and answers with a second PONG. A replica keeps a copy of its primary's records.
 
     EXT_HANDOVER          ROUND RECORD
     EXT_HANDOVER_ANSWER   NAME ROUND STAGE yes|no
@@ -97,7 +98,7 @@ def participants(core: Core, record: Handover) -> list[Node]:
 
 
 def is_complete(core: Core, record: Handover) -> bool:
-    """Whether every participant that has not failed has answered, and a quorum where one is needed.
+    """Whether every participant that has not failed has answered, and a majority where the stage needs one.
 
     The target also waits for a failed source that has slots: its successor gets a newer epoch.
     """
@@ -201,7 +202,7 @@ def agrees(core: Core, message: Message, sender: Node, record: Handover) -> bool
 
 
 def stage_for(core: Core, sender: Node, theirs: Handover) -> bytes:
-    """This node's stage in the same handover. An offer becomes binding when the prepared target asks."""
+    """This node's stage in the same handover. An OFFERED record becomes FENCED when a PREPARED target asks."""
     record = core.state.handovers.get(theirs.name)
     if record is None:
         return NO_RECORD

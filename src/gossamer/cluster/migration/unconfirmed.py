@@ -1,6 +1,7 @@
 """A slot claim that the target of an atomic migration has saved, but that perhaps no other node has received.
 
-Only for sources that use Valkey's protocol; Gossamer nodes use handover.py.
+A claim is a primary's announcement that it owns slots. This module is only for sources that use Valkey's protocol;
+Gossamer nodes use handover.py.
 
 Owns `State.unconfirmed`. The target pauses writes until the source has confirmed the claim. If the target
 crashes before that, the source may keep the slots, and a replica may be elected in the claim's epoch. So
