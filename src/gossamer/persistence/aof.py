@@ -12,6 +12,8 @@ Must not know file names, or what happens to older files (aof_rewrite.py).
 Invariants: bytes leave the buffer only once they are in the file; a partly written batch is truncated away, or else
 its remainder is written next; a failure under `always` calls `give_up` before flush() returns; each file selects
 its database again; with checksums, each batch ends with a checksum line.
+
+A batch is the bytes of one flush(). Checksum lines and other annotations are described in aof_format.py.
 """
 
 from collections.abc import Callable
@@ -91,12 +93,13 @@ class AppendOnlyFile(WriteFeed):
         self.with_timestamps: bool = False
         self.with_checksums: bool = False
         self.skips_syncs: bool = False  # no-appendfsync-on-rewrite
-        self.child_runs: bool = False  # a snapshot or rewrite is in progress
+        self.child_runs: bool = False  # a child process is writing a snapshot or a rewrite
         # The buffer
         self.out: BytesWriter = BytesWriter()
         self.database: i64 = -1  # selected in the file
         self.timestamp_s: i64 = 0  # the last timestamp written
-        self.annotate_history: Callable[[bool], bytes] | None = None  # argument: `lacks_history`
+        # Given `lacks_history`, returns the history annotation to append.
+        self.annotate_history: Callable[[bool], bytes] | None = None
         self.lacks_history: bool = True  # the file has no replication history annotation yet
         # Set with `durability quorum`: builds a batch's header (aof_batches.py) from the buffer's size and whether this
         # is the file's first batch.
@@ -265,11 +268,11 @@ class AppendOnlyFile(WriteFeed):
         return i64(len(self.out)) + i64(len(self.rest))
 
     def fed_bytes(self) -> i64:
-        """The offset after everything fed since startup. It only grows, even across files."""
+        """The number of bytes fed since startup. It only grows, even across files."""
         return self.earlier_bytes + self.written_bytes + self.buffered_bytes()
 
     def durable_bytes(self) -> i64:
-        """The offset up to which everything fed is durable."""
+        """How many of `fed_bytes()` are durable."""
         return self.earlier_bytes + self.synced_bytes
 
     # -- flushing -----------------------------------------------------------------------------------------
@@ -342,7 +345,7 @@ class AppendOnlyFile(WriteFeed):
         return True
 
     def record_write_latency(self, since_us: i64) -> None:
-        """Report a write's duration to the latency monitor, by its likely cause."""
+        """Report a write's duration to the latency monitor, under the event that names the likely cause of a delay."""
         now_us: i64 = self.clock.now_us()
         latency_ms: i64 = (now_us - since_us) // 1000
         reason = b"aof-write-alone"

@@ -1,4 +1,4 @@
-"""The annotations that make an AOF the log of a quorum member.
+"""The annotations that make an AOF the log of a quorum member (a server with `durability quorum`).
 
     #QUORUM:61 5347 0 8c1f...e2 m\\r\\n     the next 61 bytes are one batch; after it the replication offset is 5347 in
                                          that history, with database 0 selected; "m": the membership follows
@@ -8,6 +8,9 @@
 A batch is either loaded completely or truncated (aof_format.py), so the data set matches its position exactly.
 Every file begins with a batch that has the membership. A command outside any batch invalidates the position. Redis
 skips these lines.
+
+The position is the replication ID, offset and selected database. The membership lists the members of the quorum group
+(replication/quorum/messages.py).
 """
 
 from typing import Final, final

@@ -21,11 +21,11 @@ rejected with its offset. In a file with checksums, a flipped bit cannot be mist
 2.  A corrupt length can make a command swallow the rest of the file, including checksum lines, which looks like a
     torn write. But then a checksum line with a correct offset lies in the unparsed part. Such a line after the last
     one parsed, at the end of the file or inside the incomplete item, means corruption.
-3.  A checksum line is itself corrupt if it begins like one but is wrong, or, if its first bytes were hit, if it is an
-    annotation with the length and most of the shape of one. This also covers a file's last or only line. A torn
-    checksum line must be a prefix of the exact line expected there.
-4.  Complete commands after the last checksum line are accepted: they are a torn batch, or come from a server that
-    writes no checksums (the next line then covers them).
+3.  A checksum line is itself corrupt if it begins with "#CRC64:" but is wrong. So is any other annotation with the
+    length and most of the shape of a checksum line: its first bytes were hit. This also covers a file's last or only
+    line. A torn checksum line must be a prefix of the exact line expected there.
+4.  Complete commands after the last checksum line are accepted: they are a torn batch (the bytes of one write to the
+    file), or come from a server that writes no checksums (the next line then covers them).
 
 So every single-bit flip in a file that ends with a checksum line is detected. The price: if a value contains a
 checksum line for exactly its own offset in the file, and a crash tears it after that line, it is reported as

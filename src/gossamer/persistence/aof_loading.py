@@ -1,8 +1,9 @@
 """Loads an AOF incrementally: the base, then the incremental files. Also upgrades a legacy single-file AOF.
 
-Owns the handling of a torn tail and of corruption (`aof_format.py` distinguishes them), and the client that runs
-the commands. A failed write aborts loading. Nothing is propagated, expires or blocks. MULTI ... EXEC runs once its
-EXEC has been read, so a transaction is loaded completely or not at all.
+Owns the handling of a torn tail (a last write that a crash cut short) and of corruption (`aof_format.py` distinguishes
+them), and the client that runs the commands. A failed write aborts loading. During the load, no write is propagated, no
+key expires and no command blocks. MULTI ... EXEC runs once its EXEC has been read, so a transaction is loaded
+completely or not at all.
 
 A file may begin with a snapshot (an RDB base, or a legacy AOF's preamble). Its expired keys are loaded too, because
 later commands may extend their TTL.
@@ -52,7 +53,8 @@ from gossamer.rdb.loader import LoadReport
 STEP_BYTES: Final = 2 << 20
 READ_BYTES: Final = 1 << 18
 REPLY_KEPT_BYTES: Final = 1 << 16
-UNRECORDED_COMMANDS_MAX: Final = 1000  # after the last history annotation; a torn batch usually has fewer
+# The history annotation (replication/history.py) is ignored if more commands follow it; a torn tail usually has fewer.
+UNRECORDED_COMMANDS_MAX: Final = 1000
 HISTORY_FIELD: Final = b"repl-history"
 HISTORY_OFFSET_FIELD: Final = b"repl-history-offset"
 
@@ -106,7 +108,7 @@ class AofClient:
         if in_unit:
             if unit is None:
                 self.unit = []
-                self.client.queued = []  # so that a nested MULTI fails
+                self.client.queued = []  # marks the client as inside a transaction, so that a nested MULTI fails
                 return
             self.find(argv, offset)
             unit.append(argv)
@@ -194,8 +196,9 @@ class AofLoading:
     """An AOF load in progress. Call `step` until it returns True, or `close` to abandon it.
 
     Afterwards, `base_bytes` and `current_bytes` are the sizes of the base and of all files, and `last_checksums` is
-    the running checksum of the last incremental file, for appending to it (None if there is none). `report` is the
-    snapshot's, if any; its function libraries are loaded into the engine.
+    the running checksum of the last incremental file, for appending to it (None if there is none). `report` describes
+    the snapshot at the start of the AOF, if there is one; that snapshot's function libraries are loaded into the
+    engine.
     """
 
     def __init__(self, engine: Engine, disk: Disk, config: Config, log: EventLog, manifest: Manifest) -> None:

@@ -313,7 +313,7 @@ class Rewrites:
         """Start a rewrite. If necessary, it first waits until earlier writes are durable."""
         self.scheduled = False
         self.catching_up = True
-        self.base_is_rdb = self.content.needs_rdb_base()  # now, although the fork may come later
+        self.base_is_rdb = self.content.needs_rdb_base()  # decided now, although the fork may come later
         self.since_s = self.now_s()
         self.aof.begin_catching_up()
         return self.advance()
@@ -387,7 +387,7 @@ class Rewrites:
         )
 
     def watch_child(self) -> None:
-        """Check whether the child has exited. A first rewrite's incremental file is synced before it is listed."""
+        """Check whether the child has exited. When turning the AOF on, sync the incremental file before listing it."""
         if not self.child_ended:
             status = self.processes.exit_status(self.child_id)
             if status is None:
@@ -458,7 +458,8 @@ class Rewrites:
                 raise OSError(5, "the increment cannot be written")
             disk.rename(self.temporary_increment(), self.path(listed.add_increment(self.prefix)))
         elif self.aof.batch_header is not None:
-            self.aof.flush()  # the position must be in the new file before the old ones are deleted
+            # A quorum member's replication position must be in the new file before the old ones are deleted.
+            self.aof.flush()
         listed.retire_increments()
         if self.state == OFF:
             for last in listed.increments:

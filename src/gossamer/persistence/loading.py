@@ -1,7 +1,7 @@
 """Loads a snapshot into the keyspace, in one go or incrementally.
 
-Owns turning a file into keys, including access fields. `rdb/loader.py` decides what is dropped or rejected. After
-an error the keyspace holds the keys loaded so far; the caller decides what to do.
+Owns turning a file into keys, including their access fields (the LRU time or LFU counter). `rdb/loader.py` decides what
+is dropped or rejected. After an error the keyspace holds the keys loaded so far; the caller decides what to do.
 """
 
 from collections.abc import Callable
@@ -149,7 +149,7 @@ class SnapshotLoading:
         return self.reader.stored_offset()
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
-        """Load the next part; True when the file is loaded and indexed. Raises CorruptError and OSError."""
+        """Load the next part; True when all is loaded and search indexes are built. Raises CorruptError and OSError."""
         if not self.has_started:
             self.has_started = True
             self.reader.begin()
@@ -161,7 +161,7 @@ class SnapshotLoading:
         return self.is_read and self.modules.build()
 
     def install_modules(self, keyspace: Keyspace) -> None:
-        """Install the file's indexes in the server's keyspace, which now holds the file's keys."""
+        """Install the file's module data, such as search indexes, in the keyspace that now holds the file's keys."""
         report = self.loader.report
         self.modules = keyspace.modules
         self.modules.loaded(report.module_aux, report.opaque_aux, self.target.keeps_old)

@@ -9,7 +9,7 @@ Owns the format and its parsing rules, which are Redis 7's. One line per file:
 Additional key-value pairs on a line are skipped and not kept. Lines that begin with "#" are comments. Names are
 relative to the manifest's directory, and double-quoted if necessary.
 
-Invariants: `increments` is in loading order; `history` is most recently retired first.
+Invariants: `increments` is in loading order; `history` begins with the file that became history last.
 """
 
 from typing import Final, final

@@ -81,12 +81,13 @@ class Persistence:
         self.manifest: Manifest | None = None  # manifest of the AOF being loaded
         self.loading_since_us: i64 = 0
         self.aof_has_error = False
-        self.disk_is_nearly_full = False  # if set, admission checks that each write fits on the disk
-        self.rewrites_at_start = False  # whether startup waits for a due rewrite
+        self.disk_is_nearly_full = False  # if set, a write command runs only if it fits on the disk
+        self.rewrites_at_start = False  # whether startup waits for an AOF rewrite that is due
         self.start_deadline_us: i64 = 0  # deadline for that wait
         self.replacing = False  # a replica's data set is being replaced and must not be saved
         self.loaded_aux: dict[bytes, bytes] = {}  # aux fields of the snapshot loaded at startup
-        self.loaded_position: dict[bytes, bytes] = {}  # from a quorum member's AOF (aof_batches.py)
+        # Replication position and membership in the AOF of a server with `durability quorum` (aof_batches.py).
+        self.loaded_position: dict[bytes, bytes] = {}
         self.starts_as_replica: bool = config.primary() is not None  # if so, expired keys are loaded too
         self.transfer_runs = False  # a child makes a snapshot for replicas
         self.fail: Callable[[str], None] = self.raise_failure
@@ -139,7 +140,7 @@ class Persistence:
             self.begin_appending(0, None)
 
     def change_to_snapshot(self, loading: AofLoading | None) -> bool:
-        """Begin to load the snapshot if it is a better copy than the AOF. Raises LoadingFailed."""
+        """Begin to load the snapshot if `safe-start-guard` prefers it to the AOF. Raises LoadingFailed."""
         prefers_snapshot = self.prefers_snapshot
         try:
             if prefers_snapshot is None or not prefers_snapshot(loading):

@@ -96,7 +96,8 @@ class SnapshotContent:
         self.replication_aux: list[tuple[bytes, bytes]] = []
         self.readers: i64 = READERS_UNKNOWN
         self.wanted_version: int = 0  # overrides the configured version, for a replica
-        self.back_lengths: i64 = UNKNOWN  # the listpack back-length encoding that a replica needs
+        # The listpack back-length form that a replica needs (datatypes/back_lengths.py).
+        self.back_lengths: i64 = UNKNOWN
         self.form_notice: str = ""  # set if the last file has a stream that only some releases can read
         self.processes: Processes | None = None  # receives progress reports
         self.keys_written: i64 = 0
@@ -111,7 +112,7 @@ class SnapshotContent:
         return self.version_for_values(version) if self.keyspace.state.may_need_newer_rdb else version
 
     def needs_rdb_base(self) -> bool:
-        """Whether an AOF must begin with a snapshot. No commands can express auxiliary data that was not decoded."""
+        """Whether an AOF must begin with a snapshot. Commands cannot express undecoded auxiliary data of modules."""
         return self.config.settings.aof_use_rdb_preamble or self.has_opaque_data()
 
     def has_opaque_data(self) -> bool:
@@ -129,13 +130,13 @@ class SnapshotContent:
         return version
 
     def is_for_valkey(self) -> bool:
-        """Whether data beyond RDB 11 is written in Valkey's format: by the reader if known, else by `compat`."""
+        """Whether data beyond RDB 11 is written in Valkey's format: depends on `readers` if known, else on `compat`."""
         if self.readers != READERS_UNKNOWN:
             return self.readers == READERS_VALKEY
         return self.keyspace.state.limits.compat.valkey_rdb_format
 
     def version_for_replica(self, wanted: int) -> int:
-        """The version that a replica requests, or the next that holds all the data. `rdb-version 9` allows loss."""
+        """The RDB version for a replica: `wanted`, but 10 if version 9 would lose data and `rdb-version` is not 9."""
         loses = wanted < VERSION_WITH_LISTPACKS and self.config.settings.rdb_version >= VERSION_WITH_LISTPACKS
         return VERSION_WITH_LISTPACKS if loses and not self.fits_version_9() else wanted
 

@@ -1,4 +1,4 @@
-"""Arrays in RDB, since version 14.
+"""Arrays (the type of ARSET) in RDB, since version 14.
 
     count | has cursor | [cursor - 1] | ( index | tag | element ) ...
 
@@ -6,6 +6,8 @@
 
 `ARSET k 0 a b` is `02 00 | 00 03 01 61 | 01 03 01 62`. A double represents its shortest text, with ".0" added
 to a whole number. We write such elements as strings, which reads back as the same text everywhere.
+
+The cursor is the array's insert position, which ARSEEK sets.
 """
 
 from collections.abc import Iterable, Iterator

@@ -1,4 +1,4 @@
-"""Compressed bitmaps, since version 16. They are loaded as plain strings, unless those would be too long.
+"""Compressed bitmaps, since version 16. They are loaded as plain strings, unless those would exceed proto-max-bulk-len.
 
 BITMAP     length of the string | one string: the set bits, in Roaring's portable 64-bit format
 

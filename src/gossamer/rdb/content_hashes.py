@@ -164,7 +164,7 @@ class ContentHasher(ElementVisitor):
             self.chain(_module_items(data))
 
     def vector_set(self, items: list[bytes]) -> None:
-        """Hash a vector set without its element order and links, because loading changes both.
+        """Hash a vector set without its element order and graph links, because loading changes both.
 
         Items: id, dimensions, count, settings, flags | [dimensions, projection] | element ...
         element: name, [attributes], vector | numbers: its links, and last its norm and range
@@ -205,7 +205,7 @@ def _is_number(item: bytes) -> bool:
 
 @final
 class EntryHasher:
-    """Hashes one entry after another."""
+    """Hashes the values of entries (keys with RDB-encoded values, entries.py), one after another."""
 
     def __init__(self) -> None:
         self.hashes: ContentHasher = ContentHasher()

@@ -1,4 +1,4 @@
-"""Converts one file into others: values that the target can read are copied as bytes, the rest is rewritten.
+"""Converts an RDB file into others: values that the target version can hold are copied as bytes, the rest rewritten.
 
 Owns which values each RDB version can hold, and the report of what is lost. It opens no files: `route` returns the
 writer for each key, so that the same pass converts, splits, merges and filters.

@@ -1,6 +1,7 @@
-"""Compares a source with a target: writes a record for each key, partitions by key hash, and joins the partitions.
+"""Compares two data sets, source and target: writes a record per key, partitions by key hash, joins the partitions.
 
-Owns the record. Must not know where partitions are kept: `sink(partition, records)` receives them.
+Owns the record's layout; content_hashes.py computes the hashes in its digest. Must not know where partitions are kept:
+`sink(partition, records)` receives them.
 
     size u32 | hash of the name i64 | expiry i64 | part u32 | key length u32 | database u32 | key | digest
     digest:  kind u8 | content i64 | [counters i64 | consumers i64 | (field i64 | expiry i64) ... in field order]
@@ -41,7 +42,7 @@ Mismatch = tuple[int, bytes, DigestFields | None, DigestFields | None, int]
 
 @final
 class Partitioner:
-    """Distributes records over partitions by key hash. A Partitioner of the next `level` splits one further."""
+    """Distributes records over partitions by key hash. A Partitioner of the next `level` subdivides a partition."""
 
     def __init__(self, sink: Callable[[int, bytes], object], level: i64) -> None:
         self.sink: Callable[[int, bytes], object] = sink

@@ -1,4 +1,4 @@
-"""Turns the replies to DUMP or MGET, and to PEXPIRETIME, of many keys into the keys of an RDB file."""
+"""Writes keys to an RDB file from a server's replies: DUMP or MGET for the value, PEXPIRETIME for the expiry."""
 
 from mypy_extensions import i64
 
@@ -46,7 +46,7 @@ def count_strings(replies: list[object]) -> i64:
 def copy_dumps(
     output: Output, keys: list[bytes], replies: list[object], copied_types: bytes, now_ms: i64
 ) -> list[int]:
-    """Write the keys whose type byte is marked in `copied_types`. Returns the indexes of all others.
+    """Write the keys for which `copied_types[type byte]` is not 0. Returns the indexes of all others.
 
     `replies` has a payload and an expiry for each key. The expiry is relative to `now_ms`, which is 0 for absolute
     times.

@@ -1,7 +1,7 @@
 """Streams the elements of each value to a visitor, in file order.
 
-Decodes every RDB form into calls of an ElementVisitor. For a value that is not packed, only one element is in memory at
-a time; a stream is built whole.
+Decodes every RDB form into calls of an ElementVisitor. Unless a value is packed (stored as one string, such as a
+listpack), only one element is in memory at a time; a stream is built whole.
 """
 
 from typing import final

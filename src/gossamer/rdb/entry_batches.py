@@ -1,6 +1,6 @@
 """Selects, groups and measures lists of entries, so that the tools run no interpreted code for each key.
 
-Every function keeps the order of the entries.
+An entry is a key with its value still RDB-encoded (entries.py). Every function keeps the order of the entries.
 """
 
 from typing import Final, final

@@ -1,6 +1,7 @@
 """The expiry times of entries and of their fields. It reads no clock: callers pass the time.
 
-A function that decodes a damaged value raises DamagedEntry.
+An entry is a key with its value still RDB-encoded (entries.py). A function that decodes a damaged value raises
+DamagedEntry.
 """
 
 from typing import Final, final
@@ -83,7 +84,10 @@ def _field_times(entry: Entry, after_ms: i64) -> _FieldTimes:
 
 
 def _may_have_expired_fields(entry: Entry, at_ms: i64) -> bool:
-    """Whether a field may have expired by `at_ms`, without decoding. Redis's hashes begin with a lower bound."""
+    """Whether a field may have expired by `at_ms`, without decoding the value.
+
+    In Redis's formats, a hash begins with a lower bound of its fields' expiry times.
+    """
     value_type = entry.value_type
     if (value_type == TYPE_HASH_METADATA or value_type == TYPE_HASH_LISTPACK_EX) and len(entry.value) >= 8:
         return read_i64_le(entry.value, 0) <= at_ms

@@ -1,4 +1,4 @@
-"""The ways in which the text formats write arbitrary bytes: raw, print, utf8 and base64."""
+"""The ways in which the text formats (text.py) write arbitrary bytes: raw, print, utf8 and base64."""
 
 import base64
 import re

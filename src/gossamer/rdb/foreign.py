@@ -1,4 +1,4 @@
-"""Values of newer servers that no database here stores as they are. They exist only between reading and conversion."""
+"""Values of newer Redis and Valkey releases that this server cannot store. They are converted right after reading."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The RDB format's numbers: versions, opcodes, value types, length forms. Knows no value.
+"""The RDB format's numbers: versions, opcodes, value types, length forms. It decodes no values.
 
 A file, from its first byte to its last:
 

@@ -13,7 +13,8 @@ Hashes whose fields expire (times are Unix milliseconds):
     LISTPACK_EX_PRE_GA  one string, as above                               the same
     HASH_2            count | ( field | value | time i64, -1: never ) ...  VALKEY
 
-Hashes with a template are in templates.py; `Reader` gives them to a RawValueHandler as HASH.
+Hashes that share their field names through a template are in templates.py. Code that reads undecoded values (a
+RawValueHandler of reader.py) gets them as HASH.
 
 Hashes are written as HASH or HASH_LISTPACK; those with expiring fields as METADATA, or as HASH_2 in a VALKEY file.
 """
@@ -367,6 +368,6 @@ class HashType(ValueType):
             return
         digest.combine_pairs(fields.items())
         if compat.expires_fields:
-            return  # Valkey ignores the times; older releases have no digest to match
+            return  # Valkey's digest omits the expiry times; releases without field expiry have no digest to match
         for field, expire_ms in fields.expiring_fields():
             digest.combine_pairs([field, b"!!hexpire!!%d" % expire_ms])

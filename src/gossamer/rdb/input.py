@@ -53,7 +53,8 @@ class Input:
         self.origin: i64 = 0
         self.read: Callable[[int], bytes] | None = read
         self.total: i64 = len(data) if read is None else (_UNKNOWN if total_bytes < 0 else total_bytes)
-        # Whether packed values are also searched for duplicates, not only checked for their structure.
+        # Whether packed values, such as listpacks, are also searched for duplicates, not only checked for their
+        # structure.
         self.deep: bool = deep
         self.filter: DuplicateFilter | None = None
         self.checksum_enabled: bool = False
@@ -74,7 +75,7 @@ class Input:
         self.total = self.end
 
     def stop_at(self, end: i64) -> None:
-        """End an input without a stream before the end of its bytes."""
+        """Ignore the bytes from `end` on. Only for an input that has no `read` function."""
         self.end = end
         self.total = end
 
@@ -325,7 +326,7 @@ class Input:
         return self.data[position : position + size]
 
     def listpack(self) -> bytes:
-        """A string that is a listpack, with its back-lengths converted to the in-memory form. Not validated."""
+        """A string that is a listpack, in the in-memory back-length form (datatypes/back_lengths.py). Not validated."""
         return in_form(self.string(), LONG)
 
     def _special_string(self, form: i64) -> bytes:

@@ -1,6 +1,6 @@
 """Counts the keys of a file as they are read, and records where the last one ended.
 
-Owns the counts. Everything else that the reader reports is forwarded to `head`.
+Owns the counts. Everything else that the reader reports is forwarded to another visitor, `head`.
 """
 
 from typing import final
@@ -42,7 +42,7 @@ class KeyCounts(Visitor):
         self.expired: i64 = 0
         self.hashes_with_expiring_fields: i64 = 0
         self.module_problems: set[str] = set()  # each is reported for its first key
-        self.losses: set[str] = set()  # each is also reported only once
+        self.losses: set[str] = set()  # kinds of data that the server cannot hold; each is reported once
         self.protected: i64 = 0  # keys that are never evicted
         self.last_key: bytes = b""
         self.last_offset: i64 = -1  # offset of the last complete key's type byte

@@ -1,10 +1,10 @@
 """A short record of each key, partitioned by key hash, so that files of any size can be compared part by part.
 
-Owns the record. Must not know where the parts are kept: `sink(part, data)` takes them.
+Owns the record's layout. Must not know where the parts are kept: `sink(part, data)` takes them.
 
     database u32 | length of the key u32 | type u8 | memory i64 | expiry i64 | elements i64 | fingerprint i64 | key
 
-The fingerprint is that of `content_hashes.py`.
+The fingerprint is a hash of the value's content (`content_hashes.py`).
 """
 
 from collections.abc import Callable

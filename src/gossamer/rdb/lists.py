@@ -8,7 +8,8 @@
     container 1: the node is one element, as it is    2: the node is a listpack
 
 Lists are written as LIST_QUICKLIST_2, whose nodes are saved and loaded unchanged, or as LIST before version 10.
-A node with an ambiguous entry (back_lengths.py) is written as plain nodes, which every release reads alike.
+An entry is ambiguous if releases encode its back-length differently (datatypes/back_lengths.py). Such an entry is
+written as a plain node (container 1), which every release reads alike.
 """
 
 from collections.abc import Iterable, Iterator

@@ -60,7 +60,8 @@ class LoadReport:
         self.is_valkey: bool = False
         self.aux: dict[bytes, bytes] = {}
         self.module_aux: dict[AuxType, object] = {}
-        self.opaque_aux: list[bytes] = []  # records of built-in modules whose extra is not installed
+        # Undecoded auxiliary data of built-in modules whose pip extra is not installed.
+        self.opaque_aux: list[bytes] = []
         self.keys_loaded: i64 = 0
         self.keys_expired: i64 = 0
         self.keys_empty: i64 = 0

@@ -1,4 +1,4 @@
-"""LZF, the compression of RDB strings. Pure; knows nothing of RDB.
+"""LZF, the compression of RDB strings. It does no I/O and knows nothing else of RDB.
 
 The compressed stream is a sequence of instructions:
 

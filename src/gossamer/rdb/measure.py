@@ -1,8 +1,8 @@
 """The type, encoding and memory of each key, found without building its value.
 
 Owns how each type is scanned. Must not know the caller: each key goes to a `KeyStatsVisitor`. The sizes are those
-of a server that has loaded the file with the default limits of packed values (`memory.py`), so a hash that is
-stored as a table in the file counts as packed where the server would pack it.
+of a server that has loaded the file with the default size limits for packed values (listpacks and intsets); `memory.py`
+has the model. So a hash that is stored as a table in the file counts as packed where the server would pack it.
 """
 
 from collections.abc import Callable
@@ -404,7 +404,7 @@ class Measurer(RawValueHandler):
     # -- packed values --------------------------------------------------------------------------------------
 
     def _packed(self, source: Input, stats: KeyStats, is_ziplist: bool, stride: i64, limit: i64) -> None:
-        """A value that is one listpack or ziplist, with `stride` elements for each of its items."""
+        """A value that is one listpack or ziplist, with `stride` elements per item (2 for a field and its value)."""
         scan = self.scan
         if is_ziplist:
             offset = source.offset()

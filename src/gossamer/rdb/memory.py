@@ -1,4 +1,4 @@
-"""How much memory the real servers take for what they load: a model of their allocations.
+"""How much memory Redis and Valkey take for what they load: a model of their allocations.
 
 Owns the sizes of their structures and of the allocator's classes. Must not know files. The result is that of
 `MEMORY USAGE key SAMPLES 0`, which leaves out two things that are added for totals (see `KeyStats.unseen_bytes` in
@@ -83,7 +83,7 @@ def entry_bytes(key_size: i64, is_valkey: bool) -> i64:
 
 
 def skiplist_bytes(count: i64, members_bytes: i64) -> i64:
-    """A sorted set with an index, and its members; each level has a quarter of the nodes below."""
+    """A sorted set as a skip list, with its members; each level has a quarter of the nodes of the level below."""
     levels = count * 48 + ((count + 3) >> 2) * 64 // 3
     return OBJECT_BYTES + ZSET_BYTES + _dict_bytes(count) + members_bytes + levels
 

@@ -89,7 +89,7 @@ def is_plain(key: bytes) -> bool:
 
 @final
 class MemoryTable(KeyStatsVisitor):
-    """Writes the lines into `sink`. With `largest`, end() writes only that many keys, largest first."""
+    """Writes the lines into `sink`. If `largest` is not 0, end() writes only that many keys, largest first."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Values and auxiliary data of modules. Those of built-in modules can be decoded, any can be copied as bytes.
+"""Values and auxiliary data of modules. All can be copied as bytes; only built-in modules' can be decoded.
 
 value:  type id (length form, 64 bits) | opcode datum | ... | 0
 id:     nine characters of six bits each, then ten bits of the module's own version

@@ -46,7 +46,8 @@ class Output:
         self.sink: Callable[[bytes], None] | None = sink
         self.writer: BytesWriter = BytesWriter()
         self.back_lengths: i64 = LONG  # the listpack back-length form that the reading server needs
-        self.is_ambiguous: bool = False  # an ambiguous listpack was written (datatypes/back_lengths.py)
+        # An entry was written whose back-length differs between releases (datatypes/back_lengths.py).
+        self.is_ambiguous: bool = False
 
     def size(self) -> i64:
         return len(self.writer)
@@ -79,7 +80,7 @@ class Output:
         self.flush_if_large()
 
     def listpack(self, packed: bytes) -> None:
-        """A listpack that may have ambiguous entries, in the reader's form."""
+        """Write a listpack in the back-length form `back_lengths`. Only ambiguous entries differ between the forms."""
         if is_ambiguous(packed):
             self.is_ambiguous = True
             if self.back_lengths == SHORT:

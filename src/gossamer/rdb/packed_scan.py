@@ -1,7 +1,7 @@
-"""Measures a packed value from its bytes: how many elements, how long the longest, how large as a listpack.
+"""Measures a packed value (listpack, ziplist or zipmap): its element count, longest element and size as a listpack.
 
 Nothing is built, and a compressed value is unpacked only as far as necessary. Damage that would
-mislead the walk raises CorruptError; the deep checks are those of the reader that loads values.
+mislead the walk raises CorruptError; the full checks are left to the code that loads values.
 """
 
 from typing import Final, final

@@ -1,4 +1,4 @@
-"""Valkey's path hashes, since version 81. Only the file tools support them.
+"""Valkey's path hashes (PHSET), which map paths to hashes; since RDB 81. Only the tools for RDB files support them.
 
 count | ( path | count | ( field | value ) ... ) ...
 """

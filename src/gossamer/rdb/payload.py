@@ -39,7 +39,10 @@ _NO_CHECKSUM: Final = bytes(8)
 
 
 def default_form(limits: Limits, version: int) -> i64:
-    """The back-length form for an unknown reader: SHORT in RDB versions 14 and 80, else the emulated release's."""
+    """The listpack back-length form (datatypes/back_lengths.py) to use if the reading server is unknown.
+
+    It is SHORT in RDB versions 14 and 80, else that of the emulated release.
+    """
     if version == VERSION_WITH_ARRAYS or version == VERSION_VALKEY:
         return SHORT
     return SHORT if limits.compat.short_back_lengths else LONG

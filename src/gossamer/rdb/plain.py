@@ -1,4 +1,4 @@
-"""Writes packed values in the forms of RDB versions without listpacks.
+"""Writes listpacks in the forms of RDB versions without listpacks.
 
 The caller decides which form a version needs.
 """
@@ -11,7 +11,7 @@ from gossamer.rdb.output import Output
 
 
 def write_plain(output: Output, packed: bytes, stride: i64) -> None:
-    """The elements of a listpack as strings, after the number of items, with `stride` elements for each."""
+    """Write the item count, then the listpack's elements as strings. An item has `stride` elements (2 in a hash)."""
     elements = listpack.entries(packed)
     output.length(len(elements) // stride)
     for element in elements:

@@ -122,7 +122,7 @@ class Visitor:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class RawValueHandler:
-    """Handles values in place of the decoder, for code that needs less, or only their bytes."""
+    """Handles values in place of the decoder, for code that needs only part of a value, or only its bytes."""
 
     def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         """Consume the value that begins at the source's position.
@@ -231,7 +231,7 @@ class Reader:
         return NewerVersionError(reason, int(self.source.offset()) - 1)
 
     def _without_template(self) -> Input:
-        """The next value as an ordinary hash, since its bytes mean nothing outside this file."""
+        """The next value as an ordinary hash: a hash with a template (templates.py) means nothing outside this file."""
         source = self.source
         if self.is_valkey:
             raise source.fail("Value of a type that is not known")
@@ -268,7 +268,7 @@ class Reader:
     def _read_opcode(self, code: i64) -> None:
         source = self.source
         if code < OPCODE_EXPIRE_TIME_MS and self.version < VERSION_WITH_AUX:
-            # One wrong bit turns version 0011 into 0001, which has no checksum: this finds it anyway.
+            # One wrong bit turns version 0011 into 0001, which has no checksum. The newer opcode reveals that damage.
             if self.version < VERSION_WITH_CHECKSUM:
                 raise source.fail_at(_EARLY_OPCODE, source.offset() - 1)
             source.tolerate(_EARLY_OPCODE)

@@ -21,7 +21,7 @@ from gossamer.rdb.zsets import ZSetType
 
 MODULE_TYPE: Final = ModuleType()
 
-# Append only: a type's position is its kind in measure.py.
+# Append only: a type's position is its KIND_ constant in measure.py.
 TYPES: Final[list[ValueType]] = [
     StringType(),
     ListType(),

@@ -1,4 +1,4 @@
-"""Searches untrusted packed values for duplicate members and wrong order.
+"""Searches untrusted listpacks for duplicate members and wrong order.
 
 The structure of a listpack is checked by `listpack.validate`; this module checks the content. All functions but
 `checked_count` take a listpack whose structure is valid.
@@ -77,7 +77,7 @@ class DuplicateFilter:
 
 
 def _short_signature(lp: bytes, start: i64, size: i64) -> i64:
-    """The signature of a string that is not a number; there must be eight bytes to load from its start on."""
+    """Like `_signature`, for a string that is not a number. `lp` must have at least eight bytes from `start` on."""
     word = read_i64_le(lp, start)
     if size < 8:
         beyond: i64 = 1

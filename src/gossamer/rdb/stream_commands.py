@@ -63,8 +63,9 @@ def commands_after_entries(key: bytes, stream: Stream, deleted: list[bytes]) -> 
 
 
 def deleted_but_pending(stream: Stream) -> list[bytes]:
-    """The ids of deleted entries that are still pending, if XDEL or XTRIM can remove a placeholder for them without
-    changing the counters.
+    """The ids of deleted entries that are still pending.
+
+    An id is included only if XDEL or XTRIM can remove its placeholder without changing the stream's counters.
     """
     first_id = stream.first_entry_id()
     found: set[bytes] = set()

@@ -11,6 +11,8 @@ group:     name | last id ms | seq | [second form: entries read] | pending count
 producer:  name | messages count | ( idempotency id | ms | seq ) ...
 pending:   id, 16 raw bytes | delivery time i64 | delivery count
 consumer:  name | seen time i64 | [third form: active time i64] | pending count | id, 16 raw bytes ...
+
+Producers hold the ids that make XADD idempotent. A released entry is a pending entry that XNACK took from its consumer.
 """
 
 from collections.abc import Iterable
@@ -216,7 +218,7 @@ def has_history(stream: Stream) -> bool:
 
 
 def is_ambiguous_stream(value: object) -> bool:
-    """Whether a value is a stream whose encoding depends on the reader; see back_lengths.py."""
+    """Whether a value is a stream that releases encode differently; see datatypes/back_lengths.py."""
     if not isinstance(value, Stream):
         return False
     return any([is_ambiguous(value.node_listpack(index)) for index in range(len(value.nodes))])
@@ -382,7 +384,7 @@ class StreamType(ValueType):
 
     def version_for(self, value: Value, version: int, for_valkey: bool) -> int:
         if not isinstance(value, Stream):
-            return version  # a packed stream has neither released entries nor producers
+            return version  # a PackedStream (datatypes/stream_packing.py) has neither released entries nor producers
         if _has_released(value):
             return at_least(version, VERSION_WITH_ARRAYS)
         return version if value.producers is None else at_least(version, VERSION_WITH_IDEMPOTENCE)

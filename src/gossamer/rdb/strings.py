@@ -1,4 +1,4 @@
-"""Strings in RDB. A string is plain bytes and no Value, so writers handle it directly."""
+"""Strings in RDB. A string is plain `bytes`, not a `Value` object, so writers handle it directly."""
 
 from typing import final
 

@@ -3,8 +3,8 @@
 Owns the sums, in memory that does not grow with the file. Must not know how they are shown, nor the clock.
 
 A prefix is what comes before the last separator of a key, with `*` for each part that looks like a number or
-an identifier: `user:*:` for `user:1042:name`. Where a file has more prefixes than `PREFIXES_MAX`, the
-smallest are added to the prefix above them.
+an identifier: `user:*:` for `user:1042:name`. Where a file has more prefixes than `PREFIXES_MAX`, those with the least
+memory are merged into their parents (`user:*:` into `user:`).
 """
 
 import heapq

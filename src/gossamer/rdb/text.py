@@ -118,7 +118,7 @@ class TextVisitor(ElementVisitor):
             self.other(MODULE_TYPE, value)
 
     def on_pair(self, name: bytes, value: bytes, expire_at_ms: i64) -> None:
-        """Like `pair`, but with scores in their usual form."""
+        """Like `pair`, but scores are formatted by `score_text`."""
 
     def on_database(self) -> None:
         """Called when a new database begins."""

@@ -34,7 +34,7 @@ class ValueType:
         self.name: bytes = name  # as TYPE replies
         self.report_name: bytes = name  # as the file tools print it
         self.report_encoding: bytes = (
-            name  # the encoding that they print if measure.py has no model of the type
+            name  # the encoding that the tools print if measure.py cannot model the type
         )
         self.digest_number: int = digest_number
         self.size_command: str = size_command  # asks a live server for the size of a key; may be empty

@@ -1,6 +1,6 @@
 """Decodes and encodes RDB values (a type byte and its payload), using the types of `registry.py`.
 
-A string is plain bytes. Anything else is a Value.
+A string is plain bytes. Anything else is a Value. A packed value is a listpack or an intset.
 """
 
 from typing import final
@@ -100,5 +100,5 @@ def write_value(output: Output, value: bytes | Value) -> None:
 
 
 def needs_newer_rdb(value: bytes | Value) -> bool:
-    """Whether version 12 cannot hold it; see `KeyspaceState.may_need_newer_rdb`."""
+    """Whether RDB version 12 cannot hold the value; see `KeyspaceState.may_need_newer_rdb`."""
     return version_for(value, VERSION_WITH_FIELD_EXPIRY, False) != VERSION_WITH_FIELD_EXPIRY

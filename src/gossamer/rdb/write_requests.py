@@ -1,9 +1,9 @@
 """Encodes entries as the requests that create them in one server: one request for each key.
 
-A string goes by SET, which costs a server half as much as RESTORE; everything else goes by RESTORE. Both answer
-+OK. Must not know how the requests are sent. Some entries are left to the caller: large values, values with ambiguous
-listpack entries (`ambiguous.py`), module values, and values that would lose anything other than field expiry times in
-the target.
+An entry is a key with its value still RDB-encoded (entries.py). A string goes by SET, which costs a server half as much
+as RESTORE; everything else goes by RESTORE. Both answer +OK. Must not know how the requests are sent. Some entries are
+left to the caller: large values, listpacks that releases encode differently (`ambiguous.py`), module values, and values
+that would lose anything other than field expiry times in the target.
 """
 
 from typing import Final, final
@@ -35,7 +35,7 @@ from gossamer.rdb.values import Decoder, value_type_of, version_for, write_value
 from gossamer.rdb.writer import VERSIONS_WRITTEN
 from gossamer.resp.pipelines import write_argument, write_head
 
-LARGE_BYTES: Final = 1 << 19  # may exceed proto-max-bulk-len or client-query-buffer-limit
+LARGE_BYTES: Final = 1 << 19  # such a value may exceed proto-max-bulk-len or client-query-buffer-limit
 UNPACKED_MAX_BYTES: Final = 1024  # a longer compressed string stays compressed, and so needs RESTORE
 SHORT_BYTES: Final = 1024  # up to this size, calling the CRC's library costs more than the loop below
 _LINE_END: Final = 0x0A0D
@@ -163,7 +163,7 @@ class RequestEncoder:
                 source.position = 0
                 text = source.string()
         except CorruptError:
-            return False  # the server reports that
+            return False  # send it by RESTORE, so that the server reports the damage
         count: i64 = 3 if self.replaces else 4
         write_head(out, 42, count + 2 if entry.expire_at_ms > 0 else count)
         out.write(b"$3\r\nSET\r\n")

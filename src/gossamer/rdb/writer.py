@@ -120,7 +120,7 @@ class Writer:
     def packed_key(
         self, key: bytes, kind: i64, content: bytes, expire_at_ms: i64, idle_seconds: i64, frequency: i64
     ) -> None:
-        """As `key`, for a string or a packed value (by its KIND_) given as its stored bytes."""
+        """As `key`, for the stored bytes of a string, listpack or intset. `kind` is a KIND_ of datatypes/value.py."""
         output = self.output
         self._attributes(expire_at_ms, idle_seconds, frequency)
         output.byte(packed_type(kind, content, output.version))

@@ -2,6 +2,9 @@
 
 Owns what each replica is known or assumed to support. Gossamer replicas stop at such a write by themselves, and tools
 (which announce no port) report it, so neither is restricted.
+
+A requirement is a command or an RDB version that a write or a snapshot needs (requirements.py). A probe asks a replica
+which commands it has (probe.py).
 """
 
 from collections.abc import Callable
@@ -93,7 +96,7 @@ class Capabilities:
         return b""
 
     def record_in_data(self, requirement: bytes) -> None:
-        """Remember for a short time that the data set has this requirement, so that retries cause no fork."""
+        """Remember for a short time that the data set has this requirement, so that a retried sync does not fork."""
         self.in_data[requirement] = self.engine.loop_state.now_us + SNAPSHOT_RETRY_US
 
     def refusal(self, replicas: list[Replica], command: Command, argv: list[bytes]) -> bytes | None:
@@ -168,7 +171,7 @@ class ProbeAttempt:
         commands = self.probe.commands
         failure = self.probe.failure
         if not failure and VALKEY_9 in commands and (ARRAYS in commands or not replica.reports_valkey):
-            failure = "another server answers at its address"  # behind NAT, possibly this one
+            failure = "another server answers at its address"  # behind NAT, that may be this server itself
         if failure:
             release = self.engine.limits.compat
             if replica.reports_valkey:

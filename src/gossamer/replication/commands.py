@@ -174,7 +174,7 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
             return
         configure(replicas, client, name, value)
     if argv[-1] == STOPS_AT_ERRORS and client.engine.config.settings.safe_start_guard:
-        client.reply.simple(SEND_KEY_COUNT)  # only Gossamer replicas have this capability
+        client.reply.simple(SEND_KEY_COUNT)  # only Gossamer replicas announce STOPS_AT_ERRORS
     else:
         client.reply.ok()
 

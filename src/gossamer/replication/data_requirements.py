@@ -22,7 +22,10 @@ DATA_REQUIREMENTS: Final = [
 
 
 def first_required(content: SnapshotContent, missing: list[bytes]) -> bytes:
-    """One of `missing` that the data set requires; empty if there is none."""
+    """One of the requirements in `missing` that the data set has; empty if there is none.
+
+    A requirement names a command or an RDB version that a replica must support (requirements.py).
+    """
     if not missing:
         return b""
     keyspace = content.keyspace

@@ -4,8 +4,8 @@ Owns the states of one failover. Writes are paused (as with CLIENT PAUSE WRITE) 
 this server becomes that replica's replica, and sends PSYNC ... FAILOVER to promote it.
 
 Invariants: a failover pauses writes exactly while its state is not NOTHING. The state is IN_PROGRESS only while
-this server follows the target and the target has not replied. However it ends, the paused writes are released: they
-run here, or get -READONLY.
+this server follows the target and the target has not replied. However the failover ends, the paused writes are
+released: they run here, or get -READONLY.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ class Failover:
 
     def hand_over(self) -> None:
         """Follow the replica, and ask it to take over."""
-        # Serve any WAIT that the last ACK satisfied before the role changes.
+        # Before the role changes, serve any WAIT that the last ACK satisfied.
         self.replicas.engine.blocking.serve_acknowledged()
         self.state = IN_PROGRESS
         self.link.requests_failover = True

@@ -2,6 +2,9 @@
 
 Owns the comparison of the data set with the file that was not loaded, and with the snapshot that a save replaces.
 It reads only the header of a snapshot, and the last incremental file of an AOF.
+
+A `Copy` describes a data set by its key count and replication history. `objection` in base/copies.py decides whether
+one copy is poorer than another.
 """
 
 from __future__ import annotations

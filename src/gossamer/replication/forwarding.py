@@ -1,7 +1,8 @@
 """Turns the writes of a replication stream into requests for another system, and checks their replies.
 
-This is the part of a live copy that runs for every write; `ops/backup/applier.py` explains stale keys, sends the
-batches and handles commands without keys. Must not know the connections.
+A live copy keeps a target in step with a running source. This is the part that runs for every write. If a write cannot
+be sent as it is, its keys are marked stale, and their current values are copied later. `ops/backup/applier.py` explains
+that, sends the batches and handles commands without keys. Must not know the connections.
 
 Invariant: the batches of one node, in the order in which `pop_batches` returns them, have its writes in stream order.
 """
@@ -93,7 +94,7 @@ class Forwarder:
     """Queues the writes that can be sent as they are, and marks the keys of all others stale.
 
     `positions` has the first key, the last key and the step of ordinary commands. For any other command,
-    `find_names(database, argv)` gives the keys; if there is none, `on_keyless(database, argv)` gets the command.
+    `find_names(database, argv)` gives the keys; if it has no keys, `on_keyless(database, argv)` gets the command.
     `check_database` raises unless the target can select a database.
     """
 

@@ -1,7 +1,8 @@
 """Whether a replica is fit to be promoted, and how soon it may ask for another full sync.
 
 A full sync costs the primary a fork. While the same fault keeps returning, the pause between attempts doubles.
-A fault is also kept in a file, so that a restart does not make the replica eligible again.
+A fault (a write or a snapshot of the primary that could not be applied) is also kept in a file, so that a restart does
+not make the replica eligible again.
 """
 
 from typing import Final, final

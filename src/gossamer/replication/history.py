@@ -6,6 +6,9 @@
 This text is sent in the handshake, and stored in an auxiliary field of a snapshot and in annotations of an AOF. The
 position in an AOF is a lower bound, used only to compare copies: an AOF can be edited, so no partial resync starts from
 it.
+
+`Copy` is defined in base/copies.py. An ancestor is an earlier replication ID, with the last offset that is shared with
+it. A rival is a history that conflicts with this one.
 """
 
 from __future__ import annotations
@@ -101,7 +104,7 @@ class History(WriteFeed):
             stream.past = loaded.at(0, "", 0)
             if (
                 stream.replication_id.decode() != loaded.replication_id
-            ):  # saved by a primary, before any write
+            ):  # the file was saved by a primary before its first write
                 stream.past.add_ancestor(loaded.replication_id, loaded.offset, True)
                 self.unchanged = loaded
             return

@@ -6,7 +6,7 @@ snapshot, or directly from the connection (`repl-diskless-load`).
 Invariants:
 - The link receives nothing while a command runs (a slow script runs the event loop). The primary's bytes are
   buffered until the command ends, so that the data set cannot change under it.
-- A file replaces neither the data set nor the old snapshot before a dry run has loaded all of it.
+- A file replaces neither the data set nor the old snapshot before a trial load (snapshot_check.py) has read all of it.
 - While the data set is being replaced, commands get -LOADING, unless the old data set is kept intact next to the
   new one.
 - A partly loaded data set is emptied before commands are allowed again, and is never written to a snapshot or AOF.
@@ -397,10 +397,11 @@ class IncomingSnapshot(LinkBackend):
             self.wait_for_bytes()
 
     def adopt(self, loading: SnapshotLoading) -> bool:
-        """Replace the old data set with the fully loaded new one. Returns False while it is still being indexed."""
+        """Replace the old data set with the fully loaded new one. False while search indexes are being built."""
         engine = self.engine
         new_keyspace = self.new_keyspace
-        engine.functions.load_all(loading.target.functions)  # may fail, so the old data set must still exist
+        # Loading the functions may fail, so it happens while the old data set still exists.
+        engine.functions.load_all(loading.target.functions)
         if new_keyspace is not None:
             self.persistence.suspend_appending()
             self.link.drop_history()
@@ -448,7 +449,8 @@ class IncomingSnapshot(LinkBackend):
             self.log.notice(problem)
             if self.replaced:
                 self.empty()
-                # Otherwise the following rewrite would replace the AOF's acknowledged writes with an empty data set.
+                # A quorum member reloads its AOF. Otherwise the next rewrite would replace the AOF's acknowledged
+                # writes with an empty data set.
                 if not self.link.replicas.quorum.restore_data():
                     self.link.health.record_sync_error(self.link.health.sync_error or problem)
         self.engine.server_flags.set(SERVER_LOADING | SERVER_ASYNC_LOADING, False)

@@ -3,9 +3,9 @@
 Owns the client that runs the stream, the applied and forwarded offsets, and the offset that is durable in the AOF.
 Must not know how the stream arrives: `primary_link.py` calls apply() and end().
 
-Invariants: what was applied enters the backlog byte for byte, in whole commands and transactions; `offset()` is
-never inside one, nor past a write that failed; a stream that ends leaves nothing half applied, and `database` is
-the one that the next stream continues in.
+Invariants: what was applied enters the backlog byte for byte, in whole commands and transactions; `offset()` is never
+inside a command or transaction, nor past a write that failed; a stream that ends leaves nothing half applied, and
+`database` is the one that the next stream continues in.
 """
 
 from collections.abc import Callable
@@ -56,7 +56,8 @@ class IncomingStream:
         self.applied: i64 = 0  # how many of fed_bytes are applied, in whole transactions
         self.durable_pairs: list[tuple[i64, i64]] = []  # (AOF offset, replication offset)
         self.durable_offset: i64 = -1
-        self.on_marker: Callable[[bytes], None] | None = None  # see ReplicationStream.feed_marker()
+        # Gets the argument of a PING in the stream; see ReplicationStream.feed_marker().
+        self.on_marker: Callable[[bytes], None] | None = None
         self.next_disk_warning_us: i64 = 0
 
     def start_over(self, database: i64, offset: i64) -> None:
@@ -178,7 +179,7 @@ class IncomingStream:
         self.record_fed()
 
     def record_fed(self) -> None:
-        """Record which AOF offset corresponds to the current replication offset, for FACK."""
+        """Record which AOF offset corresponds to the current replication offset, for REPLCONF ACK ... FACK."""
         backend = self.engine.backends.durability
         if backend.is_on() and len(self.durable_pairs) < OLDEST_PAIRS:
             self.durable_pairs.append((backend.fed_bytes(), self.stream.offset()))

@@ -63,7 +63,7 @@ class ReplicationEnvironment:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LinkBackend:
-    """The link's interface to the server: its connection, and the handling of a snapshot."""
+    """What a replica's link (primary_link.py) needs from the server: a connection, and the handling of a snapshot."""
 
     def connect(self, host: bytes, port: i64) -> None:
         """Start connecting; `PrimaryLink.connected()` or `lost()` follows."""

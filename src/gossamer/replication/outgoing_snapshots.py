@@ -53,7 +53,7 @@ class TransferWork:
     def run(self) -> i64:
         content = self.content()
         required = first_required(content, self.lacking)
-        if required:  # the replica would delete its data, and then fail to load ours
+        if required:  # the replica lacks support: it would delete its data, and then fail to load ours
             return STATUS_UNSUPPORTED + DATA_REQUIREMENTS.index(required)
         write = self.write
         if self.mark:

@@ -41,7 +41,10 @@ def offset_of(word: bytes) -> i64:
 
 
 def primary_compat_of(fields: dict[bytes, bytes]) -> Compat | None:
-    """The release that produces the stream after a snapshot: the writer's primary if recorded, else the writer."""
+    """The Redis or Valkey release whose replication stream follows a snapshot.
+
+    That is the primary of the server that wrote the snapshot, if it is recorded, else that server itself.
+    """
     product = b"valkey" if b"valkey-ver" in fields else b"redis"
     name = fields.get(PRIMARY_COMPAT_FIELD, product + b":" + fields.get(product + b"-ver", b""))
     product, _, version = name.partition(b":")

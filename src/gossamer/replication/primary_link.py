@@ -5,6 +5,8 @@ writes that arrive. Must not know sockets or files: LinkBackend connects, sends,
 
 Invariants: while `can_partial_resync` is set, this server holds exactly the data of `stream.replication_id` at
 `stream.offset()`; `engine.is_replica` is set exactly while there is a primary to follow.
+
+Quorum members, groups and terms belong to `durability quorum` (docs/design/quorum.md).
 """
 
 from collections.abc import Callable
@@ -94,7 +96,7 @@ class PrimaryLink:
         self.host: bytes = b""
         self.port: i64 = 0
         self.is_fetching: bool = (
-            False  # this is a quorum candidate, and the link leads to one of its replicas
+            False  # an unelected quorum primary fetches missing writes from one of its replicas
         )
         self.can_partial_resync: bool = False  # a partial resync is possible
         self.incoming: IncomingStream = IncomingStream(engine, replicas.stream)
@@ -105,7 +107,7 @@ class PrimaryLink:
         self.buffer: bytes = b""  # bytes that have arrived and are not parsed yet
         self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
-        self.has_data: bool = False  # it has the primary's data, at least up to when the link was lost
+        self.has_data: bool = False  # this server has the primary's data, at least up to the loss of the link
         self.requests_failover: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
         self.take_over_answered: Callable[[bool], None] = no_failover_handler

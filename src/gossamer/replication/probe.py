@@ -1,8 +1,8 @@
 """Asks a Redis or Valkey replica which commands it has, over a connection to its client port.
 
 The handshake does not reveal this: it is identical for Redis 7.2 and 7.4, with or without modules. No credentials
-are sent. If the replica refuses to answer, each name is sent without arguments, because "unknown command" takes
-precedence over authentication and ACL errors.
+are sent. If the replica refuses to answer, each command is sent without arguments. That reveals whether it exists,
+because "unknown command" takes precedence over authentication and ACL errors.
 """
 
 from collections.abc import Callable
@@ -70,7 +70,8 @@ class Probe(OutgoingHandler):
                 self.on_lost("another server answers at its address")
             elif isinstance(reply, ErrorReply) and reply.code() == b"DENIED":
                 self.on_lost("it is in protected mode")
-            elif isinstance(reply, ErrorReply):  # a long request would close an unauthenticated connection
+            # Skip COMMAND INFO: such a long request would close an unauthenticated connection.
+            elif isinstance(reply, ErrorReply):
                 self.unsent = [NO_SUCH_COMMAND, *self.names]
             else:
                 self.ask([[_COMMAND, b"INFO", *self.names]])

@@ -18,8 +18,9 @@ STATE_NAMES: Final = (
     b"wait_bgsave", b"wait_bgsave", b"wait_bgsave", b"send_bulk", b"online", b"rdb_transmitted",
 )  # fmt: skip
 
-SEND_KEY_COUNT: Final = b"OK send-key-count"  # a guarded primary's reply to the capability below
-STOPS_AT_ERRORS: Final = b"stops-at-errors"  # REPLCONF capa; other servers ignore it
+# The reply of a primary with safe-start-guard to the capability below.
+SEND_KEY_COUNT: Final = b"OK send-key-count"
+STOPS_AT_ERRORS: Final = b"stops-at-errors"  # REPLCONF capa of Gossamer replicas; other servers ignore it
 
 WITHOUT_DATA: Final = 1  # bits of Replica.filter
 WITHOUT_FUNCTIONS: Final = 2
@@ -38,7 +39,7 @@ class Replica:
         self.rdb_only: bool = False
         self.reports_valkey: bool = False  # it sent REPLCONF version, which Redis does not
         self.valkey_version: i64 = 0  # its major version
-        # Listpack back-length encoding, inferred from its version or commands.
+        # Its listpack back-length encoding (datatypes/back_lengths.py), inferred from its version or commands.
         self.back_lengths: i64 = UNKNOWN
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
@@ -48,9 +49,9 @@ class Replica:
         self.is_key_count_late: bool = False  # it accepted the connection, but did not reply in time
         self.is_unreachable: bool = False  # its client port cannot be reached, or leads to another server
         self.copy: Copy | None = None  # its key count and history, if it has safe-start-guard
-        self.quorum_log: bytes = b""  # its position, if it has `durability quorum`
+        self.quorum_log: bytes = b""  # the end of its log (quorum/messages.py), if it has `durability quorum`
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything
-        self.is_identified: bool = False  # `supported` was probed rather than assumed
+        self.is_identified: bool = False  # `supported` was asked for (probe.py) rather than assumed
         self.is_being_probed: bool = False
         self.next_probe_us: i64 = 0
         self.wanted_id: bytes = b""  # the arguments of a PSYNC that waits for the probe
@@ -66,7 +67,7 @@ class Replica:
         self.progress_us: i64 = 0  # when that last changed
         self.since_us: i64 = 0  # when it started waiting for a snapshot
         self.awaits_acknowledgement: bool = False  # the stream starts after its first ACK
-        self.withheld_seconds: i64 = 0  # how long its snapshot has waited for a commit
+        self.withheld_seconds: i64 = 0  # how long its snapshot has waited for a quorum commit
         self.soft_limit_since_us: i64 = 0
 
     def host(self) -> bytes:

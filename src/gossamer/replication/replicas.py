@@ -4,8 +4,8 @@ Owns the states of the replicas (docs/design/replication.md) and the stream. Mus
 processes: TransferBackend makes the snapshots.
 
 Invariants: `by_client` holds every client that receives the stream, and no closed client. A replica in WAIT_END,
-BULK or ONLINE has a `position`, and the backlog holds every byte from there on. The stream is one of the engine's
-feeds exactly while it has a backlog.
+BULK or ONLINE has a `position`, and the backlog holds every byte from there on. The stream is one of the engine's feeds
+(the receivers of executed writes) exactly while it has a backlog.
 """
 
 from __future__ import annotations
@@ -106,7 +106,8 @@ class Replicas(ReplicationBackend):
     def count_possible_members(self) -> i64:
         """The number of Gossamer replicas that are attached or may be reconnecting.
 
-        A replica reconnects when `durability quorum` is switched on there, which may be just before its primary.
+        A replica reconnects when `durability quorum` is switched on there, which may be just before it is switched on
+        here.
         """
         self.expire_disconnected()
         attached = [replica.endpoint() for replica in self.attached() if replica.stops_at_errors]
@@ -231,7 +232,7 @@ class Replicas(ReplicationBackend):
         replica.client.mark_pending()
 
     def is_withheld(self, replica: Replica) -> bool:
-        """Whether the replica's snapshot has writes that are not committed, and it is not a quorum member."""
+        """Whether the replica's snapshot must wait: it has uncommitted writes, and the replica is no quorum member."""
         return not replica.quorum_log and replica.position - 1 > self.quorum.visible_offset()
 
     def may_be_sent(self, replica: Replica, offset: i64) -> bool:

@@ -75,7 +75,7 @@ def key_text(key: bytes) -> str:
 def sizes_of(
     connection: Connection, keys: Sequence[bytes], types: Sequence[str], samples: int
 ) -> list[Reply]:
-    """The size of each key: its number of elements if `samples` is -1, else its memory in bytes."""
+    """The size of each key: its number of elements if `samples` is -1, else MEMORY USAGE with that many SAMPLES."""
     requests: list[list[bytes | str]] = []
     for key, kind in zip(keys, types, strict=True):
         if samples < 0:

@@ -74,7 +74,7 @@ def load(connection: Connection, timeout_s: float) -> int:
 
     It is an error if no reply comes for `timeout_s` after the end of the input; 0: wait for ever.
     """
-    connection.check_write("the input of --pipe")  # it goes to the socket directly
+    connection.check_write("the input of --pipe")  # the input bypasses the connection's own read-only check
     mark = secrets.token_hex(10).encode()
     counter = Counter(mark)
     sock = connection.socket

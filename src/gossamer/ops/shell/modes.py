@@ -31,7 +31,7 @@ READ_BYTES: Final = 1 << 18
 
 
 def print_keys(connection: Connection, form: str, pattern: bytes, count: int, interval_s: float) -> int:
-    """Print all keys, one per line; for people, in quotes."""
+    """Print all keys, one per line. The STANDARD form puts them in quotes."""
     write = sys.stdout.buffer.write
     for keys in scan(connection, pattern, count, interval_s):
         write(b"".join([(quote(key) if form == STANDARD else key) + b"\n" for key in keys]))
@@ -54,7 +54,7 @@ def evaluate(shell: Shell, path: str, words: Sequence[bytes]) -> int:
 
 
 def sample_latency(connection: Connection, form: str, interval_s: float, with_history: bool) -> int:
-    """Measure PING repeatedly. A terminal shows live numbers; else one line follows after `interval_s`."""
+    """Measure PING repeatedly. The STANDARD form shows live numbers; the others print a line after `interval_s`."""
     limit_s = interval_s or (HISTORY_S if with_history else 1.0)
     while True:
         begin = time.monotonic()

@@ -1,4 +1,4 @@
-"""Formats replies as text, like redis-cli: plain, for a terminal, as CSV and as JSON.
+"""Formats replies as text, like redis-cli: raw, for a terminal, as CSV and as JSON.
 
 Owns the exact bytes of each format: scripts expect those of redis-cli. Must not know the requests.
 """
@@ -50,7 +50,7 @@ JSON_ESCAPES: Final = {code: f"\\u{code:04x}" for code in range(32)} | {
 
 
 def formatted(reply: KindReply, form: str, between: bytes = b"\n", behind: bytes = b"\n") -> bytes:
-    """Format a whole reply. In plain form, `between` separates the elements, and `behind` follows them."""
+    """Format a whole reply. In the raw form, `between` separates the elements, and `behind` follows them."""
     if form == RAW:
         return raw(reply, between) + behind
     if form == STANDARD:

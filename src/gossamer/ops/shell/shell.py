@@ -29,7 +29,7 @@ from gossamer.resp.reply_reader import KindReply, ReplyReader
 
 CONNECT_TIMEOUT_S: Final = 60.0
 REDIRECTIONS_MAX: Final = 16
-SLOW_S: Final = 0.5  # the time of a longer request is printed
+SLOW_S: Final = 0.5  # if a request takes at least this long, its duration is printed
 SUBSCRIBING: Final = frozenset((b"subscribe", b"psubscribe", b"ssubscribe"))
 # The replies to these commands are texts for people, and are printed unchanged.
 TEXTS: Final = frozenset(
@@ -253,7 +253,7 @@ class Shell:
         return True
 
     def remember(self, name: bytes, words: Sequence[bytes], reply: KindReply) -> None:
-        """Keep what a successful request changes for later connections and prompts."""
+        """Record the database, login or transaction state that a request set, for reconnects and for the prompt."""
         if reply.kind == ERROR and name != b"exec":
             return
         if name == b"select" and len(words) == 2:

@@ -1,7 +1,7 @@
 """`gossamer cli` at a terminal: editing a line with completion, help and history.
 
-Owns how a line is edited; `terminal_shell.py` runs it. Needs prompt_toolkit, which takes longer to load than
-everything else: so the first prompt appears before this module is loaded.
+Owns how a line is edited; `terminal_shell.py` runs the line. Needs prompt_toolkit, which takes longer to load than
+everything else, so the first prompt appears before this module is loaded.
 """
 
 from __future__ import annotations
@@ -149,5 +149,8 @@ class Editor:
         return self.session.prompt(prompt)
 
     def read_answer(self, question: str) -> str:
-        """Like `read_line`, without completion and history. `input` can miss a Ctrl-C just after its prompt."""
+        """Like `read_line`, without completion and history.
+
+        The built-in `input` is not used, because it can miss a Ctrl-C just after its prompt.
+        """
         return PromptSession[str]().prompt(question)

@@ -186,7 +186,7 @@ def read_lines(
                 except KeyboardInterrupt:
                     shell.close()  # a reply may still arrive on the old connection
                     shell.open_quietly()
-        except KeyboardInterrupt:  # at the prompt, or a second one while reconnecting
+        except KeyboardInterrupt:  # Ctrl-C at the prompt, or a second Ctrl-C while reconnecting
             continue
         except EOFError:
             return 0

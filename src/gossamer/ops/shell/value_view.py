@@ -34,7 +34,7 @@ def explain(data: bytes, depth: int = 0) -> str:
 
 
 def unpack(data: bytes) -> tuple[str, bytes]:
-    """Decompress up to UNPACKED_MAX_BYTES. Also returns the method; it is empty for uncompressed data."""
+    """Decompress up to UNPACKED_MAX_BYTES. Returns the compression's name (empty if there is none) and the data."""
     try:
         if data.startswith(b"\x1f\x8b"):
             return "gzip", zlib.decompressobj(zlib.MAX_WBITS | 16).decompress(data, UNPACKED_MAX_BYTES)

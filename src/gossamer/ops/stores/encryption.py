@@ -52,7 +52,7 @@ def read_key(path: str) -> bytes:
 
 
 def mac_of(key: bytes, data: bytes) -> str:
-    """The HMAC that authenticates a manifest."""
+    """The HMAC that authenticates a backup's manifest."""
     return hmac.new(key, b"manifest" + data, hashlib.sha256).hexdigest()
 
 
@@ -119,7 +119,7 @@ class SealedWriter:
         self.store(len(sealed).to_bytes(4, "big") + sealed)
 
     def finish(self) -> None:
-        """Store the rest, and give the file its name."""
+        """Store the rest, and finish the upload, which makes the file visible under its name."""
         self.write_compressed(self.packer.flush())
         if self.aead is not None:
             self.store_piece(bytes(self.piece), True)
@@ -130,7 +130,7 @@ class SealedWriter:
 
 
 class StoredBytes:
-    """Reads stored bytes and computes their SHA-256, which must match the manifest at the end."""
+    """Reads stored bytes and computes their SHA-256, which must match the one in the backup's manifest."""
 
     def __init__(self, raw: Readable, name: str, sha256: str) -> None:
         self.raw = raw

@@ -1,4 +1,4 @@
-"""Explains the errors of the object store library, and classifies them as temporary or permanent.
+"""Explains the errors of the object store library obstore, and classifies them as temporary or permanent.
 
 The library has one exception class for most failures. Its text has the request, the status and the body of
 the reply, and after a blank line the chain of causes.
@@ -18,7 +18,7 @@ STATUS: Final = re.compile(r"status code: (\d{3})([A-Za-z ]*)")
 TEMPORARY_STATUSES: Final = ("408", "429", "500", "502", "503", "504", "520", "521", "522", "523", "524")
 TEMPORARY_CODES: Final = ("RequestTimeout", "SlowDown", "InternalError", "ConditionalRequestConflict")
 CREDENTIAL_REQUEST: Final = re.compile(r"/latest/api/token|/computeMetadata/v1/|/metadata/identity/")
-NETWORK_CAUSES: Final = (  # the first pattern that occurs among the causes
+NETWORK_CAUSES: Final = (  # (pattern, explanation); the first pattern found in the causes applies
     ("dns error", "the host name cannot be resolved"),
     ("ConnectionRefused", "connection refused"),
     ("InvalidCertificate", "its TLS certificate is not accepted"),

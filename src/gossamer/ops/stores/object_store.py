@@ -1,6 +1,7 @@
 """Files in an object store: S3 and compatible stores, Google Cloud Storage, Azure, and plain HTTP.
 
-Owns the syntax of such addresses, the settings, and long transfers. Must not know what the files hold.
+Owns the syntax of such addresses, the settings, and long transfers. Must not know what the files hold. "The library"
+below is obstore.
 
     s3://bucket/folder/file    gs://bucket/file    az://account/container/file    https://host/file
 
@@ -215,7 +216,7 @@ class ObjectReader:
 
 
 class MultipartUpload:
-    """Feeds the library's `put` in a thread: unlike its writer, `put` aborts an upload that fails.
+    """Feeds the library's `put` in a thread. Unlike the library's file-like writer, `put` aborts a failed upload.
 
     Only the library can resend a single part, so it does the retrying here instead of `Retries`.
     """
@@ -245,7 +246,7 @@ class MultipartUpload:
             raise InterruptedError("the upload was abandoned")
 
     def send(self, part: bytes) -> None:
-        """Wait until the library takes the part; for an empty one, until the object is complete."""
+        """Wait until the library takes the part; for an empty part, until the object is complete."""
         deadline_s = time.monotonic() + ABORT_WAIT_S
         is_queued = False
         with self.retries.watching():

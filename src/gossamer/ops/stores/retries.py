@@ -28,7 +28,7 @@ PAUSE_MAX_S: Final = 5.0
 SLOW_S: Final = 5.0  # a request that takes longer is reported
 REPORT_EVERY_S: Final = 30.0
 
-REACHED: Final[set[str]] = set()  # the stores that have answered; a job may open one many times
+REACHED: Final[set[str]] = set()  # the stores that have answered; a job may open the same store many times
 
 T = TypeVar("T")
 

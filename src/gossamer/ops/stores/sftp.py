@@ -265,13 +265,14 @@ class SftpClient:
         return SftpFile(self, path, READS)
 
     def rename(self, old: str, new: str) -> None:
-        """Rename, and replace an existing file. This is an extension of OpenSSH: plain RENAME refuses it."""
+        """Rename, and replace an existing file. Uses an extension of OpenSSH, because plain RENAME does not replace."""
         channel = self.channel
         try:
             self.ask(EXTENDED, text("posix-rename@openssh.com") + text(old) + text(new))
         except SftpFailure as error:
             if error.code == ABSENT and channel is not self.channel:
-                self.ask(STAT, text(new))  # only the answer to the first attempt was lost
+                # The rename succeeded on the old connection, but its answer was lost.
+                self.ask(STAT, text(new))
                 return
             if error.code != UNSUPPORTED:
                 raise
@@ -405,7 +406,7 @@ class SftpFile:
                 raise
             self.buffer += block
             self.position += len(block)
-            if len(block) < BLOCK_BYTES:  # the following blocks would leave a hole
+            if len(block) < BLOCK_BYTES:  # a short read: the next block would not begin where this one ends
                 return
 
     def sync(self) -> None:

@@ -40,7 +40,8 @@ from gossamer.ops.stores.sftp import ABSENT, REMOVE, RMDIR, SftpClient, SftpFail
 from gossamer.ops.stores.sftp import text as sftp_text
 
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
-# Locations as scp and restic write them, a URL that lost a slash, and a ~ that no shell has expanded.
+# Likely mistakes, not local folders: locations as scp and restic write them, a URL that lost a slash, and a ~ that no
+# shell has expanded.
 NOT_LOCAL: Final = re.compile(r"[\w.-]+:(/(?!/)|~)|[\w.-]+@[\w.-]+:|(s3|gs|az|azure|sftp):|~/")
 CLAIMED: Final = "begun"  # the name of the empty object that reserves a folder in an object store
 
@@ -260,7 +261,7 @@ class Folder:
             if entry.is_dir(follow_symlinks=False):
                 found.update({} if entry.name == "lost+found" else self.files(name))
             elif not name.endswith(INCOMPLETE):
-                with suppress(FileNotFoundError):  # a running archiver has just removed it
+                with suppress(FileNotFoundError):  # a process that is writing a backup has just removed it
                     found[name] = entry.stat().st_size
         return found
 

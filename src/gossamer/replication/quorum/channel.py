@@ -3,6 +3,8 @@
 It is separate from the replication link, so that heartbeats never lengthen the stream or wait behind a snapshot, and
 votes are possible while that link is refused. Requests are `REPLCONF QUORUM ...` and have no reply; the primary sends
 `+STATUS ...` lines on its own.
+
+It is used with `durability quorum`; messages.py defines Status and Report.
 """
 
 from __future__ import annotations

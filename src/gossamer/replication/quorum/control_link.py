@@ -1,6 +1,7 @@
 """A replica's side of the control connection: keeps a Channel open, and acts on the statuses that arrive.
 
-The protocol's safety does not depend on this module.
+With `durability quorum`, this second connection to the primary (channel.py) carries the messages of messages.py. The
+safety of the quorum protocol (machine.py) does not depend on this module.
 """
 
 from __future__ import annotations
@@ -174,7 +175,7 @@ class ControlLink:
             self.groupless_at_tick = -RECENT_TICKS
         refusal = refusal_to_replace(mine, status.position, status.origin)
         is_foreign: bool = refusal != "" and mine.group != status.position.group
-        # A candidate that is behind fetches from this node, which is not an error.
+        # A candidate (an unelected primary) that is behind fetches writes from this node, which is not an error.
         self.record_error(refusal if is_foreign and status.state != CANDIDATE else "")
         machine.on_status(status)
         link = self.link

@@ -14,7 +14,10 @@ class QuorumHooks:
         return False
 
     def has_group(self) -> bool:
-        """Whether this node has the log of a group. Then any promotion is safe, and it follows only that group."""
+        """Whether this node has the log (the replicated writes) of a quorum group.
+
+        If so, any promotion is safe, and the node follows only a primary of that group.
+        """
         return False
 
     def before_follow(self) -> None:
@@ -35,7 +38,7 @@ class QuorumHooks:
         return ""
 
     def visible_offset(self) -> i64:
-        """The committed offset: archivers and replicas without `durability quorum` get the stream only up to it."""
+        """The committed offset. Backup tools and replicas without `durability quorum` get the stream only up to it."""
         return EVERYTHING
 
     def on_marker(self, text: bytes) -> None:

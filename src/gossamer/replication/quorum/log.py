@@ -26,7 +26,7 @@ class Log:
         self.engine: Engine = engine
         self.persistence: Persistence = persistence
         self.link: PrimaryLink = link
-        # The last position at which the data set was intact
+        # The last position at which the data set was intact: not being replaced, and with no failed write
         self.last_offset: i64 = 0
         self.last_id: bytes = b""
         self.last_database: i64 = 0
@@ -52,7 +52,7 @@ class Log:
         )
 
     def header(self, membership: Membership | None, size: i64, is_new_file: bool) -> bytes:
-        """The annotation for the `size` bytes that the AOF is about to write; empty if none is needed."""
+        """The header (persistence/aof_batches.py) for the AOF's next `size` bytes; empty if none is needed."""
         is_changed: bool = membership is not self.written_membership
         if membership is None and not is_changed:
             return b""

@@ -1,12 +1,16 @@
 """The quorum protocol of one node: elections, commits, the read lease and membership changes.
 
-docs/design/quorum.md has the safety argument, whose rules are marked here. Sentinel, Cluster or an operator
-chooses the primary by pointing replicas at it. This machine decides whether that primary may serve.
+docs/design/quorum.md has the safety argument, whose rules are cited here as R1, R2 and so on. Sentinel, Cluster or an
+operator chooses the primary by pointing replicas at it. This machine decides whether that primary may serve.
 
     FOLLOWER --become_primary()--> CANDIDATE --votes of a majority--> LEADER --a higher term--> CANDIDATE
 
 Must not know sockets, files, clocks or the keyspace: events come in as calls, and effects leave through QuorumBackend.
 Timeouts are counted in ticks, so a suspended process does not time out its peers. Only the lease uses the clock.
+
+The log is the replication stream. Terms and commits are as in Raft. While a leader holds the read lease, no other node
+can be elected, so it may answer reads. The founders of a group are its first members. messages.py defines Status,
+Report and Membership.
 """
 
 from __future__ import annotations
@@ -290,13 +294,14 @@ class Quorum:
             self.forget_group()
             return
         before = self.position()
-        # The term falls when a failed full sync restores the AOF, whose end a later term may have overwritten.
+        # The term falls when a failed full sync restores the AOF. A later term may have overwritten the end of that
+        # log, so the commit offset no longer applies to it.
         if membership.group != before.group or membership.term < before.term:
             self.committed = 0
         self.membership = membership
 
     def synced(self, position: LogPosition) -> None:
-        """Record that the log is on disk up to `position`, and acknowledge it. R4: unsynced data never is."""
+        """Record that the log is on disk up to `position`, and acknowledge it. R4: never acknowledge unsynced data."""
         vote = self.vote
         if position.term > vote.log_term:
             voted_for = vote.voted_for if vote.term >= position.term else b""
@@ -356,7 +361,7 @@ class Quorum:
                 self.stamp_us = status.stamp_us
         proposal = status.proposal
         if proposal is not None and not position.group and self.current_proposal() is None:
-            # R13: a later founder relies on the proposal that this node reported with its vote.
+            # R13: a later candidate that founds a group relies on the proposal that this node reported with its vote.
             if proposal.term == self.vote.term and self.vote.voted_for == status.sender:
                 self.accept(proposal)
         if position.group == status.position.group and position.term == status.position.term:
@@ -419,7 +424,7 @@ class Quorum:
     def on_report(self, report: Report) -> None:
         member_id = report.sender.member_id
         if member_id == self.vote.member_id:
-            return  # a copy of this node's disk, which would count twice
+            return  # the sender runs on a copy of this node's disk, which would count twice
         known = self.peers.get(member_id)
         self.peers[member_id] = Peer(report, self.ticks if known is None else known.attached_at_tick)
         if self.state == LEADER and report.term > self.vote.term and self.is_of_group(report):
@@ -779,9 +784,9 @@ class Quorum:
     def admit(self, joining: Member, members: list[Member], absent: list[Member]) -> bool:
         """Append the next entry towards making `joining` a member; False if the group is full.
 
-        It replaces an absent member in two steps, by way of a vacancy, so the majority keeps its size. If it were
-        added first, every commit would depend on it, and a second loss of the same disk would stop the group
-        permanently.
+        `joining` replaces an absent member in two steps, by way of a VACANT placeholder, so the majority keeps its
+        size. If `joining` were added first, every commit would depend on it, and a second loss of the same disk would
+        stop the group permanently.
         """
         for member in absent:
             if member.member_id.startswith(VACANT):
@@ -826,7 +831,7 @@ class Quorum:
         return None
 
     def may_be_restart(self, new: Peer) -> bool:
-        """Whether a peer with the same address has been silent since this one attached, and will time out."""
+        """Whether another peer with the address of `new` has been silent since `new` attached, and will time out."""
         for peer in self.peers.values():
             if peer is not new and peer.report.sender.address == new.report.sender.address:
                 if self.ticks - peer.silent_ticks <= new.attached_at_tick + REPEAT_TICKS:

@@ -1,6 +1,7 @@
 """What the members of a quorum group store and send to each other, and its text form.
 
-Every message is a line of words; "-" stands for an empty one. Later releases may append words, which are ignored.
+The protocol is in machine.py; a node's log is its replication stream. Every message is a line of words; "-" stands for
+an empty word. Later releases may append words, which are ignored.
 
     Membership   an entry of the replication stream, also kept in the AOF and in snapshots for replicas
     Vote         the state file of one node
@@ -120,7 +121,8 @@ class Membership:
         self.group: bytes = group
         self.term: i64 = term
         self.members: list[Member] = members
-        self.origin: LogPosition = origin  # for a forced group: the survivor's position in the former group
+        # After REPLCONF QUORUM FORCE: the surviving node's position in the former group.
+        self.origin: LogPosition = origin
         self.slots: bytes = b""  # in a cluster, the shard's slot state as one word (cluster/logged_slots.py)
 
     def find(self, member_id: bytes) -> Member | None:
@@ -173,8 +175,10 @@ class Vote:
         self.member_id: bytes = member_id
         self.term: i64 = term  # the node acknowledges nothing of an older term
         self.voted_for: bytes = voted_for
-        self.log_term: i64 = log_term  # the last term that its log had on disk; an older log has lost writes
-        self.proposal: Membership | None = None  # the last accepted proposal, kept until it has a log
+        # The last term that its log had on disk. A log that ends in an earlier term has lost writes.
+        self.log_term: i64 = log_term
+        # The last proposal for a new group that it accepted, kept until it has a log.
+        self.proposal: Membership | None = None
 
     def encode(self) -> bytes:
         text = b"%b %d %b %d" % (self.member_id, self.term, self.voted_for or b"-", self.log_term)

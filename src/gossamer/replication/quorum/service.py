@@ -1,7 +1,7 @@
 """`durability quorum` in a server: connects the state machine to the role, the log, connections and clients.
 
-The protocol's safety does not depend on this module. Messages are queued as they arrive and given to the machine at the
-end of a loop iteration, never inside a command.
+The state machine is in machine.py; the protocol's safety does not depend on this module. Messages are queued as they
+arrive and given to the machine at the end of a loop iteration, never inside a command.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def no_listener() -> None:
 
 @final
 class QuorumService(QuorumHooks):
-    """The quorum of one server. With the directive off it has no timer, and is not called for requests."""
+    """The quorum of one server. Without `durability quorum` it has no timer, and is not called for requests."""
 
     def __init__(
         self,
@@ -100,7 +100,7 @@ class QuorumService(QuorumHooks):
         self.has_timer: bool = False
         self.waiting_ticks: i64 = 0  # ticks since data commands began to wait for an election
         self.is_congested: bool = False  # more than UNCOMMITTED_MAX_BYTES are uncommitted
-        # A cluster node replaces these.
+        # In cluster mode, these callbacks are replaced.
         self.has_left: Callable[[Member], bool] = never_left
         self.may_adopt_from: Callable[[Report], bool] = any_replica
         self.when_changed: Callable[[], None] = no_listener  # called when the state or `is_serving` changes
@@ -112,7 +112,7 @@ class QuorumService(QuorumHooks):
         engine.config.on_change("durability", self.apply_directive)
         engine.config.listeners.setdefault("appendonly", []).insert(
             0, self.check_aof
-        )  # before the AOF is closed
+        )  # first, so that the check runs before the AOF is closed
 
     def is_wanted(self) -> bool:
         return self.engine.config.settings.durability == b"quorum"
@@ -195,7 +195,8 @@ class QuorumService(QuorumHooks):
             raise ConfigError(f"cannot read {self.file_name()}: {error.strerror}") from error
         if self.engine.is_replica:
             self.switch_on(vote, None, FOLLOWER)
-            self.link.abort_link("durability quorum was switched on")  # the handshake differs
+            # Reconnect, because a quorum member's handshake differs.
+            self.link.abort_link("durability quorum was switched on")
         elif self.replicas.count_possible_members() >= MEMBERS_MIN - 1:
             self.events.notice("Writes are acknowledged as before until two replicas have durability quorum")
             self.switch_on(vote, None, PENDING)
