@@ -1,8 +1,8 @@
 """XCLAIM, XAUTOCLAIM and XNACK: transfer pending entries to another consumer, or release them.
 
-AOF and replicas get one XCLAIM for each claimed entry, with its delivery time and count. For a pending entry
-that was deleted from the stream they get an XCLAIM by its old consumer, which removes the pending entry
-there, too.
+AOF and replicas get one XCLAIM for each claimed entry, with its delivery time and count. If a pending entry
+was deleted from the stream, they get an XCLAIM in the name of its old consumer, which makes them drop the pending
+entry too.
 """
 
 from typing import Final, final

@@ -1,4 +1,4 @@
-"""XDELEX and XACKDEL: deleting entries, with a choice for those still pending in consumer groups (Redis 8.2).
+"""XDELEX and XACKDEL: deleting entries, with options for entries still pending in consumer groups (Redis 8.2).
 
 AOF and replicas get the XDEL and XACK that have the same effect, which every release supports.
 """
@@ -36,7 +36,7 @@ _STILL_REFERENCED: Final = 2
 class DeleteOptions:
     def __init__(self) -> None:
         self.strategy: i64 = 0
-        self.ids: list[bytes] = []  # as text: they are checked only if the stream exists
+        self.ids: list[bytes] = []  # unparsed, because ids are validated only if the stream exists
 
 
 def parse_delete_options(argv: list[bytes], start: i64) -> DeleteOptions:

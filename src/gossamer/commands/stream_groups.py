@@ -94,7 +94,7 @@ def entries_read_of(session: Session, stream: Stream, options: GroupOptions, arg
     compat = session.state.primary_compat or session.limits.compat
     if not (compat.caps_entries_read and 0 <= stream.entries_added < options.entries_read):
         return options.entries_read
-    if not session.limits.compat.caps_entries_read:  # this server would not cap it when it loads its AOF
+    if not session.limits.compat.caps_entries_read:  # loading our own AOF would not cap the value
         flags: list[bytes] = [b"MKSTREAM"] if options.makes_stream else []
         session.propagate(argv[:5] + flags + [b"ENTRIESREAD", b"%d" % stream.entries_added])
     return stream.entries_added
@@ -305,7 +305,10 @@ def rows_between(
     count: i64,
     min_idle_ms: i64,
 ) -> list[bytes]:
-    """Up to `count` rows of the group's pending entries list, restricted to the ids in `pending`."""
+    """Up to `count` rows of the group's pending entries list, restricted to the ids in `pending`.
+
+    A row is one pending entry as bytes: its id, then the fields of PendingEntry.
+    """
     result: list[bytes] = []
     while count > 0:
         step: i64 = min(count, _STEP)

@@ -1,4 +1,4 @@
-"""The options that XADD and XTRIM share, the trimming that they ask for, and how it is propagated."""
+"""The options that XADD and XTRIM share, the trimming that they ask for, and how that trimming is propagated."""
 
 from typing import Final, final
 
@@ -102,7 +102,8 @@ def parse_add_options(session: Session, argv: list[bytes], adds: bool) -> AddOpt
         argument = argv[i]
         if adds and argument == b"*":
             break
-        word = argument.lower() if 0 < len(argument) <= 10 and argument[0] > 57 else b""  # not an id
+        # An option is short and starts with a letter. For anything else, such as an id, `word` is empty.
+        word = argument.lower() if 0 < len(argument) <= 10 and argument[0] > 57 else b""
         has_more: bool = i + 1 < size
         if has_more and (word == b"maxlen" or word == b"minid"):
             i = parse_threshold(options, argv, i, word == b"maxlen")
@@ -238,7 +239,7 @@ def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
                     chosen.append(position)
                     deletion.deleted.append(stream_id)
             position = cursor.after()
-        cursor.node = b""  # a second reference would force a copy
+        cursor.node = b""  # drop this reference, so that the node can be changed in place
         if stream.trim_entries(index, chosen, is_whole):
             index += 1
     stream.renew_first_id()
@@ -274,7 +275,8 @@ def propagate_trimming(session: Session, argv: list[bytes], options: AddOptions,
 def propagate_by_effect(session: Session, argv: list[bytes], options: AddOptions, deletion: Deletion) -> None:
     """Propagate an XADD or XTRIM as separate commands with the same effect.
 
-    Older releases get XTRIM for the oldest entries and XDEL for the others.
+    If the emulated release lacks DELREF and ACKED, XTRIM removes the entries at the start of the stream, and XDEL
+    the `holes`: the deleted entries that come after one that was kept.
     """
     key = argv[1]
     stream = deletion.stream

@@ -53,8 +53,8 @@ def content_id(flat: list[bytes]) -> bytes:
 def answer_duplicate(session: Session, stream: Stream, producer: bytes, message: bytes) -> bool:
     """If an XADD with the id `*` repeats a known idempotency id, reply with the original entry's id and return True.
 
-    In an AOF or a replication stream, such an XADD always counts as a duplicate, even if its idempotency id has
-    expired here: had the command added an entry, Redis would have replaced `*` with that entry's id.
+    When Redis propagates an XADD that added an entry, it replaces `*` with the entry's id. So an XADD with `*` in an
+    AOF or a replication stream always counts as a duplicate, even if its idempotency id has expired here.
     """
     producers = current_producers(session, stream)
     known = producers.find(producer, message)

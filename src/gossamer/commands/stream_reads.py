@@ -1,7 +1,8 @@
 """XREAD and XREADGROUP: read the entries after a given id from several streams, optionally blocking.
 
 A blocked command is run again when one of its keys has changed. Redis 7.0 then looks at that key alone, and
-gives at most 1000 entries; later versions simply run the command again.
+gives at most 1000 entries unless COUNT is given; later versions simply run the command again. `session.ready_key`
+is that key during a rerun that emulates Redis 7.0, and None otherwise.
 """
 
 from typing import Final, final
@@ -62,7 +63,7 @@ _NEW_OF_XREAD: Final = (
 )
 _GROUP_GONE: Final = b"NOGROUP the consumer group this client was blocked on no longer exists"
 
-_NEW: Final = ID_MAX  # the meaning of `>`
+_NEW: Final = ID_MAX  # stands for the id `>`: entries that the group has not read yet
 _BLOCKED_COUNT: Final = 1000  # Redis 7.0's limit for an unblocked client without COUNT
 _HISTORY_STEP: Final = 128
 _NO_IDS: Final[list[bytes]] = []
@@ -83,7 +84,7 @@ class ReadOptions:
         self.min_idle_ms: i64 = -1  # the argument of CLAIM; -1 without it
         self.keys_at: i64 = 0
         self.stream_count: i64 = 0
-        self.argv_once_blocked: list[bytes] | None = None  # the request with an id for each `$`
+        self.argv_once_blocked: list[bytes] | None = None  # the request to rerun, with `$` replaced by ids
 
 
 @final
@@ -107,7 +108,7 @@ def parse_block_ms(session: Session, argument: bytes) -> i64:
     if timeout_ms > I64_MAX - session.state.now_ms:
         if session.limits.compat.since_72:
             raise CommandError(_TIMEOUT_TOO_LARGE)
-        return 1  # in Redis 7.0 the sum turns negative, and the wait is over at once
+        return 1  # in Redis 7.0, now + timeout overflows, so the wait is over at once
     return timeout_ms
 
 
@@ -189,7 +190,8 @@ def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> li
         if session.may_serve(key):
             stream = lookup_entries(session, key, False)
             if streams is not None and stream is not None:
-                stream = streams.setdefault(key, stream)  # one copy of a packed stream that is named twice
+                # Each lookup may unpack a new Stream object. A key that is named twice must use the same one.
+                stream = streams.setdefault(key, stream)
             group = find_group(session, key, stream, options.group_name)
             id_at: i64 = i + options.stream_count
             stream_id = wanted_id(session, argv[id_at], stream, group is not None)
@@ -343,7 +345,11 @@ def serve(session: Session, each: RequestedStream, stream: Stream, options: Read
 
 
 def propagate_idle_consumer(session: Session, key: bytes, options: ReadOptions) -> None:
-    """Propagate the creation of a consumer that no XCLAIM will create. For NOACK, find_consumer() does this."""
+    """Propagate the creation of a consumer that got no entries.
+
+    Deliveries are propagated as XCLAIM, which creates the consumer. With NOACK, find_consumer() propagates the
+    creation.
+    """
     group_name = options.group_name
     if session.limits.compat.propagates_idle_consumer and options.acknowledges and group_name is not None:
         session.propagate([b"XGROUP", b"CREATECONSUMER", key, group_name, options.consumer_name])
@@ -493,7 +499,7 @@ def read_history(
     count: i64,
     entries: BytesWriter,
 ) -> i64:
-    """Deliver a consumer's pending entries again; a deleted entry is null."""
+    """Deliver a consumer's pending entries again. A deleted entry is sent as its id with null for the fields."""
     now_ms: i64 = session.state.now_ms
     finder = EntryFinder(stream)
     written: i64 = 0

@@ -121,7 +121,8 @@ def xadd(session: Session, argv: list[bytes]) -> None:
             argv[options.id_at] = text
         propagate_trimming(session, argv, options, stream)
     if options.producer and session.propagated is not None and stream.last_entry_id() == stream_id:
-        # A separate command: given XADD IDMP, a Redis replica that still has this idempotency id would drop the entry.
+        # The idempotency id is propagated in a separate command. If it were part of the XADD, a Redis replica that
+        # still remembers that id would drop the entry.
         session.propagate([b"XIDMPRECORD", key, options.producer, options.message, text])
 
 

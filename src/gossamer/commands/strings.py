@@ -468,7 +468,7 @@ def incrbyfloat(session: Session, argv: list[bytes]) -> None:
     else:
         db.replace_found_string(key, KIND_STRING_EMBSTR, text, KEEP_EXPIRE)
     session.changed(key, NOTIFY_STRING, b"incrbyfloat")
-    # AOF and replicas get the sum itself: another machine's may differ in the last digit.
+    # AOF and replicas get the sum itself: computed on another machine, it may differ in the last digit.
     session.propagate([b"SET", key, text, b"KEEPTTL"])
     session.reply.bulk(text)
 
@@ -490,7 +490,7 @@ def digest_of(value: bytes) -> bytes:
 
 
 def holds(session: Session, key: bytes, comparison: bytes, operand: bytes) -> bool:
-    """Whether one of COMPARISONS holds for the string at key. A missing key equals nothing."""
+    """Whether one of COMPARISONS holds for the string at key. A missing key is unequal to every operand."""
     by_digest: bool = comparison.startswith(b"IFD")
     value = (
         session.db.get_string_write(key) if by_digest else session.db.get_prefix_write(key, len(operand) + 1)
@@ -551,7 +551,7 @@ _DELEX_KEYS: Final = (KeySpec("RW delete variable_flags", index=1),)
 # ------------------------------------------------------------------------------------------------------------
 # MSETEX (Redis 8.4, Valkey 9.1).
 #
-# When an older release is emulated, it is propagated as MSET or SET.
+# When an older release is emulated, MSETEX is propagated as MSET or SET.
 
 _BAD_NUMKEYS: Final = b"ERR invalid numkeys value"
 _NOT_SET: Final = 0

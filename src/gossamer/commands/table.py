@@ -108,8 +108,8 @@ class Command:
 
     `flags` and `categories` are blank-separated names; categories that follow from flags (@write, @read,
     @fast, @slow, @admin, @dangerous, @pubsub, @blocking) are added by implicit_categories(). `only` is a
-    release selector (base/compat.py) for the releases that have the command in this form; "" means all. A `newer`
-    command exists under every `compat`, even for releases that predate it.
+    condition for Compat.has() that selects the releases that have the command in this form; "" means all. A `newer`
+    command is available whichever release is emulated, even one that predates the command.
     """
 
     def __init__(
@@ -144,7 +144,7 @@ class Command:
         self.only = only
         self.newer = newer
         self.module: bytes = b"" if declared is None else declared.module  # the built-in module it belongs to
-        self.needs_replica_support: bool = False  # set once a replica that may lack it has connected
+        self.needs_replica_support: bool = False  # a replica that may lack this command has connected
         self.declared_subcommands = subcommands  # for all releases; `subcommands` holds those in use
         self.subcommands: dict[bytes, Command] = {}
         for sub in subcommands:
@@ -161,10 +161,10 @@ class Command:
         self.total_us: i64 = 0
         self.histogram: vec[i64] = vec[
             i64
-        ]()  # see engine/observation/statistics.py; empty until it is called
+        ]()  # latencies (see engine/observation/statistics.py); empty until the command's first call
         if declared is None:
             self.set_flags(flags.split())
-        else:  # a copy, which every server makes of every command
+        else:  # this is a server's own copy of `declared`; see copy_for()
             self.flag_names = declared.flag_names
             self.flags = declared.flags
             self.all_categories = declared.all_categories
@@ -177,7 +177,7 @@ class Command:
         self.all_categories = implicit_categories(self)
 
     def revise(self, change: str) -> None:
-        """Apply one change of revisions.py to a server's copy."""
+        """Apply one per-release override from revisions.py, such as `+flag` or `arity=n`, to this server's copy."""
         what, _, value = change.partition("=")
         if what == "arity":
             self.arity = int(value)

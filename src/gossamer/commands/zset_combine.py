@@ -192,7 +192,7 @@ class Combination:
             self.subtract()
 
     def smallest_first(self) -> list[Source]:
-        """The inputs in the order in which scores are aggregated: it decides how sums are rounded."""
+        """The inputs by ascending size. Scores are aggregated in this order, which affects how sums are rounded."""
         sources = self.sources
         if len(sources) == 2:
             return [sources[1], sources[0]] if sources[1].length < sources[0].length else sources
@@ -239,7 +239,7 @@ class Combination:
             values.clear()
 
     def count_common(self) -> i64:
-        """The size of the intersection, up to the limit. Two large sources are compared bucket by bucket."""
+        """The size of the intersection, up to the limit. Two hash tables are compared bucket by bucket."""
         sources = self.smallest_first()
         small = sources[0].table
         large = sources[-1].table

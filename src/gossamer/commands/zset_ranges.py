@@ -164,7 +164,10 @@ def check_lex_bound(argument: bytes) -> None:
 
 
 def lex_rank(zset: ZSet, bound: bytes, is_maximum: bool) -> i64:
-    """How many members lie before a bound; an equal member counts for an inclusive maximum or exclusive minimum."""
+    """How many members lie before a bound.
+
+    A member equal to the bound is counted if the bound is an inclusive maximum or an exclusive minimum.
+    """
     mark: i64 = bound[0]
     if mark == _MINUS:
         return 0

@@ -123,7 +123,7 @@ def add_members(session: Session, argv: list[bytes], options: i64, event: bytes)
             return
         zset = ZSet(session.limits)
     longest: i64 = 0
-    if options & ADD_IF_PRESENT:  # with XX, a member too long for a listpack may never be added
+    if options & ADD_IF_PRESENT:  # XX may skip a long member, but Valkey still changes the encoding
         i = first + 1
         while i < size:
             longest = max(longest, i64(len(argv[i])))
@@ -326,7 +326,7 @@ def zrandmember(session: Session, argv: list[bytes]) -> None:
         return
     while (
         total > 0 and not reply.is_discarding
-    ):  # each draw is written at once, because their number has no limit
+    ):  # members are written as they are drawn, not collected, because the count has no limit
         sample.write(reply, session.rng.below(length))
         total -= 1
 

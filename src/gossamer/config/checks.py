@@ -6,7 +6,10 @@ from gossamer.config.kinds import Check
 
 
 def check_file_name(name: str, needed_in: str = "") -> Check:
-    """Require a plain file name in `dir`, not a path. The releases that `needed_in` selects reject an empty name."""
+    """Require a plain file name in `dir`, not a path.
+
+    An empty name is rejected in the releases that `needed_in` selects (a condition for Compat.has()).
+    """
 
     def check(word: bytes, compat: Compat) -> None:
         if not word and compat.has(needed_in):

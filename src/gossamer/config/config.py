@@ -64,7 +64,7 @@ class ConfigBackend:
         return b""
 
     def directory_defaults(self, config: Config) -> bytes:
-        """Default lines stored in this configuration's data directory; all other lines override them."""
+        """The default lines that `gossamer.open()` keeps in the data directory, if any; other lines override them."""
         return b""
 
     def expand(self, pattern: bytes) -> list[bytes]:
@@ -88,7 +88,7 @@ class SentinelLines:
         raise NotImplementedError
 
     def key(self, words: list[bytes]) -> bytes:
-        """The key of a line in the old file. A rewrite replaces the line with an item of rows() that has this key."""
+        """The key of a line in the old file. CONFIG REWRITE replaces the line with the rows() item of the same key."""
         raise NotImplementedError
 
     def rows(self) -> list[tuple[bytes, bytes]]:
@@ -316,7 +316,7 @@ class Config:
                     self.call_again(called)
                     if isinstance(error, ConfigError):
                         raise set_error(shown, str(error)) from None
-                    raise  # a bug: never keep a value that the next start might reject
+                    raise  # a bug in the listener; the change was undone, as the next start might reject it
 
     def call_again(self, listeners: list[Listener]) -> None:
         """Call these listeners once more, now that the old values are back."""
@@ -324,7 +324,7 @@ class Config:
             try:
                 listener()
             except Exception:
-                continue  # it rejected the new values, and now fails on the old ones too
+                continue  # a listener that fails on the old values too must not stop the others
 
     def store(self, directive: Directive, value: object) -> None:
         """Set a directive's value; only `dir` can fail here (ConfigError)."""

@@ -143,7 +143,9 @@ def start(
     try:
         Loader(config).load(text)
         defaults = backend.directory_defaults(config) if sentinel_lines is None else b""
-        if defaults:  # these depend on `dir`, so load the text again on top of them
+        # A directory of `gossamer.open()` holds default lines. They can be found only once the text has set `dir`,
+        # but the text must override them. So start over: load the defaults first, then the text again.
+        if defaults:
             backend.change_directory(initial_directory)
             config = Config(find_compat(text, find_compat(defaults, compat)), backend)
             config.config_file = path
@@ -295,7 +297,7 @@ class Loader:
         if directive is None:
             raise ConfigError(BAD_DIRECTIVE)
         config = self.config
-        known = config.names.get(directive.alias)  # primaryauth is masterauth
+        known = config.names.get(directive.alias)  # Valkey's `primaryauth` is Redis's `masterauth`
         if known is None:
             config.directives = [*config.directives, directive]
             learn(config, directive)
@@ -334,8 +336,8 @@ def rewritten(config: Config, old: bytes, everything: bool = False) -> bytes:
     """The new content of a configuration file whose old content is `old`.
 
     Comments, order, and lines without a current value (include, rename-command, loadmodule) are kept. A directive's
-    line gets the current value and the newer name. A directive that differs from its default and has no line is
-    added at the end, after a marker comment.
+    line gets the current value, and an alias is replaced by the main name. A directive that differs from its
+    default and has no line is added at the end, after a marker comment.
     """
     page = Page(config, plain_text(old))
     for directive in config.directives:

@@ -8,7 +8,7 @@ from gossamer.base.quoting import split_arguments
 from gossamer.config.directives import DIRECTIVES
 from gossamer.config.kinds import Memory
 
-# The statements that are not in the table of directives, with their arguments.
+# The keywords that may start a line but are not in DIRECTIVES, with their arguments.
 STATEMENTS = {
     "include": "PATH",
     "loadmodule": "PATH [ARGUMENT ...]",

@@ -23,7 +23,7 @@ SENSITIVE: Final = 2  # its value is not shown in logs
 HIDDEN: Final = 4  # CONFIG GET shows it under its full name only
 PROTECTED: Final = 8  # CONFIG SET needs enable-protected-configs
 MULTIPLE: Final = 16  # takes several words
-VOLATILE: Final = 32  # setting the same value counts as a change (a file whose content may differ)
+VOLATILE: Final = 32  # setting the same value counts as a change: it names a file, whose content may differ
 DENY_LOADING: Final = 64  # CONFIG SET cannot change it during loading
 
 INT_MAX: Final = 2**31 - 1
@@ -261,7 +261,7 @@ class Choice(Directive):
     ) -> None:
         super().__init__(name, default, flags)
         self.choices: tuple[tuple[bytes, int], ...] = choices
-        self.only_in: dict[bytes, str] = {}  # the releases that know individual words
+        self.only_in: dict[bytes, str] = {}  # word -> the releases that know it, like `only`
 
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         if len(words) != 1 and not self.flags & MULTIPLE:
@@ -310,7 +310,7 @@ class ShutdownOptions(Choice):
 
 
 class Text(Directive):
-    """Any string. If it is empty and that is also the default, it is unset and gets no line in a rewritten file."""
+    """Any string. If both the value and the default are empty, a rewritten file gets no line for it."""
 
     def __init__(self, name: str, default: bytes, flags: int = 0, check: Check | None = None) -> None:
         super().__init__(name, default, flags)
@@ -474,7 +474,7 @@ class EventClasses(Directive):
         if mask is None:
             raise ConfigError(f"Invalid event class character. Use 'Ag$lshzxeKEtmdn{newer}'.")
         if not compat.lists_arrays and mask | NOTIFY_ARRAY == mask | NOTIFY_ALL:
-            return mask | NOTIFY_ARRAY  # "A" means every class of that release
+            return mask | NOTIFY_ARRAY  # this release has no class for arrays, but its "A" must cover them
         return mask
 
     def spell(self, value: object) -> bytes:

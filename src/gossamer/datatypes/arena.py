@@ -9,9 +9,10 @@ values are removed.
     locations  8 bytes for each handle: page << 32 | offset of the value << 15 | length
                for a free handle: the next free handle + 1
 
-A location is such an 8-byte entry: the current address and length of a value. Invariants: apart from one hole, which
-is kept for the next value, the free cells of a class are at the end of its last page; no caller keeps a location
-across a change of the arena.
+A location is one entry of `locations`: the current address and length of a value.
+
+Invariants: the free cells of a class are at the end of its last page, except for at most one (the "hole"), which is
+kept for the next value; no caller keeps a location across a change of the arena.
 """
 
 from typing import Any, Final, final
@@ -35,11 +36,11 @@ LOCATION_BYTES: Final = 8
 OFFSET_SHIFT: Final = 15
 OFFSET_MASK: Final = 0x1FFFF
 PAGE_MAX_BYTES: Final = 120 * 1024  # below the size from which malloc makes a mapping for each block
-PAGE_SHARE: Final = 32  # a new page adds this fraction to its class, so a small class wastes little
+PAGE_SHARE: Final = 32  # a new page grows its class by about 1/32, so a small class wastes little
 PAGES_PER_LIST: Final = 512  # the batch size for lazy freeing
 PREFETCH_MAX_BYTES: Final = 512  # the hardware prefetcher handles longer copies
-FEW_HANDLES: Final = 256  # an arena that never had more keeps its lists when it becomes empty
-SPARE_CELL_MAX_BYTES: Final = 1040  # a page of one larger cell is not kept as a spare
+FEW_HANDLES: Final = 256  # an arena that becomes empty is reset only if it has had more handles than this
+SPARE_CELL_MAX_BYTES: Final = 1040  # an emptied page whose only cell is larger is not kept for reuse
 _NO_PAGE: Final = bytearray()
 _NEW_LOCATIONS: Final = bytes(16 * LOCATION_BYTES)
 

@@ -23,7 +23,7 @@ _SLICE_BYTES: Final = OBJECT_BYTES + 260
 # Each element is an object of its own, so reading one is usually a cache miss, unless it was prefetched.
 PREFETCH_DISTANCE: Final = 16
 PREFETCH_BYTES: Final = 40
-_HEAD_BYTES: Final = 48  # of a list or a dictionary
+_HEAD_BYTES: Final = 48  # size of the object header of a list or a dictionary
 _PREFETCHED_SLOTS: Final = 128
 
 
@@ -358,7 +358,7 @@ class ArrayWalk:
         return count
 
     def _open_slice(self) -> bool:
-        """Move to just before the next slice that overlaps the range; False where there is none."""
+        """Enter the next slice that overlaps the range, one step before its first position; False if there is none."""
         while self.slices_left > 0:
             number = self.array.numbers[self.next_slice]
             self.next_slice += self.step

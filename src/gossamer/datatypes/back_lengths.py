@@ -3,8 +3,8 @@
     a string of 16,378 bytes ends in    00 ff ff    LONG: most releases, and every listpack in memory
                                            7f ff    SHORT: Redis 8.8 and 8.10, Valkey since 9.1
 
-An entry of such a size is called ambiguous here. Redis and Valkey load one that is in the wrong form for their
-release without an error, and crash when a command reads it.
+The back-length is the length that is stored after an entry. An entry of one of these three sizes is called ambiguous
+here. Redis and Valkey load the wrong form for their release without an error, and crash when a command reads the entry.
 
 The functions accept unchecked bytes: they stop at corrupt data, which `listpack.validate` reports.
 """

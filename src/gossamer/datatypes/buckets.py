@@ -1,14 +1,16 @@
-"""The layout of a bucket of a packed table: about eight entries in one `bytes`, after their directory.
+"""The layout of a hash bucket of packed_table.py: one `bytes` with a directory of slots, then about eight entries.
 
     slot 1 | slot 2 ... slot n | entry n ... entry 2 | entry 1
 
     slot    tag u8 (bits 48-55 of the key's hash) | length of the entry u16
     entry   key length u8 | meta u8 | extra bytes | expire time i64, in ms | key | payload
-    meta    bits 0-3 the owner's kind            bit 4 the payload is a u32 that names an object
+    meta    bits 0-3 a KIND_* of value.py        bit 4 the payload is a u32 that names an object
             bit 5 the key is such a u32          bit 6 the expire time is present
             bit 7 the payload is a u32 handle of an arena
 
     key b"ab", payload b"1", tag 0x7f, no extra bytes:    7f 05 00 | 02 00 61 62 31
+
+The objects are in overflow.py, the arena in arena.py. Only a database has extra bytes: a key's LRU or LFU data.
 
 Numbers are little-endian. Slots are counted from the start and entries from the end, so the directory ends
 where they meet, and a new slot and its entry are inserted there together. A search reads the directory and

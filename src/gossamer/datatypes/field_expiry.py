@@ -1,8 +1,8 @@
 """Hash field expiry: queries on the table that holds the fields.
 
-A hash with expiring fields has a table; a small one is stored as a single bucket between commands. Each expire
-time is stored in its field's entry, where PackedTable has an optional slot for it, so a hash without expire
-times needs no memory for them. The functions take a PackedTable, not a Hash.
+A hash with expiring fields is a PackedTable (packed_table.py). Between commands, a small table is stored as a single
+bucket (buckets.py). The expire time is an optional part of a field's entry, so a hash without expire times needs no
+memory for them. The functions take a PackedTable, not a Hash.
 
 A field is due once its expire time has passed. The database decides whether a due field is removed or, on a
 replica, only hidden.
@@ -135,7 +135,7 @@ def embed_payloads(table: PackedTable) -> None:
 
 
 def as_one_bucket(table: PackedTable) -> bytes:
-    """Merge all buckets of a table into one. The table must have no overflow entries."""
+    """Merge all buckets of a table into one. No key or payload may be stored outside the buckets."""
     whole = table.buckets[0]
     for index in range(1, len(table.buckets)):
         whole = merged(whole, table.buckets[index])
@@ -156,5 +156,6 @@ def from_one_bucket(bucket: bytes) -> PackedTable:
         if bucket[entry + 1] & META_EXPIRE:
             table.expires_count += 1
             earliest = min(earliest, read_i64_le(bucket, entry + ENTRY_HEAD_BYTES))
-    table.record_expire(0, earliest)  # also for NEVER: sets `tracks_expires`, which encode_packed() tests
+    # Needed even if no field expires: the call sets `tracks_expires`, which keyspace/entries.py tests.
+    table.record_expire(0, earliest)
     return table

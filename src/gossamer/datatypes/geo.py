@@ -9,9 +9,9 @@ A position is a cell of a grid of 2**26 by 2**26 over longitude -180 to 180 and 
     score bits   51 50 49 48 ... 1 0
                  x  y  x  y      x y        x: cell by longitude, y: cell by latitude
 
-A cell of fewer bits (a step below 26) is the range of scores that begin with its bits. The formulas and their
-order of operations are Redis's, so that distances are equal to the last digit and results come in the same
-order.
+The step of a grid is its number of bits per axis. A cell of a coarser grid (a step below 26) is the range of scores
+that begin with its bits. The formulas and their order of operations are Redis's, so that distances are equal to the
+last digit and results come in the same order.
 """
 
 import math
@@ -38,7 +38,7 @@ _TWO63: Final = 9223372036854775808.0
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 _GEOHASH_LATITUDE_MAX: Final = 90.0
 _NO_CELL: Final = 1 << 40  # beyond every cell that a score can name
-# A shape's extent is estimated. A position beyond it by this margin needs no exact distance.
+# Margins for the estimate of a shape's extent. A position beyond them is rejected without an exact distance.
 _FACTOR_TOLERANCE: Final = 1.000001
 _ANGLE_TOLERANCE: Final = 0.000001
 _DEGREES_TOLERANCE: Final = 0.0000001
@@ -360,8 +360,8 @@ def step_for(reach_m: float, latitude: float) -> i64:
     return step if step < STEP_MAX else STEP_MAX
 
 
-# The cells to search, as steps to the east and to the north plus one, in Redis's order. They are bytes
-# because compiled code boxes every number of a tuple on each lookup.
+# The nine cells to search, in Redis's order, as offsets from the centre cell: 0, 1 and 2 stand for -1, 0 and +1.
+# They are bytes because compiled code boxes every number of a tuple on each lookup.
 _EASTWARD: Final = b"\1\1\1\2\0\2\0\2\0"
 _NORTHWARD: Final = b"\1\2\0\1\1\2\2\0\0"
 

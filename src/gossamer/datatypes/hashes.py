@@ -3,7 +3,7 @@
 Owns the forms and the switches between them; knows no keys and no clients.
 
     packed   one listpack: field, value, field, value ... in insertion order
-    compact  the same listpack for a few fields, some above the size limit; reported as `hashtable`
+    compact  the same listpack, for a few fields that Redis would keep in a hash table; reported as `hashtable`
     large    a PackedTable from field to value, and to the expire time of a field that has one
 
 A hash leaves the packed form permanently with the first field or value above `hash-max-listpack-value` bytes,
@@ -76,7 +76,7 @@ class Hash(Value):
 
     @staticmethod
     def from_packed(packed: bytes, limits: Limits) -> "Hash":
-        """A hash over a valid listpack, which comes from a bucket, a file or a payload."""
+        """A hash over a valid listpack, which comes from the database, an RDB file or a DUMP payload."""
         value = Hash(limits)
         value.pairs = packed
         return value
@@ -379,7 +379,7 @@ class Hash(Value):
         flat.append(table.found_payload())
 
     def sample_visible(self, rng: Random64, count: i64, distinct: bool) -> list[bytes] | None:
-        """`count` random fields that are not hidden, with their values. None if a copy of all would be less work."""
+        """`count` random fields that are not hidden, with their values. None if copying the hash is less work."""
         table = self.table
         if table is None or count * 4 > table.count:
             return None

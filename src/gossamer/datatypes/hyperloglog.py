@@ -280,7 +280,7 @@ def raised_in_run(
 def sparse_raised_to(data: bytes, union: bytearray, limit_bytes: i64) -> bytes:
     """Raise each register of a valid sparse string to its value in `union`, which must already include the string."""
     start: i64 = (
-        HEADER_BYTES  # each search resumes at the run before the last one found, which no merge moves
+        HEADER_BYTES  # a search resumes one run before the last match: merging runs never moves that offset
     )
     start_register: i64 = 0
     register = skip_bytes(union, 0, REGISTERS, 0)
@@ -306,7 +306,7 @@ def write_run(out: BytesWriter, value: i64, run: i64) -> None:
 
 
 def merged(data: bytes, position: i64) -> bytes:
-    """The string with equal neighbours joined, among the next few runs from `position` on."""
+    """The string with adjacent runs of the same value joined. Only a few runs from `position` on are examined."""
     steps: i64 = _MERGE_STEPS
     while steps > 0 and position < len(data):
         steps -= 1

@@ -1,4 +1,8 @@
-"""A node of a quicklist, and the limits of its size."""
+"""A node of a quicklist (quicklist.py), and the limits of its size.
+
+A node holds a listpack or, if it is "raw", one large element as it is. The few elements at either end of a list are
+"open": they count as part of the first or last node, but are held unpacked in a Python list.
+"""
 
 from typing import Final, final
 
@@ -11,7 +15,7 @@ from gossamer.datatypes.value import SMALL_MAX_BYTES
 
 OPEN_MAX: Final = 64
 OPEN_MIN: Final = 4
-OPEN_SHARE: Final = 16  # open (unpacked) elements take at most this fraction of a list
+OPEN_SHARE: Final = 16  # the open elements at one end take at most 1/16 of a list's size
 SAFETY_LIMIT_BYTES: Final = 8192  # size limit of a node that is limited by count
 COUNT_LIMIT_MAX: Final = 32767
 ENTRY_OVERHEAD_BYTES: Final = 8  # estimated size of a new entry, excluding its content
@@ -52,7 +56,7 @@ def exceeds(limits: Limits, size: i64, count: i64) -> bool:
 @final
 @mypyc_attr(acyclic=True)
 class QuicklistNode:
-    """Consecutive list elements. `count` and `size` (as a listpack) include the open ones; see quicklist.py."""
+    """Consecutive list elements. `count` and `size` (as a listpack) include the node's open elements."""
 
     def __init__(self, data: bytes, count: i64, size: i64, raw: bool) -> None:
         self.data: bytes = data
@@ -64,7 +68,7 @@ class QuicklistNode:
 def max_unpacked(length: i64, size: i64) -> i64:
     """How many elements may be open (unpacked) at an end of a list of that length and size.
 
-    Short elements are objects of CPython's allocator, which cannot be defragmented, so a short list gets few.
+    A small list of short elements gets few: CPython's own allocator holds short objects, and cannot be defragmented.
     """
     if size >= length * SMALL_MAX_BYTES or size >= _LONG_BYTES:
         return OPEN_MAX

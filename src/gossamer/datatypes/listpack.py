@@ -4,7 +4,7 @@ Owns the format; knows nothing of the types that are stored in it. Every functio
 returns a new one.
 
     total bytes (u32 LE) | element count (u16 LE, 65535: unknown) | entry ... | 0xFF
-    entry: encoding byte(s), data, then the length of both, readable backwards, 7 bits a byte
+    entry: encoding byte(s), data, then the backlen: the length of both, readable backwards, 7 bits a byte
 
     0xxxxxxx           0 to 127               11110000 u32       string, up to 4 GiB
     10xxxxxx           string, up to 63       11110001 i16       integer
@@ -60,7 +60,7 @@ def integer_bytes(value: i64) -> i64:
 
 
 def _backlen_bytes(size: i64) -> i64:
-    """How many bytes the length `size` of an entry takes after it (the long form of back_lengths.py)."""
+    """Size of the backlen, the length stored after an entry of `size` bytes (the long form of back_lengths.py)."""
     if size <= 127:
         return 1
     if size < 16383:
@@ -175,7 +175,7 @@ def finish(writer: BytesWriter, element_count: i64) -> bytes:
 
 
 def _count_after(lp: bytes, change: i64) -> i64:
-    """The count for the header after `change` elements more; an unknown count stays unknown."""
+    """The header's element count plus `change`; an unknown count stays unknown."""
     known: i64 = header_count(lp)
     if known == COUNT_UNKNOWN or known + change > COUNT_UNKNOWN:
         return COUNT_UNKNOWN
@@ -515,7 +515,7 @@ def validate(lp: bytes, offset: i64 = 0) -> None:
         # Most entries are integers or short strings: the first byte gives their size, and one byte repeats it.
         byte: i64 = lp[pos]
         if byte < 0x80:
-            if lp[pos + 1] == 1:  # so it is not the terminator
+            if lp[pos + 1] == 1:  # a backlen of 1 cannot be the terminator, so no bounds check is needed
                 pos += 2
                 continue
         elif byte < 0xE0 or 0xF1 <= byte <= 0xF3:

@@ -1,6 +1,7 @@
 """Entries of a listpack as bulk strings of a reply, without an object per element.
 
-Owns the one loop behind LRANGE, HGETALL, SMEMBERS, ZRANGE ... of packed values. Knows the two formats and nothing else.
+Owns the one loop behind LRANGE, HGETALL, SMEMBERS, ZRANGE ... of values stored as listpacks. Knows the listpack format
+and RESP, and nothing else.
 """
 
 from typing import Final
@@ -47,7 +48,7 @@ def write_integer_bulk(out: BytesWriter, value: i64) -> None:
         count: i64 = 1
         if (
             value > 0
-        ):  # the leading zeros are the lowest bytes; the exponent of the lowest set bit counts them
+        ):  # `digits` has one digit per byte, leading zeros lowest: its lowest set bit shows how many to skip
             count = 8 - (((double_bits(float(digits & -digits)) >> 52) - 1023) >> 3)
         write_number(out, 4, _HEAD + (count << 8))
         write_number(out, count, (digits | ZEROS) >> 8 * (8 - count))

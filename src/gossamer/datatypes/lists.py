@@ -4,10 +4,10 @@ Owns the choice between the two forms, the encoding that is reported, and the op
 knows neither keys nor clients.
 
 There are two different thresholds. What a server *reports* (`listpack` or `quicklist`) follows its own rules,
-tracked in `grown`: Redis 7.0 knows only quicklists; later ones convert a listpack that would exceed
-`list-max-listpack-size`, and a quicklist back when one node is left that fills at most half of it. How a list
-is *stored* is independent of that: above PACKED_MAX_BYTES it becomes a quicklist, because copying the whole listpack
-on every push would cost more.
+tracked in `grown`. Redis 7.0 knows only quicklists. Later releases convert a listpack that would exceed
+`list-max-listpack-size` (the list is then `grown`), and convert back when one node is left that is within half of that
+limit. How a list is *stored* is independent of that: it is one listpack (the packed form) up to PACKED_MAX_BYTES, and
+a quicklist above, because copying the whole listpack on every push would cost more.
 
 Invariants: a list in the packed form is not `grown`; since 7.2 a list that is not `grown` has at most one
 node, and the rules of a quicklist do not limit how full that node is.
@@ -48,7 +48,7 @@ class List(Value):
         self.ref = -1
         self.accounted = 0
         self.limits: Limits = limits
-        self.lp: bytes = packed  # in the packed form, that is, while quick is None
+        self.lp: bytes = packed  # the elements, while `quicklist` is None
         self.quicklist: Quicklist | None = None
         self.grown: bool = False
 
@@ -287,7 +287,7 @@ class List(Value):
         return listpack.entries(self.lp) if quicklist is None else quicklist.elements()
 
     def sealed_nodes(self) -> list[QuicklistNode]:
-        """The nodes, with no element open; the packed form gives one. The caller must not change them."""
+        """The nodes, with every element packed into them; a listpack gives one. The caller must not change them."""
         quicklist = self.quicklist
         if quicklist is None:
             return [packed_node(self.lp)]

@@ -68,7 +68,7 @@ class Packer:
 
     def is_small(self, content: Any) -> bool:
         """Whether to pack the content. The trade-off: every command copies a packed value, while the objects of an
-        unpacked one cause copy-on-write in a forked child.
+        unpacked one cause copy-on-write of their pages after a fork.
         """
         raise NotImplementedError
 

@@ -20,7 +20,7 @@ class StoredType:
         self.version: int = version
         self.oldest_version: int = version if oldest_version < 0 else oldest_version
         self.codec_class: Lazy = Lazy(codec)
-        self.state_class: Lazy = Lazy(state)  # its path is empty where there is no state
+        self.state_class: Lazy = Lazy(state)  # the import path is empty for a type without state
         self.module: bytes = b""
         self.type_id: int = 0
         self.loaded_codec: Any = None
@@ -34,11 +34,11 @@ class StoredType:
 
 @final
 class DataType(StoredType):
-    """A type of value. The ModuleState named by `state` is created once such a value is stored.
+    """A type of value. The ModuleState named by `state` is created when the first value of the type is stored.
 
     One type may be `inline`: while its content is short `bytes`, which must be text, a database stores it like a
-    string. Small values of a type with a `packer` are stored the same way if there are many of them. A command then
-    gets a copy, and must store it again after a change.
+    string. A type with a `packer` (module_packing.py) can serialize its small values, which are then stored the same
+    way if there are many of them. A command then gets a copy, and must store it again after a change.
     """
 
     def __init__(
@@ -53,9 +53,9 @@ class DataType(StoredType):
     ) -> None:
         super().__init__(name, version, codec, state, oldest_version)
         self.inline: bool = inline
-        self.packer_class: Lazy = Lazy(packer)  # its path is empty where there is none
+        self.packer_class: Lazy = Lazy(packer)  # the import path is empty for a type without a packer
         self.loaded_packer: Packer | None = None
-        self.tag: i64 = 0  # the first byte of a packed value, given by the catalog; 0 without a packer
+        self.tag: i64 = 0  # the first byte of a packed value, set by modules/catalog.py; 0 without a packer
 
     def packer(self) -> Packer:
         known = self.loaded_packer

@@ -1,4 +1,4 @@
-"""What a packed table keeps outside its buckets, by number: long keys, long payloads, and values that are objects."""
+"""What a hash table (packed_table.py) keeps outside its buckets, by number: long keys, long payloads, Value objects."""
 
 from typing import Any, Final, final
 
@@ -25,7 +25,7 @@ class OverflowStore:
 
     def __init__(self) -> None:
         self.objects: list[Any] = []
-        self.strings: list[bytes] = self.objects  # the same list: compiled code can borrow a typed item
+        self.strings: list[bytes] = self.objects  # the same list, typed so that mypyc can borrow items
         self.free: vec[i64] = vec[i64]()
         self.count: i64 = 0
 

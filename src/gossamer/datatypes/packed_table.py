@@ -10,6 +10,9 @@ than a few buckets: there is no rehash pause, and a cursor that walks the hash s
 visits every key that stays in the table throughout, whatever grows or shrinks meanwhile (the guarantee of
 SCAN).
 
+A table also has a cursor of its own: the `at_` fields, which describe the entry found last. The methods with `found`
+in their name work on that entry.
+
 Invariants: `count` entries in all; every entry is in the bucket its hash names; reading takes no reference to
 a bucket or payload, so their pages stay shared with a forked child; `earliest[i]` (once any entry has an
 expire time) is at most the smallest expire time in bucket i.
@@ -75,8 +78,8 @@ BUCKET_TYPICAL_BYTES: Final = 256
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
 ARENA_FROM_BYTES: Final = 97
-# A command copies a value in the arena but shares an object. Only compiled code can do that without dirtying
-# pages that a forked child shares.
+# Larger collections are kept as objects, which a command reads in place; a value in the arena must be copied. Only
+# compiled code can read an object without dirtying pages that a forked child shares.
 ARENA_COLLECTION_MAX_BYTES: Final[i64] = 1023 if compiled() else VALUE_MAX_BYTES
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
@@ -87,7 +90,7 @@ _NO_OVERFLOW: Final = OverflowStore()  # shared by all tables without overflow e
 @final
 @mypyc_attr(acyclic=True)
 class PackedTable:
-    """Maps a key to (kind, extra bytes, expire time in ms, payload). A database's extra bytes are the access field."""
+    """Maps a key to (kind, extra bytes, expire time in ms, payload). A database's extra bytes hold LRU or LFU data."""
 
     def __init__(self, extra_bytes: i64) -> None:
         self.extra: i64 = extra_bytes
@@ -385,7 +388,7 @@ class PackedTable:
             self.at_payload += change * EXPIRE_BYTES
             self.expires_count += change
             self.set_found_meta(self.at_meta ^ META_EXPIRE)
-        # `earliest` remains a lower bound if a key's time is postponed. Not reading it saves a cache miss.
+        # Postponing a database key's expiry leaves `earliest` a lower bound. Not reading `earliest` saves a cache miss.
         covered: bool = self.extra == ACCESS_BYTES and 0 < self.at_expire < expire_ms
         self.at_expire = expire_ms
         if expire_ms != 0:
@@ -628,7 +631,7 @@ class PackedTable:
         """The cursor after the bucket of `cursor` was read; 0 when the walk is complete.
 
         Read with its bits reversed, a cursor is a position in the hash space, and a bucket covers an interval
-        of it whose length is one over its modulus: the next cursor is the end of that interval.
+        of that space, of length 1 / (its mask + 1). The next cursor is the end of that interval.
         """
         mask: i64 = self.mask
         if (cursor & mask) < self.split:
@@ -960,7 +963,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
     table.split = count - mask
     table.buckets = [b""] * count
     table.bytes_used += (heap_bytes(0) + 8) * (count - 1)
-    # The keys of each bucket as a chain of their numbers, which ascend.
+    # For each bucket, a linked list of its keys' indexes in ascending order: `first`, then `following`.
     first = vec[i64]([-1] * count)
     hashes = vec[i64]([0] * size)
     following = vec[i64]([0] * size)
@@ -978,7 +981,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
         out.truncate(0)
         i = first[index]
         last: i64 = -1
-        while i >= 0:  # the directory; the chain is reversed for the entries
+        while i >= 0:  # write the directory, and reverse the linked list: entries are stored last first
             after: i64 = following[i]
             length: i64 = len(keys[i])
             if length > KEY_EMBED_MAX_BYTES:

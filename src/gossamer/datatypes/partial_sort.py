@@ -10,7 +10,7 @@ from mypy_extensions import i64
 
 
 def sort_all(keys: vec[float], order: vec[i64], spare: vec[i64], start: i64, stop: i64) -> None:
-    """Merge sort of a range of `order`, positions in `keys`; `spare` is as long as `order`."""
+    """Merge sort of a range of `order`, which holds indexes into `keys`. `spare` is scratch space of the same size."""
     if stop - start < 12:
         insertion_sort(keys, order, start, stop)
         return
@@ -32,7 +32,7 @@ def sort_all(keys: vec[float], order: vec[i64], spare: vec[i64], start: i64, sto
 
 
 def sort_first(keys: vec[float], order: vec[i64], count: i64) -> None:
-    """Rearrange `order`, positions in `keys`, so that its first `count` entries have the smallest keys, ascending."""
+    """Rearrange `order` (indexes into `keys`) so that its first `count` entries have the smallest keys, ascending."""
     sort_part(keys, order, 0, len(order), count)
 
 

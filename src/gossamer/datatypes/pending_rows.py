@@ -57,7 +57,7 @@ class PendingRows:
         """The first chunk whose last id is not below stream_id."""
         high: i64 = len(self.last_ids)
         low: i64 = 0
-        middle: i64 = 0  # most consumers work on the oldest entries
+        middle: i64 = 0  # try the first chunk first: most consumers work on the oldest entries
         while low < high:
             if compare_spans(self.last_ids[middle], 0, stream_id, 0, ID_BYTES) < 0:
                 low = middle + 1
@@ -69,7 +69,7 @@ class PendingRows:
     def position_in(self, chunk: bytes, stream_id: bytes) -> i64:
         """Offset of the first row of the chunk whose id is not below stream_id; the chunk's length if none is."""
         if same_bytes(chunk, 0, stream_id, 0, ID_BYTES):
-            return 0  # the case of consumers that acknowledge in order
+            return 0  # shortcut: a consumer that acknowledges in order asks for the first row
         width: i64 = self.width
         low: i64 = 0
         high: i64 = i64(len(chunk)) // width
@@ -238,7 +238,7 @@ class RowFinder:
     def __init__(self, rows: PendingRows) -> None:
         self.rows: PendingRows = rows
         self.chunk: i64 = 0
-        self.at: i64 = 0  # all rows before this offset of that chunk are below the next id
+        self.at: i64 = 0  # offset in `chunk`; all earlier rows are below the next id to be looked up
 
     def contains(self, stream_id: bytes) -> bool:
         rows = self.rows

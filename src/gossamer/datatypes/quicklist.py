@@ -94,7 +94,7 @@ class Quicklist:
         return threshold != 0 and size >= threshold
 
     def splits_for(self, size: i64) -> bool:
-        """Whether an element of that size gets a plain node between others."""
+        """Whether an element of that size that is inserted mid-list gets a raw node of its own."""
         if self.limits.list_packed_threshold_bytes != 0:
             return self.needs_own_node(size)
         return self.limits.compat.plain_list_nodes and size > self.max_bytes
@@ -186,7 +186,7 @@ class Quicklist:
     def fill(self, elements: list[bytes]) -> None:
         """Give an empty list the nodes that push_back() of each element would create."""
         out = BytesWriter()
-        node = QuicklistNode(b"", 0, 0, False)  # the one that `out` is collected for
+        node = QuicklistNode(b"", 0, 0, False)  # count and size of the node being built in `out`
         for element in elements:
             size: i64 = len(element)
             alone: bool = self.needs_own_node(size) or size > self.max_bytes

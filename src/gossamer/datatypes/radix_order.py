@@ -57,7 +57,7 @@ def sorted_with_positions(keys: vec[i64]) -> tuple[vec[i64], vec[i64]]:
     shift: i64 = 0
     while shift < 64:
         if (differing >> shift) & 0xFF != 0:
-            flip: i64 = 0x80 if shift == 56 else 0  # the highest digit has the sign: 0x80 is the lowest
+            flip: i64 = 0x80 if shift == 56 else 0  # the top byte is signed, so 0x80 must sort first
             starts = starts_of(keys, shift, flip)
             i = 0
             while i < size:

@@ -1,6 +1,6 @@
-"""Iterates over the entries of a score index that are near a shape, without allocating for those that it skips.
+"""For geo searches: iterates over the members of a large sorted set that are near a circle, box or polygon.
 
-Shares the layout of score_index.py.
+It allocates nothing for the members that it skips. It reads the pages and chunks of score_index.py directly.
 """
 
 from typing import final

@@ -1,7 +1,7 @@
 """The order of a large sorted set: every (score, member) once, by score and then by the member's bytes.
 
 Owns the order and the ranks. It knows no keys, no clients and no listpacks, and it cannot tell whether a
-member is already there under another score: its owner (`datatypes/zsets.py`) asks its dictionary first.
+member is already there under another score: its owner (`datatypes/zsets.py`) looks the member up first.
 
 A chunk is an immutable `bytes` of entries back to back, in order; a change replaces the chunk:
 
@@ -376,7 +376,7 @@ class ScoreIndex:
                 page.scores[at] = score
             return
         if position == size and at + 1 == len(page.chunks) and number + 1 == len(self.pages):
-            # Scores that only grow (time stamps, counters) leave full chunks behind them.
+            # Start a new chunk instead of splitting, so that ever-growing scores (time stamps) leave full chunks.
             page.add_chunk(at + 1, with_entry(b"", 0, score, member), 1)
         else:
             self._split_chunk(page, at, with_entry(chunk, position, score, member), count + 1)
@@ -449,7 +449,7 @@ class ScoreIndex:
     def cut(self, kind: i64, score: float, member: bytes) -> i64:
         """How many entries come before a cut: see BEFORE_SCORE and the related constants.
 
-        A cut by member is correct only when all scores are equal, the only case in which Redis defines them.
+        A cut by member is correct only when all scores are equal, the only case in which Redis defines one.
         """
         low: i64 = 0
         high: i64 = len(self.pages)

@@ -13,8 +13,8 @@ from gossamer.datatypes import intset
 from gossamer.datatypes.packed_table import common_keys, keys_by_presence, keys_in
 from gossamer.datatypes.sets import Set
 
-_FEW_MEMBERS: Final = 12  # up to this many are searched in a listpack; for more, its members are hashed
-_SEARCH_RATIO: Final = 256  # searching an intset that is this many times longer is faster than merging it
+_FEW_MEMBERS: Final = 12  # for more lookups than this, a listpack is first copied into a Python set
+_SEARCH_RATIO: Final = 256  # an intset this many times longer than the first is searched, not merged
 
 
 def by_size(found: list[Set | None]) -> list[Set]:

@@ -7,8 +7,8 @@ Owns the forms and the switches between them; knows no keys and no clients.
     compact    a listpack of a few members that Redis would keep in a hash table; it is reported as the large form
     large      a PackedTable whose payloads are empty
 
-A set that loses members goes from the large form to the compact one, and to no other. A new set starts as an
-intset if its first member is an integer.
+The first three forms are "packed": one `bytes`. A set that loses members goes from the large form to the compact one,
+and to no other. A new set starts as an intset if its first member is an integer.
 
 Invariants: exactly one form holds the members; every member occurs once.
 """
@@ -416,7 +416,7 @@ class Set(Value):
         return bound if bound < MAX_INTSET_ENTRIES else MAX_INTSET_ENTRIES
 
     def has_room(self, count: i64, size: i64) -> bool:
-        """Whether a listpack of `count` members may take one more, and then have that size."""
+        """Whether a listpack of `count` members may take one more, which grows it to `size` bytes."""
         if count >= self.limits.set_max_listpack_entries:
             return False
         return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES

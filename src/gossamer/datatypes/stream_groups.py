@@ -5,8 +5,8 @@ Owns groups, consumers and their pending entries; knows neither the stream nor k
     row of a group's pending entries:     id | delivery time in ms | delivery count | number of the consumer
     row of a consumer's pending entries:  id
 
-A group of a PackedStream (stream_packing.py) is bytes, and a command unpacks only the consumers that it
-needs.
+In a PackedStream (stream_packing.py), a group is stored as one `bytes` with the layout below. A command unpacks only
+the consumers that it needs.
 
     group:     size u32 | name size u32 | name | last id | entries read | next number | pending | row ... | consumer ...
     consumer:  size u32 | name size u32 | name | number | seen time | active time | row ...       numbers are i64
@@ -117,7 +117,7 @@ class ConsumerGroup:
         self.asked_for: list[Consumer] = []  # unpacked consumers, which supersede their packed form
         self.next_number: i64 = 0
         self.released: dict[bytes, None] = _NONE_RELEASED  # ids released by XNACK, oldest first
-        # Kept once XREADGROUP CLAIM is used. It may hold outdated items.
+        # The pending ids by delivery time, built when XREADGROUP CLAIM needs them. It may hold outdated items.
         self.deliveries: DeliveryHeap | None = None
 
     def add_consumer(self, name: bytes, seen_time_ms: i64, active_time_ms: i64) -> Consumer:
@@ -264,7 +264,7 @@ class ConsumerGroup:
             heap.push(time_ms, stream_id, 0)
 
     def _new_deliveries(self) -> DeliveryHeap:
-        """A heap with room for as many deliveries again, which amortizes the cost of building it."""
+        """A heap of the pending entries, with room for as many more, which amortizes the cost of building it."""
         heap = DeliveryHeap(2 * self.pending.count + 16)
         for i in range(i64(len(self.pending.chunks))):
             chunk = detached(self.pending.chunks[i])

@@ -97,7 +97,7 @@ def previous_id(stream_id: bytes) -> bytes:
 def parse_number(text: bytes) -> int:
     """An unsigned 64-bit number as strtoull reads it, except that negative integers raise NotAnId.
 
-    As in Redis, blanks, a sign and zeros may lead. A negative number that is not canonical wraps around.
+    As in Redis, blanks, a sign and zeros may lead. A non-canonical negative number, such as `-01`, wraps around.
     """
     size: i64 = len(text)
     if 0 < size <= 17:

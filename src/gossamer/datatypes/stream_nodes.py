@@ -55,7 +55,7 @@ class NodeCursor:
     """Iterates over the entries of a valid node.
 
     After `read(pos)`: `at` is the entry's position, `flags` its flags, (`milliseconds`, `sequence`) its id,
-    `pairs` how many fields it has, `values_at` the position of the first element after the head (a field, or
+    `pairs` how many fields it has, `values_at` the position of its first field or value (always
     a value if the fields are the master's).
     """
 
@@ -338,8 +338,8 @@ def difference_of(value: int, base: int) -> i64:
     return difference(value, base)
 
 
-# -- foreign nodes ---------------------------------------------------------------------------------------
-# The functions that read an element take a listpack of valid structure, so a position is that of an element or of the
+# -- checking loaded nodes -------------------------------------------------------------------------------
+# These functions assume that the listpack's own structure is valid, so a position is that of an element or of the
 # terminator. `offset` is where the listpack begins in its file, for errors.
 
 
@@ -364,7 +364,7 @@ def _wide_integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
 
 
 def _count(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
-    """_integer() of a number of elements, which cannot exceed the bytes that remain."""
+    """Like _integer(), for a count of elements: it is corrupt if it exceeds the bytes that remain."""
     value, pos = _integer(node, pos, offset)
     if value < 0 or value >= i64(len(node)) - pos:
         raise _corrupt("Stream node states an impossible count", offset, pos)

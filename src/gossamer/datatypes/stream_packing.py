@@ -1,11 +1,14 @@
 """The stored form of a stream in a database with many streams: byte strings in place of its objects.
 
-The objects of a stream with a group take about 2 KB, which a forked child has to copy. A PackedStream is two
-lists of blocks, and a short one is stored as those blocks joined. A command gets a Stream that shares the
-list of nodes, and unpacks only the groups that it names. So it must store the stream after any change, or the
-head would be outdated.
+The objects of a stream with a group take about 2 KB, which a forked child has to copy. A PackedStream is only two
+lists of byte strings ("blocks"): a head with the counters followed by the groups, and the nodes. A short stream is
+stored as all its blocks joined into one.
 
-    joined:  head | group ... | node ... | padding       a block begins with its size as u32, a node's without its id
+A command gets a Stream that shares the list of nodes, and unpacks only the groups that the command names. The command
+must store the stream after any change, or the head would be outdated.
+
+    joined:  head | group ... | node ... | padding
+    block:   begins with its size as u32; the size of a node excludes its id
     head:    size | number of groups u32 | last id | first id | largest deleted id | entries added i64 |
              entries i64 | bytes of the nodes i64 | 1 if the last entry has the last id, else 0
 
@@ -49,7 +52,7 @@ PADDED_FROM_BYTES: Final = 1024
 PADDING_STEP_BYTES: Final = 512
 # Above this size, packing a stream with a few dozen consumers would save less than 5% of the memory.
 PACKED_MAX_BYTES: Final = 256 * 1024
-# A command searches the groups, and copies the one that it names.
+# Limits for packing, because a command searches the groups one by one and copies the group that it names.
 GROUPS_MAX: Final = 256
 GROUP_MAX_BYTES: Final = 8 * 1024
 SHRUNK_MAX_BYTES: Final = 32 * 1024  # maximum size of an unpacked stream that is packed again

@@ -1,7 +1,7 @@
 """Deduplication for idempotent XADD: the entry id of each recent message of each producer.
 
-A message is remembered until its entry's id is `duration_s` old, or until its producer has sent `max_size` newer
-ones.
+A `message` here is the idempotency id that a producer sent. It is remembered until the time in its entry's id is
+`duration_s` old, or until its producer has sent `max_size` newer ones.
 """
 
 from typing import Final, final

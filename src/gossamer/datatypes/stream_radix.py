@@ -54,7 +54,8 @@ def pop_branch_points(branch_points: list[int], shared: int) -> i64:
 def radix_share(nodes: list[bytes], index: i64) -> i64:
     """How many tree nodes the id of nodes[index] adds to the radix tree.
 
-    That depends only on the ids with which it shares its longest prefix, and on the two next to those.
+    That depends only on the run of ids that share the longest prefix with this id, and on the id on either side of
+    that run.
     """
     own = id_of(lent(nodes[index]))
     count: i64 = len(nodes)

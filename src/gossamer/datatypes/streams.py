@@ -10,7 +10,7 @@ The last node may be open (`open_node`): new entries go to a buffer, so the node
 `nodes` must call `settle()` first, which flushes that buffer, or use `node()`.
 
 Invariants: nodes ascend by id; `entry_count` is the sum of the nodes' live counts; no live entry is above
-`last_id`; every byte of a group in `groups` is counted in `tally`.
+`last_id`; the memory of every group in `groups` is counted in `tally`.
 """
 
 from typing import Any, Final, final
@@ -58,7 +58,7 @@ NODE_BYTES_MAX: Final = 1 << 30  # maximum size of a node, and of the fields and
 NODE_OVERHEAD_BYTES: Final = BYTES_OVERHEAD + 16
 OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 560
 COPIED_NODE_MAX_BYTES: Final = 16384
-RECOUNTED_NODES: Final = 8  # after more were dropped at once, the radix tree is counted anew
+RECOUNTED_NODES: Final = 8  # dropping more nodes than this at once makes radix_tree_nodes() count anew
 STEPS_FROM_END: Final = 8
 STREAM_BYTES: Final = 4 * OBJECT_BYTES + 2 * 64 + 3 * (BYTES_OVERHEAD + ID_BYTES)
 
@@ -95,14 +95,14 @@ class Stream(Value):
         self.top_id: bytes = ID_MIN  # ID of the last live entry; empty if unknown
         self.first_id: bytes = ID_MIN
         self.max_deleted_id: bytes = ID_MIN
-        self.entries_added: i64 = 0  # the bits of Redis's unsigned counter
+        self.entries_added: i64 = 0  # unsigned in Redis; the same 64 bits, read as signed
         self.groups: dict[bytes, ConsumerGroup] = {}
         self.nodes_bytes: i64 = 0
         self.tally: Tally = Tally()
         self.producers: Producers | None = None  # None until it is used
         self.origin: Value | None = None  # the PackedStream that it was unpacked from (stream_packing.py)
         self.radix_nodes: i64 = 0  # see radix_tree_nodes(); 0: not counted
-        self.lacks_groups: bool = False  # `groups` has only those that were asked for
+        self.lacks_groups: bool = False  # partly unpacked: `groups` has only those requested from `origin`
 
     def type_name(self) -> bytes:
         return b"stream"
@@ -237,7 +237,7 @@ class Stream(Value):
         """Index of the node in which an entry of that id would be, -1 if it is below all."""
         low: i64 = 0
         high: i64 = len(self.nodes)
-        middle: i64 = high - 1  # most readers follow the end
+        middle: i64 = high - 1  # try the last node first: most readers want the newest entries
         while low < high:
             if begins_above(lent(self.nodes[middle]), stream_id):
                 high = middle
@@ -411,7 +411,7 @@ class Stream(Value):
         return removed
 
     def trim_node(self, index: i64, cursor: NodeCursor, most: i64, min_id: bytes | None) -> i64:
-        """Remove the oldest entries of the node that the cursor is in front of.
+        """Remove the oldest entries of nodes[index], on which the cursor must have been opened.
 
         Sets the stream's first id, to ID_MIN if the node has no live entry left.
         """
@@ -435,7 +435,7 @@ class Stream(Value):
             pos = cursor.after()
         if positions:
             self.first_id = cursor.stream_id() if pos < cursor.end else ID_MIN
-            cursor.node = b""  # a second reference would force a copy
+            cursor.node = b""  # drop this reference, so that the node can be changed in place
             self.delete_in_node(index, positions)
         return len(positions)
 

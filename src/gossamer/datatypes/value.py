@@ -1,6 +1,7 @@
 """What every value that is not a string has in common. A string is plain `bytes`.
 
-Invariant: `packed()` is the exact RDB/DUMP byte form (listpack or intset) unless it is None or the kind is compact.
+Invariant: `packed()` is the exact RDB/DUMP byte form (listpack or intset), unless it is None or `packed_kind()` is one
+of the KIND_*_COMPACT below.
 """
 
 from typing import Any, Final
@@ -9,11 +10,11 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import heap_copy
 
-# How a value is stored in a database entry (the low four bits of its meta byte).
+# How a value is stored in a database entry (the low four bits of its meta byte; see buckets.py).
 KIND_STRING: Final = 0  # plain bytes; the encoding follows from the content
 KIND_STRING_EMBSTR: Final = 1  # plain bytes that INCRBYFLOAT wrote: never reported as int
 KIND_STRING_RAW: Final = 2  # plain bytes, by APPEND, SETRANGE ...: neither int nor embstr
-KIND_OBJECT: Final = 3  # a Value held in the overflow store, also a StringBuffer
+KIND_OBJECT: Final = 3  # a Value object (even a StringBuffer), held in the overflow store (overflow.py)
 KIND_LIST_LISTPACK: Final = 4
 KIND_HASH_LISTPACK: Final = 5
 KIND_SET_INTSET: Final = 6
@@ -24,7 +25,7 @@ KIND_ZSET_LISTPACK: Final = 8
 KIND_HASH_COMPACT: Final = 9
 KIND_SET_COMPACT: Final = 10
 KIND_ZSET_COMPACT: Final = 11
-KIND_HASH_TIMED: Final = 12  # a small hash that has or had expiring fields, as one bucket of its table
+KIND_HASH_TIMED: Final = 12  # a small hash that has or had expiring fields; see field_expiry.py
 KIND_STREAM_PACKED: Final = 13  # see stream_packing.py
 KIND_MODULE_INLINE: Final = 14  # see module_values.py
 KIND_ARRAY_PACKED: Final = 15  # see array_packing.py
@@ -71,7 +72,7 @@ def heap_bytes(length: i64) -> i64:
 
 
 def in_heap(data: bytes) -> bytes:
-    """The same bytes, allocated by malloc as all stored data must be."""
+    """The same bytes, allocated by malloc. All stored data must be: CPython's allocator cannot be defragmented."""
     return data if len(data) > SMALL_MAX_BYTES else heap_copy(data)
 
 

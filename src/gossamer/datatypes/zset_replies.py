@@ -22,7 +22,7 @@ NESTED_PAIRS: Final = 2  # an array of both
 
 
 def begin_array(reply: ReplyWriter, count: i64, with_scores: bool) -> i64:
-    """Write the header for `count` members; returns their form, which is nested in RESP3."""
+    """Write the header for `count` members; returns the `form` for write_ranks(). RESP3 nests the pairs."""
     if with_scores and reply.protocol == 2:
         reply.array(2 * count)
         return FLAT_PAIRS

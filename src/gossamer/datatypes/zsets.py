@@ -4,7 +4,7 @@ Owns the forms and the switches between them; knows no keys and no clients.
 
     packed   one listpack: member, score, member, score ... in order; a score that is a whole number is stored
              there as an integer, any other as the text that the server of `limits.compat` prints
-    compact  the same listpack for a few members, some above the size limit; reported as `skiplist`
+    compact  the same listpack, for a few members that Redis would keep in a skiplist; reported as `skiplist`
     large    a PackedTable (member -> score, f64 little-endian) and a ScoreIndex (the order)
 
 Every range is a range of ranks here (0 is the lowest): `cut` turns a score or a member into a rank.
@@ -135,7 +135,7 @@ def cut_packed(pairs: bytes, score: float, takes_equal: bool) -> tuple[i64, i64]
     if is_before(packed_score_at(pairs, listpack.last(pairs)), score, takes_equal):
         return length, -1
     low: i64 = 0  # the pair at `position`, which is before the cut
-    high: i64 = length - 1  # a pair that is not
+    high: i64 = length - 1  # a pair that is not before the cut
     while high - low > 1:
         step: i64 = min((high - low) >> 1, i64(_STRIDE))
         ahead = position
@@ -178,7 +178,7 @@ class ZSet(Value):
 
     @staticmethod
     def from_packed(packed: bytes, limits: Limits) -> "ZSet":
-        """A sorted set over a listpack of a bucket, a file or a payload, which must be valid and in order."""
+        """A sorted set over a valid, ordered listpack from the database, an RDB file or a DUMP payload."""
         value = ZSet(limits)
         value.pairs = packed
         return value
@@ -359,7 +359,7 @@ class ZSet(Value):
     # -- ranges of ranks ----------------------------------------------------------------------------------
 
     def cut(self, kind: i64, score: float, member: bytes) -> i64:
-        """How many members come before a cut by score or by member (see score_index.py)."""
+        """How many members come before a range boundary (a "cut"); `kind` is BEFORE_ or AFTER_, SCORE or MEMBER."""
         if self.table is not None:
             return self.index.cut(kind, score, member)
         pairs = self.pairs
@@ -440,7 +440,7 @@ class ZSet(Value):
 
     def score_text(self, score: float) -> bytes:
         if self.compact and score == 0.0 and math.copysign(1.0, score) < 0.0:
-            return b"-0"  # the large form keeps the sign
+            return b"-0"  # a compact set must behave like the large form, which keeps the sign
         return packed_score_text(score, self.limits.compat)
 
     def insert_packed(self, member: bytes, score: float) -> None:

@@ -30,11 +30,11 @@ ADDRESS = re.compile(r"[a-z][a-z+]*://.*|file:.*|(localhost|\d+(\.\d+){3})(:\d+)
 
 
 def directory_path(path: str | os.PathLike[str]) -> str:
-    """The absolute path of a store. Raises ValueError or NotADirectoryError for a path that cannot be one."""
+    """The absolute path of the data directory. Raises ValueError or NotADirectoryError if `path` cannot be one."""
     name = os.fsdecode(path)
     if not name:
         raise ValueError("the path is empty")
-    if EmbeddedDirectory(name).exists():  # whatever its name
+    if EmbeddedDirectory(name).exists():  # an existing data directory is accepted whatever its name
         return os.path.realpath(name)
     if name == ":memory:":
         raise ValueError("':memory:' is not supported: for data in memory use gossamer.Server().client()")

@@ -34,7 +34,10 @@ USED_DIRECTORIES: set[str] = set()
 
 
 class SocketPath(str):
-    """A socket path that carries the Opener to a pool's connections: libraries such as RQ copy a pool's arguments."""
+    """A socket path that carries the Opener (opener.py), which starts the server, to a pool's connections.
+
+    The Opener is part of the path because libraries such as RQ copy a pool's arguments.
+    """
 
     opener: Opener
 
@@ -43,7 +46,7 @@ class SocketPath(str):
 
 
 def opener_of(path: str) -> Opener:
-    """The Opener for a socket path. A pool that was pickled for another process has a plain str and gets a new one."""
+    """The Opener for a socket path. A pool pickled for another process has a plain str and gets a new Opener."""
     if isinstance(path, SocketPath):
         return path.opener
     return Opener(os.path.dirname(os.path.dirname(path)), START_TIMEOUT_S)
@@ -131,9 +134,9 @@ class EmbeddedRedis(Redis):
             self.opener.leave()
 
     def __del__(self) -> None:
-        """Close without releasing the directory, which happens when the pool is freed.
+        """Close, but keep the server running: a pipeline or subscription may still use the pool.
 
-        A pipeline or subscription may still use the pool.
+        The directory is released when the pool is freed.
         """
         with suppress(Exception):
             super().close()
@@ -179,7 +182,7 @@ class AsyncEmbeddedRedis(AsyncRedis):
 
 
 def needs_new_server(client: Redis | AsyncRedis, error: ResponseError) -> bool:
-    """Whether to retry the command on a new server, because the old server's installation was replaced.
+    """Whether to retry the command on a new server, because Gossamer was reinstalled under the old one.
 
     Never for a single-connection client, which may have state such as a WATCH.
     """

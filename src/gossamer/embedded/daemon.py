@@ -60,13 +60,14 @@ class EmbeddedHost(Host):
         add_timer(USERS_CHECK_MS, lambda: self.stop_if_unused(stop))
 
     def stop_if_unused(self, stop: Callable[[], None]) -> int:
-        """Stop once no opener is left. While we hold the lock, new openers wait until this process has exited."""
+        """Stop once no opener is left. We then hold users.lock, so new openers wait until this process has exited."""
         if self.is_ending or not HERE.exists():  # the shutdown has failed, or the directory was deleted
             stop()
             return -1
         self.space.measure()
         if not (RESTART.exists() and is_replaced()):
-            # The lock comes last and is never released: wait_for_end() would mistake a brief holder for a client.
+            # Take users.lock only after the other checks, and never release it: if we held it briefly,
+            # EmbeddedDirectory.wait_for_end() would mistake us for a client.
             if self.is_saving() or not self.users.try_acquire():
                 return USERS_CHECK_MS
         self.is_ending = True
@@ -74,7 +75,7 @@ class EmbeddedHost(Host):
         return int(ENDS_WITHIN_S * 1000)
 
     def is_saving(self) -> bool:
-        """Whether a rewrite or a snapshot is in progress, which a shutdown would cancel. Starts one that is due."""
+        """Whether a rewrite or a snapshot is in progress, which a shutdown would cancel. Starts any that is due."""
         persistence = self.persistence
         persistence.on_cron(0)
         rewrites = persistence.rewrites

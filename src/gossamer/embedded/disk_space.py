@@ -50,7 +50,7 @@ class DiskSpace:
 
     def release_reserve(self) -> None:
         self.has_reserve = False
-        with suppress(OSError):  # the caller measures the result
+        with suppress(OSError):  # the caller checks the free space again
             self.reserve.unlink()
 
     def refusal(self, client: Client, argv: list[bytes], flags: int) -> bytes | None:

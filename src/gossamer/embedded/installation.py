@@ -1,4 +1,4 @@
-"""The installation that an embedded server runs from, which a deployment may delete or overwrite under it."""
+"""The installed Gossamer package that an embedded server runs from. A deployment may replace or delete it meanwhile."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def module_path() -> str:
 
 
 class ImportGuard:
-    """A finder for `sys.meta_path` that refuses late imports, which would fail or mix two releases."""
+    """A `sys.meta_path` finder that refuses imports once the package is replaced: they would fail or mix releases."""
 
     def __init__(self, is_in_script: Callable[[], bool]) -> None:
         self.is_in_script = is_in_script

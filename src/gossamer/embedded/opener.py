@@ -63,7 +63,7 @@ class Opener:
         is_stored = self.is_stored(self.merged(directives))  # checked before anything is created
         if not directory.exists():
             running_server = server_using(directory.path) if os.path.isdir(directory.path) else ""
-            if running_server and not directory.exists():  # otherwise another opener has just started it
+            if running_server and not directory.exists():  # if it exists now, the server is another opener's
                 raise OSError(f"{directory.path} is in use by {running_server}: stop it first")
             create_durably(os.path.dirname(directory.socket_path))
             directory.make_private()

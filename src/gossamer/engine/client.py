@@ -30,7 +30,7 @@ CLIENT_NO_TOUCH: Final = 1 << 4
 CLIENT_CLOSING: Final = 1 << 5
 CLIENT_ACL_RESTRICTED: Final = 1 << 6  # its ACL user is restricted
 CLIENT_TRACKING: Final = 1 << 7
-CLIENT_LARGE_REQUEST: Final = 1 << 8  # its input may contain a request for the large-request log
+CLIENT_LARGE_REQUEST: Final = 1 << 8  # its input may hold a request that COMMANDLOG must log as large
 
 CLIENT_CAPA_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIRECT
 CLIENT_ASKING: Final = 1 << 9  # ASKING applies to its next command
@@ -55,7 +55,7 @@ class ClientTransport:
         """Send the contents of the client's reply buffer."""
 
     def send_released(self, pieces: list[bytes]) -> None:
-        """Send output that reply_hold.py held back until a quorum committed the writes before it."""
+        """Send output that reply_hold.py held back until a majority of servers had the writes that it may reveal."""
 
     def gathered_bytes(self) -> i64:
         """Reply bytes moved out of the writer and waiting for the next flush."""
@@ -123,7 +123,7 @@ class TrackingState:
 class LoopState:
     """State shared by all clients of an engine: the cached time, the running client, and clients with pending replies.
 
-    An iteration begins with Engine.begin_iteration() and ends with Engine.end_iteration().
+    An iteration of the event loop begins with Engine.begin_iteration() and ends with Engine.end_iteration().
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -183,7 +183,7 @@ class Client(Session):
         self.transport: ClientTransport = ClientTransport()
         self.flags: i64 = 0
         self.authenticated: bool = True
-        self.is_replay_source: bool = False  # replays a file, or is the link to the primary
+        self.is_replay_source: bool = False  # its commands come from an AOF, the primary or a slot migration
         self.user: User = user
         self.name: bytes = b""
         self.library_name: bytes = b""
@@ -195,7 +195,7 @@ class Client(Session):
         self.created_us: i64 = self.loop_state.now_us
         self.last_interaction_us: i64 = self.loop_state.now_us
         self.last_command: Command | None = None
-        # For the script client: the client running the current script, and its request.
+        # Only for the script client, which runs a script's commands: the script's caller, and the caller's request.
         self.caller: Client | None = None
         self.caller_request: list[bytes] = []
         self.commands_processed: i64 = 0
@@ -214,7 +214,7 @@ class Client(Session):
         self.is_replica: bool = False  # it has requested the replication stream
         self.last_offset: i64 = 0  # replication offset after its last write
         self.uncommitted_bytes: i64 = 0  # output held back by reply_hold.py
-        self.quorum_member: bytes = b""  # set if this is the control connection of a quorum member
+        self.quorum_member: bytes = b""  # `durability quorum`: the peer's id, on its control connection
         self.is_import_source: bool = False
         self.read_events: i64 = 0
         self.monitor: bool = False

@@ -1,4 +1,6 @@
-"""The ACL fast path: checks, without allocating, whether the user's root selector allows a request.
+"""The ACL fast path: checks, without allocating, whether a user's root selector allows a request.
+
+The root selector holds the rules that are not in parentheses.
 
 Invariant: whatever is allowed here, the full check in users.py allows too. That check decides every other request.
 """

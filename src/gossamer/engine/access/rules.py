@@ -7,7 +7,7 @@ Must not know users, passwords or clients.
 
 Invariants: `all_keys` implies that `patterns` is empty, and `all_channels` that `channels` is; no rule contains
 whitespace, so the text can be parsed again. Redis 7.0 derives the command rules from the allowed set, while 7.2 and
-Valkey remember them as given. `words` always holds the rules as given, but is shown only from 7.2 on.
+Valkey remember them as given. `Selector.words` always holds the rules as given, but is shown only from 7.2 on.
 """
 
 from __future__ import annotations
@@ -184,7 +184,7 @@ class Selector:
         return False
 
     def allows_prefix(self, prefix: bytes, needed: i64) -> bool:
-        """Whether every key with that prefix is allowed: a pattern matches it and ends in a wildcard."""
+        """Whether every key with that prefix is allowed: some pattern matches the prefix and ends in `*`."""
         for pattern in self.patterns:
             glob = pattern.glob
             is_open = (
@@ -360,7 +360,7 @@ class Selector:
         base = b"+@all" if self.future_commands else b"-@all"
         words = self.words if self.catalogue.remembers_words else compacted(self)
         if any([self.catalogue.is_of_module(word[1:]) for word in words]):
-            words = self.words  # as given: compaction may add module names that other servers cannot load
+            words = self.words  # compacted() may add names from modules, which other servers cannot load
         return b" ".join([base, *words])
 
     def keys_text(self) -> bytes:
@@ -382,7 +382,7 @@ class Selector:
     def shows_databases(self) -> bool:
         """Whether to show database rules.
 
-        When the emulated release lacks them, they are shown only if they restrict access, so that real servers of that
+        If the emulated release has no such rules, they are shown only if they restrict access, so that servers of that
         release can load our files.
         """
         return self.catalogue.lists_databases or self.databases is not None

@@ -191,8 +191,8 @@ class User:
     def check(self, command: Command, argv: list[bytes], database: i64) -> Denial | None:
         """Why the user may not run a request; None if it is allowed.
 
-        A request needs one selector that allows all of it. If every selector denies it, the denial from the latest
-        stage of checking is returned.
+        A request needs one selector that allows all of it. If every selector denies it, the denial that got furthest
+        is returned; the order of checks is database, command, keys, channels.
         """
         if self.unrestricted or is_plainly_allowed(self.root, command, argv):
             return None
@@ -403,7 +403,7 @@ class Acl:
             location = path + b":%d" % number
             words = line.split(b" ")
             if b"\t" in words[0]:
-                words = line.split()  # in other lines a tab may be part of a password
+                words = line.split()  # split at tabs only here: in other lines, a password may hold one
             if words[0].lower() != b"user" or len(words) < 2:
                 errors.append(location + b" should start with user keyword followed by the username. ")
             elif has_blanks(words[1]):

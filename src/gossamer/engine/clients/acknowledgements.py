@@ -4,7 +4,7 @@ Owns the blocked clients and the counting of acknowledgements. Must not know abo
 the AOF's progress as a monotonic offset.
 
 A command can also be held until replicas have it (CLUSTER SETSLOT): hold() stores the command, which runs once enough
-replicas have acknowledged it. While it runs, `confirmed` is its client.
+replicas have acknowledged it. While the command runs, `confirmed` is the client that sent it.
 
 Invariants: `Client.last_write` is the AOF offset after the client's last write. A client in `waiting` is blocked in
 WAIT or WAITAOF, is held, or was unblocked after the last pop_served().

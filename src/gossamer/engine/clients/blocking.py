@@ -212,7 +212,7 @@ class Blocking:
         self.acl: Acl = acl
         self.loop_state: LoopState = calls.loop_state
         self.acknowledgements: Acknowledgements = calls.acknowledgements
-        self.slots_moved: bool = False  # slots have moved since the last redirect()
+        self.slots_moved: bool = False  # cluster slots have moved since the last redirect()
 
     # -- blocking -----------------------------------------------------------------------------------------
 
@@ -252,7 +252,7 @@ class Blocking:
                     self.serve_queue(queue, db_index, key)
 
     def poll(self, include_writes: bool) -> None:
-        """Rerun the blocked commands that can become ready with time alone, such as XREADGROUP with CLAIM (a write)."""
+        """Rerun the blocked commands that elapsed time alone may unblock, such as XREADGROUP CLAIM (a write)."""
         for client in list(self.blocked_keys.polling.values()):
             command = client.blocked_command
             if command is not None and (include_writes or not command.flags & WRITE):
@@ -273,7 +273,7 @@ class Blocking:
                 if command is None:
                     continue
                 if client.is_dropped:
-                    pass  # it would never receive what it popped
+                    pass  # the client is being closed, and would never receive what it popped
                 elif found == awaited_type(command):
                     client.ready_key = key if not client.limits.compat.since_72 else None
                     self.run_again(client)
@@ -299,7 +299,7 @@ class Blocking:
         return db.found_type_name(key)
 
     def end_group_read(self, client: Client) -> None:
-        """Send an error to an XREADGROUP client whose stream is gone. Since 7.2, the command is rerun to produce it."""
+        """Fail a blocked XREADGROUP whose stream is gone. Since 7.2, the error comes from rerunning the command."""
         if not client.limits.compat.since_72:
             self.end(client, b"UNBLOCKED the stream key no longer exists")
         else:
@@ -375,7 +375,7 @@ class Blocking:
     def serve_acknowledged(self) -> bool:
         """Unblock the clients whose replica or AOF acknowledgements have arrived.
 
-        True if that ran a command which had been delayed until then.
+        True if one of them had a command that was waiting for replicas (CLUSTER SETSLOT), and has now run.
         """
         ran = False
         for client, error, was_held in self.acknowledgements.pop_served():

@@ -1,7 +1,8 @@
 """Memory used by client buffers: its share of `used_memory`, and `maxmemory-clients`.
 
-Owns both totals. Must not know sockets; ClientTransport reports a connection's buffer sizes. While either limit is
-set, code that fills or empties a buffer calls update(); otherwise readers of the totals call recount().
+Owns both totals. Must not know sockets; ClientTransport reports a connection's buffer sizes. While `maxmemory` or
+`maxmemory-clients` is set, code that fills or empties a buffer calls update(); otherwise readers of the totals call
+recount(). A client is "dropped" if it exceeded a limit and is about to be closed without its output.
 
 Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no
 key is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for the same clients, for a
@@ -20,7 +21,7 @@ from gossamer.engine.observation.statistics import Statistics
 
 CLIENT_BYTES: Final = 2200  # a Client, its parser, writer, connection and socket objects, as measured
 ENTRY_BYTES: Final = 100  # per watched key, subscription or prefix: the object and two table entries
-# The size of two reads; a smaller client is recounted only after its requests have run.
+# The size of two socket reads. A client that uses less is recounted only after its requests have run.
 SMALL_CLIENT_BYTES: Final = 1 << 17
 
 
@@ -80,7 +81,8 @@ class ClientMemory:
             self.forget(client)
             return
         size: i64 = client_bytes(client)
-        # An announced argument uses no memory yet. Replica output is not counted: evictions would add to it.
+        # The part of an argument that has not arrived uses no memory yet. A replica's output is not counted,
+        # because evicting keys to make room for it would only add to it.
         held: i64 = i64(CLIENT_BYTES) if client.is_replica else size - client.transport.announced_bytes()
         self.held_bytes += held - client.held_bytes
         client.held_bytes = held

@@ -1,7 +1,7 @@
 """Client pauses: CLIENT PAUSE, and the write pause during a failover, shutdown or slot handover.
 
-Owns the paused clients, in request order. Must not know which requests a pause stops (admission.py) or how they run
-afterwards; the engine pops unpaused clients from `released`.
+Owns the paused clients, in request order. Must not know which requests a pause stops, which "admission" decides
+(dispatch/admission.py), or how they run afterwards; the engine pops unpaused clients from `released`.
 
 Invariants: SERVER_PAUSED is set, and expiry is suspended, exactly during a pause; a client in `clients` or
 `released` has `paused` set and its request in `blocked_argv`.
@@ -21,7 +21,7 @@ from gossamer.keyspace.state import KeyspaceState
 BY_FAILOVER: Final = 1
 BY_SHUTDOWN: Final = 2
 BY_MIGRATION: Final = 4
-BY_SAFE_START: Final = 64
+BY_SAFE_START: Final = 64  # a starting primary waits for its replicas (replication/safe_start.py)
 
 
 @final
@@ -73,7 +73,7 @@ class Pausing:
         self.close()
 
     def release_writes(self, holder: i64) -> None:
-        """Resume writes, unless another holder or CLIENT PAUSE still pauses them."""
+        """Resume writes, unless another BY_* reason or CLIENT PAUSE still pauses them."""
         if self.holders & holder:
             self.holders &= ~holder
             if self.holders == 0 and not self.is_on():

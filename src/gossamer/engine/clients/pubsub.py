@@ -132,7 +132,7 @@ class PubSub:
             self.publish(b"__subkeyspace@%d__:" % db_index + key, event + b"|" + listed)
         if mask & NOTIFY_SUBKEYEVENT:
             self.publish(b"__subkeyevent@%d__:" % db_index + event, b"%d:" % len(key) + key + b"|" + listed)
-        if mask & NOTIFY_SUBKEYSPACE_ITEM and b"\n" not in key:  # the channel would be ambiguous
+        if mask & NOTIFY_SUBKEYSPACE_ITEM and b"\n" not in key:  # a newline separates key and field below
             for field in fields:
                 self.publish(b"__subkeyspaceitem@%d__:" % db_index + key + b"\n" + field, event)
         if mask & NOTIFY_SUBKEYSPACE_EVENT:

@@ -6,8 +6,8 @@ subcommands (engine/commands/tracking.py).
     CLIENT TRACKING on                 GET k -> table[k] has the client; k changes -> one message, entry removed
     CLIENT TRACKING on BCAST PREFIX p  a key that begins with p changes -> a message at the end of the iteration
 
-Invariants: `active` is false exactly while no key or prefix is tracked, so that tracking then costs a write only one
-check; CLIENT_TRACKING is set exactly while a client has tracking on. A table entry may name a client that has turned
+Invariants: `active` is false exactly while no key or prefix is tracked, so that a write then needs to check only that
+flag; CLIENT_TRACKING is set exactly while a client has tracking on. A table entry may name a client that has turned
 tracking off; that client is skipped. `by_slot` holds the keys of `table`, grouped by slot.
 """
 
@@ -114,7 +114,7 @@ class Tracking:
         if command.flags & READONLY and not state.broadcasting and command.name not in SCRIPTS:
             if state.caching_requested if state.opts_in else not (state.opts_out and state.caching_requested):
                 if caller is not None and not client.limits.compat.since_72:
-                    # The script counts as reading its declared keys.
+                    # In Redis 7.0, a read inside a script tracks the script's declared keys instead.
                     script_command = self.commands.find(asked)
                     command = script_command if script_command is not None else command
                     argv = asked

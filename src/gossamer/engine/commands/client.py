@@ -72,7 +72,7 @@ def client_setinfo(client: Caller, argv: list[bytes]) -> None:
     what = argv[2].lower()
     if what not in (b"lib-name", b"lib-ver"):
         raise CommandError(b"ERR Unrecognized option '" + quoted(argv[2]) + b"'")
-    # Valkey stops checking at a NUL.
+    # As in Valkey, the value is validated only up to its first NUL.
     checked_client_name(argv[3], argv[2], client.limits.compat)
     if what == b"lib-name":
         client.library_name = argv[3]
@@ -111,7 +111,7 @@ def client_import_source(client: Caller, argv: list[bytes]) -> None:
     if not client.engine.config.settings.import_mode and argv[2].lower() != b"off":
         raise CommandError(b"ERR Server is not in import mode")
     client.is_import_source = parse_switch(argv[2])
-    client.engine.follow_client_modes(client)  # applies to the rest of a transaction
+    client.engine.follow_client_modes(client)  # so that the rest of a running transaction sees the change
     client.reply.ok()
 
 
@@ -135,7 +135,7 @@ def client_pause(client: Caller, argv: list[bytes]) -> None:
     until_ms: i64 = parse_integer_timeout_ms(argv[2], client.limits.compat, client.state.now_ms)
     now_ms: i64 = engine.clock.wake_us() // 1000
     if until_ms + client.state.now_ms == FAR_FUTURE_MS:
-        until_ms = 0  # only Redis 7.0 accepts this, and it does not pause
+        until_ms = 0  # only Redis 7.0 accepts a timeout that overflows, and it then does not pause
     until_ms += now_ms
     engine.pausing.begin(until_ms, writes_only, now_ms)
     client.reply.ok()
