@@ -1,4 +1,4 @@
-"""One index, and how it is kept up to date with the keys."""
+"""One search index, and how it is kept up to date with the keys."""
 
 import math
 from typing import Any, Final, final
@@ -35,9 +35,9 @@ class Index:
             FieldIndex(field, documents, schema.language) for field in schema.fields
         ]
         self.failures: Failures = Failures()
-        self.revision: i64 = 0  # revision of the schema; part of each fingerprint
+        self.revision: i64 = 0  # of the schema; part of the hash by which store() skips unchanged documents
         self.building: bool = False
-        # What the running scan has not indexed yet. Queries that need none of it do not wait.
+        # What the running scan of the keys has not indexed yet. Only a query that needs some of this waits for it.
         self.lacks_documents: bool = False
         self.pending_fields: list[Field] = []
         self.pending_groups: set[bytes] = set()  # synonym groups
@@ -151,7 +151,7 @@ class Index:
     def store_text(self, doc: i64, prepared: list[ValidatedValue], named_language: bytes | None) -> None:
         language = self.schema.language
         if named_language is not None and named_language.lower() in LANGUAGES:
-            language = LANGUAGES[LANGUAGES.index(named_language.lower())]  # stems are cached by its identity
+            language = LANGUAGES[LANGUAGES.index(named_language.lower())]  # the stem cache compares with `is`
         writer = DocumentWriter(self.text, doc)
         for field in self.schema.text_fields:
             if not field.noindex:
@@ -178,7 +178,7 @@ class Index:
         return None if math.isnan(number) else number
 
     def maintain(self) -> bool:
-        """One slice of compaction; True if more is left."""
+        """Do a short step of background work, such as compacting posting lists. True if more is left."""
         self.measured_bytes = -1
         return self.text.maintain() or any(part.maintain() for part in self.fields)
 

@@ -1,6 +1,6 @@
 """The commands that create, change and drop indexes, aliases and synonyms.
 
-The forms that start with `FT._` are what replicas and the AOF get: they are idempotent.
+The forms that start with `FT._` are what replicas and the AOF get. These forms are idempotent.
 """
 
 from gossamer.keyspace.events import NOTIFY_GENERIC

@@ -1,4 +1,7 @@
-"""The index of a NUMERIC field, or of a GEO field's geohashes: a column by document, and sorted chunks for ranges."""
+"""The index of a NUMERIC field, or of a GEO field's geohashes.
+
+The values are stored twice: in an array indexed by document id, and in sorted chunks for range queries.
+"""
 
 import math
 from typing import Final, final
@@ -24,7 +27,7 @@ class _Chunk:
         self.count: i64 = 0
 
     def rank(self, value: float, doc: i64) -> i64:
-        """The number of entries below a pair."""
+        """The number of entries that sort before (`value`, `doc`)."""
         low: i64 = 0
         high: i64 = self.count
         while low < high:
@@ -129,7 +132,10 @@ class NumericIndex:
                 self.chunks.pop(at)
 
     def between(self, low: float, high: float, out: Hits | None) -> i64:
-        """Count the entries of a closed range, and append them with their values as scores; documents may repeat."""
+        """Count the entries from `low` to `high` inclusive.
+
+        Also append their documents to `out`, with the values as scores. A document may be appended more than once.
+        """
         if not low <= high:
             return 0
         first: i64 = self.chunk_of(low, -1)

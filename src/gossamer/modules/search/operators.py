@@ -1,4 +1,7 @@
-"""The operators of a query plan. Each can produce its matches, or filter those of a more selective one."""
+"""The operators of a query plan. Each can produce its matches, or filter those of a more selective one.
+
+A posting is one document's entry in the list of a term (see postings.py).
+"""
 
 import math
 from typing import Final, final
@@ -53,7 +56,7 @@ class Operator:
         self.children: list[Operator] = []
 
     def run(self, among: Hits | None) -> Hits:
-        """All matches, or only those in `among`, whose scores are then added. `among` is not modified."""
+        """All matches, or only those in `among`, with their scores in `among` added. `among` is not modified."""
         self.budget.spend(20 + (self.estimate if among is None else 0))
         hits = self.select() if among is None else self.narrow(among)
         self.produced += hits.count
@@ -76,7 +79,7 @@ class Operator:
         return self.children
 
     def distance(self, doc: i64) -> i64:
-        """How far apart the children are in a matching document; TFIDF and BM25 divide by it."""
+        """How many words apart the children's terms are in a matching document. TFIDF and BM25 divide scores by it."""
         matched: i64 = 0
         squares = 0.0
         previous: list[int] = []
@@ -329,7 +332,7 @@ class Union(Operator):
                 self.others.append(at)
 
     def children_for(self, doc: i64) -> list[Operator]:
-        """The children that may match. With many, read the document's terms instead of each child's postings."""
+        """The children that may match. If there are many children, find them from the document's terms."""
         if len(self.children) > _FEW_CHILDREN and not (self.by_number or self.others):
             self.group_children()
         inverted = self.inverted

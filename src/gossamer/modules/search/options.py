@@ -36,7 +36,7 @@ class QueryOptions:
         self.profiled: list[object] | None = catalog.profiled
 
     def parse(self, args: Arguments) -> bool:
-        """Consume the next option if it is one of these."""
+        """Consume the next option if this class handles it. Returns whether it did."""
         word = args.peek()
         args.at += 1
         if word == b"DIALECT":

@@ -86,7 +86,10 @@ class Parser:
         return WORD <= self.lexer.kind <= PARAMETER and not self.lexer.has_star()
 
     def at_attached(self) -> bool:
-        """Whether the token is a pattern, number or parameter. As in Redis, these join a preceding sign or field."""
+        """Whether the token is a pattern, number or parameter.
+
+        As in Redis, a `-`, `~` or `@field:` before the previous operand also applies to such a token.
+        """
         kind: i64 = self.lexer.kind
         return (
             self.lexer.has_star()

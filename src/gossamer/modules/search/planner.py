@@ -1,4 +1,4 @@
-"""From the tree of a query to operators: fields are resolved, and words and patterns expanded to terms."""
+"""Turns a parsed query into operators (operators.py): resolves fields, and expands words and patterns to terms."""
 
 from typing import Final, final
 
@@ -40,7 +40,7 @@ PATTERN_NAMES: Final = {
 }
 _TAG_SCOPE: Final = Scope([], False)
 _NEEDS_INDEXEMPTY: Final = b"Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
-_TERM_STEPS: Final = 400  # high, because it also bounds the memory of a plan
+_TERM_STEPS: Final = 400  # charged to the query's Budget per term; high, to also bound the memory of a plan
 
 
 def _spellings_of(node: QueryNode) -> list[bytes]:
@@ -207,7 +207,10 @@ class Planner:
         return self.union(terms)
 
     def synonyms(self, group: bytes, scope: Scope, weight: float) -> Operator:
-        """Match any word of a synonym group. The group's own term is incomplete during a scan, and for Chinese."""
+        """Match any word of a synonym group.
+
+        The term `~group` cannot be used: it lacks documents while the keys are being reindexed, and in Chinese text.
+        """
         words = self.index.schema.members[group]
         if self.language != b"chinese":
             return self.any_term(self.index.text, words, scope, weight)
@@ -223,7 +226,7 @@ class Planner:
         )
 
     def chinese_word(self, pieces: list[bytes], slop: i64, scope: Scope, weight: float) -> Operator:
-        """Match characters in order. A piece with `*` or `?` is a pattern for a word of another script."""
+        """Match `pieces` in order: Chinese characters, or words of other scripts, which may have `*` and `?`."""
         text = self.index.text
         pieces = [piece for piece in pieces if piece not in self.index.schema.stop_terms]
         terms: list[Operator] = []

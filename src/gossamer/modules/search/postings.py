@@ -1,12 +1,16 @@
 """Inverted indexes: one for all TEXT fields of a schema, and one for each TAG field.
 
+Each term has a list of postings, one for each document that contains it. A stamp is a document's id combined with a
+serial number (see documents.py). The layouts:
+
 posting:     stamp, details
 details:     last occurrence (27 bits) | fields (16) | frequency (20)
 occurrence:  link (31 bits) | position (25) | field (7)
 
-A document has a record of occurrences. A link is twice the index of the term's previous occurrence. For a term's first
-occurrence, it is twice the term's number plus one. So the record is built in one pass, and gives both the positions of
-each term and the terms to remove when the document is deleted.
+Each document has a record: an array with one occurrence for each use of a term. The links chain the occurrences of
+one term. A link is twice the array index of the term's previous occurrence. For a term's first occurrence, it is
+twice the term's number plus one. So the record is built in one pass, and gives both the positions of each term
+and the terms to remove when the document is deleted.
 """
 
 from sys import getsizeof
@@ -50,7 +54,7 @@ class Postings:
         self.is_derived: bool = is_derived
 
     def seek(self, stamp: i64, hint: i64) -> i64:
-        """The last posting whose stamp is not above this one, or the first. Fast if that is shortly after `hint`."""
+        """The index of the last posting with a stamp <= `stamp`, or 0. Fast if the result is shortly after `hint`."""
         entries = self.entries
         low: i64 = 0
         high: i64 = hint

@@ -89,7 +89,7 @@ def profile(session: Caller, argv: list[bytes]) -> None:
         report = _report(results[0], (clock.now_us() - started_us) / 1000, limited, reply.protocol)
     finally:
         catalog.profiled = None
-        results.clear()  # the result refers to this list
+        results.clear()  # breaks a reference cycle: the result refers to this list
     if reply.protocol == 3:
         if not redis_8 and not reply.is_discarding:
             reply.out[start + 1] += 1  # the profile is one more entry of the query's map

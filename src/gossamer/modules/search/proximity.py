@@ -1,4 +1,4 @@
-"""Phrases, slop and the distance between terms. Each list has the positions of one term, last first."""
+"""Phrases, SLOP and the distance between terms. Each list has one term's word positions in a document, last first."""
 
 from mypy_extensions import i64
 

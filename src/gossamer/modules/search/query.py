@@ -29,7 +29,8 @@ class Result:
         self.count: i64 = hits.count
         self.is_knn: bool = is_knn
         self.distances: dict[bytes, dict[int, float]] = planner.distances
-        # The scores of the hits are still to be divided by this operator's distance().
+        # TFIDF and BM25 divide a score by how far apart the query's words are in the document. If set, this operator's
+        # distance() gives that number, and `hits.scores` are not divided yet. Unrelated to the vector `distances`.
         self.divisor: Operator | None = None
         if planner.scorer.uses_distance and root.has_distance() and not is_knn:
             self.divisor = root

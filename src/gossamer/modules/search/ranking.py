@@ -12,7 +12,7 @@ from gossamer.modules.search.operators import Operator
 
 @final
 class Ranking:
-    """Orders hits by `numbers`, then by `texts` if given, then by age. NaN is a missing value and sorts last."""
+    """Orders hits by `numbers`, then by `texts` if given, then by order of indexing. NaN (no value) sorts last."""
 
     def __init__(self, documents: Documents, hits: Hits, numbers: vec[float], descending: bool) -> None:
         self.stamps: vec[i64] = documents.stamps
@@ -55,8 +55,8 @@ class Ranking:
     def first(self, count: i64, divisor: Operator | None) -> vec[i64]:
         """The positions of the first `count` hits, in rank order.
 
-        Each score is divided by `divisor.distance()`. That can only lower it, so the distance is computed only for hits
-        that could still make the top `count`.
+        Each score is divided by `divisor.distance()`: how far apart the query's words are in the document.
+        That can only lower the score, so the distance is computed only for hits that could still make the top `count`.
         """
         size: i64 = min(count, self.hits.count)
         heap = vec[i64]([0] * size)

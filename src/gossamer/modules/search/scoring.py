@@ -73,7 +73,7 @@ class Scorer:
         return 0.0 if self.is_standard else self.term(weight, 1.0, 0)
 
     def finish(self, hits: Hits, tanh_factor: float) -> None:
-        """Turn sums into scores, except for the division by the distance between the terms."""
+        """Turn sums into scores. For TFIDF and BM25, the caller must still divide by how far apart the terms are."""
         kind: i64 = self.kind
         if kind == UNSCORED or kind == DISMAX:
             return

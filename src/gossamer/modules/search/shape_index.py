@@ -1,4 +1,4 @@
-"""The index of one GEOSHAPE field: points and polygons on shapely, behind a scan of their bounding boxes.
+"""The index of one GEOSHAPE field: points and polygons, filtered by bounding box and then tested with shapely.
 
 shapely works in the plane. So an edge of a SPHERICAL polygon becomes short segments along its great circle, and a
 polygon that crosses the antimeridian is cut there.
@@ -17,7 +17,7 @@ VERTEX_LIMIT: Final = 50_000
 SEGMENT_DEGREES: Final = 0.1  # of longitude; such a segment is within 1.3 m of its great circle
 SHAPE_BYTES: Final = 320
 VERTEX_BYTES: Final = 24
-# Each takes the query's shape first.
+# These functions take the query's shape first, so WITHIN and CONTAINS look swapped. DISJOINT inverts the result.
 RELATIONS: Final = {
     b"WITHIN": shapely.contains,
     b"CONTAINS": shapely.within,
@@ -33,7 +33,10 @@ def _invalid(reason: str) -> CommandError:
 
 
 def _between(start: Point, end: Point) -> list[Point]:
-    """Points of the great circle, without the ends; the same in both directions, so that neighbours share them."""
+    """Points on the great circle from `start` to `end`, without the ends.
+
+    Both directions give the same points, so that adjacent polygons agree on their common edge.
+    """
     if start > end:
         return _between(end, start)[::-1]
     span = end[0] - start[0]

@@ -16,7 +16,7 @@ _json: Final[list[Any]] = []
 
 
 def json_reader() -> Any:
-    """The JSON module's interface, which an index of hashes does not import."""
+    """The JSON module's reader. It is imported on first use, because an index of hashes does not need it."""
     if not _json:
         _json.append(import_module("gossamer.modules.json.reader"))
     return _json[0]

@@ -5,7 +5,7 @@ from typing import Any
 import Stemmer
 
 _MAX_WORD_BYTES = 256
-# Since Snowball 3, `dutch` is another algorithm than the one that Redis Stack uses.
+# Since Snowball 3, `dutch` names a different algorithm from the one that Redis Stack uses.
 _ALGORITHMS = {b"dutch": "dutch_porter"}
 _stemmers: dict[bytes, Any] = {}
 

@@ -77,7 +77,7 @@ class Suggestions:
             at = self.span(prefix + letter).stop
 
     def near(self, prefix: str) -> set[int]:
-        """The positions of the texts that begin within one edit of `prefix`."""
+        """The indexes in `ordered` of the texts that start with `prefix`, give or take one edit."""
         variants = {prefix[:-1]}  # covers every edit of the last letter
         for at in range(len(prefix) - 1):
             head = prefix[:at]

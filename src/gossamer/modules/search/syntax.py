@@ -39,7 +39,7 @@ class QueryNode:
     def __init__(self, kind: i64, text: bytes) -> None:
         self.kind: i64 = kind
         self.text: bytes = text  # a word or pattern; for kinds >= TAGS, the name of a field
-        self.localized: bytes = text  # the spelling of a word or pattern in the query's language
+        self.localized: bytes = text  # `text`, case-folded by the rules of the query's language
         self.children: list[QueryNode] = []
         self.scope: list[bytes] | None = None  # the TEXT fields that it is restricted to
         self.numbers: list[
@@ -51,7 +51,7 @@ class QueryNode:
         self.count: i64 = 0  # FUZZY: distance; KNN: neighbours
         self.attributes: dict[bytes, bytes] = {}  # for the vector index
         self.alias: bytes = b""  # the name under which the vector distance is returned
-        self.negated: bool = False  # a word under NOT is not expanded
+        self.negated: bool = False  # under NOT, a word is not expanded to stems, synonyms or phonetic codes
         self.weight: float = 1.0
         self.slop: i64 = -1
         self.in_order: bool | None = None

@@ -18,7 +18,10 @@ MAX_TIMEOUT_MS: Final = 10_000
 
 @final
 class Budget:
-    """Bounds the work of a query. A step is one posting read, so a refusal does not depend on the server's load."""
+    """Enforces a query's TIMEOUT by counting steps instead of time, so that the server's load does not matter.
+
+    A step is the work of reading one entry of a term's document list.
+    """
 
     def __init__(self, timeout_ms: i64) -> None:
         self.steps: i64 = (timeout_ms if 0 < timeout_ms < MAX_TIMEOUT_MS else MAX_TIMEOUT_MS) * STEPS_PER_MS
@@ -131,7 +134,7 @@ class _EditTable:
             self.cells[column] = column
 
     def compare(self, word: bytes) -> i64:
-        """0 if a candidate matches. Otherwise the byte length of a prefix that rules out any match; -1 if none does."""
+        """0 if `word` matches. Otherwise the byte length of a prefix of it that no match can have, or -1 if none."""
         at: i64 = 0
         row: i64 = 0
         while at < len(word):

@@ -9,7 +9,7 @@ from mypy_extensions import i64
 from gossamer.base.numbers import INT64_MAX
 from gossamer.modules.timeseries.samples import count_before, size_of, time_at, value_at, write_sample
 
-# Up to TWA, these numbers are those of the stored format.
+# The aggregators. Up to TWA (time-weighted average), these are their numbers in RDB files.
 MIN: Final = 1
 MAX: Final = 2
 SUM: Final = 3
@@ -44,7 +44,7 @@ class Accumulator:
         self.squares = 0.0
         self.low = _LARGEST
         self.high = -_LARGEST
-        self.overflowed = False  # AVG: `total` is the mean
+        self.overflowed = False  # AVG: the sum overflowed, so `total` holds the mean instead
         # TWA: the span that the area covers, and the value at its end.
         self.since = NO_TIME
         self.until = NO_TIME
@@ -157,7 +157,7 @@ class Buckets:
         return starts
 
     def aggregate(self, kind: i64, samples: bytes, starts: list[int], since: int, until: int) -> bytes:
-        """A sample for each of these buckets. Samples outside `since` to `until` only serve as neighbours."""
+        """One sample for each bucket in `starts`. Only TWA and LAST look at samples outside `since` to `until`."""
         out = BytesWriter()
         for start in starts:
             low = max(start, since)
@@ -173,7 +173,7 @@ class Buckets:
 
 
 def reduce_runs(kind: i64, runs: list[bytes]) -> bytes:
-    """Aggregate the values with equal timestamps across several runs (see samples.py)."""
+    """Aggregate the values with equal timestamps across several runs (byte strings of samples; see samples.py)."""
     by_time: dict[int, Accumulator] = {}
     for run in runs:
         for index in range(size_of(run)):

@@ -5,7 +5,8 @@ least significant first:
 
     timestamp: n ones, a zero unless n is 6, then the change of the interval in _TIME_WIDTHS[n] bits
     value:     0 if it is the previous one; otherwise the meaningful bits of the XOR of the two, after
-               10 (same window as before), or 11, the leading zeros (5 bits) and the width minus 1 (6 bits)
+               either 10 (same leading zeros and width as before),
+               or 11, the number of leading zeros (5 bits) and the width minus 1 (6 bits)
 """
 
 from typing import Final, final
@@ -61,7 +62,8 @@ class Chunk:
         self.capacity: i64 = capacity
         self.data = _NO_DATA
         self.allocated: i64 = 0
-        # In a packed series, the chunk's content stays in the packed bytes until it is needed.
+        # Between commands, a small series is stored as one byte string (packing.py). A chunk that was read from that
+        # string leaves its content there, in `packed` at offset `packed_at`, until fetch() copies it into `data`.
         self.packed: bytes | None = None
         self.packed_at: i64 = 0
         self.bits: i64 = 0
@@ -83,7 +85,7 @@ class Chunk:
         self.allocated = self.used_bytes() + _SAMPLE_MAX_BYTES + SLACK_BYTES
 
     def fetch(self) -> None:
-        """Copy the content into `data` if it is still in the packed bytes."""
+        """Copy the content into `data` if it is still in `packed`."""
         packed = self.packed
         if packed is not None:
             self.data = bytearray(self.allocated)
@@ -183,7 +185,7 @@ class Chunk:
         return self.samples_until(self.last_time)
 
     def samples_until(self, end: i64) -> bytes:
-        """The samples up to a time, and perhaps more. Raises ValueError or IndexError for a damaged stream."""
+        """The samples up to time `end`, and perhaps more. Raises ValueError or IndexError for a damaged stream."""
         self.fetch()
         if not self.compressed or self.count == 0:
             return cut(self.data, 0, self.bits >> 3)

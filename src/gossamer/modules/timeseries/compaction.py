@@ -1,4 +1,4 @@
-"""Compaction rules.
+"""Compaction rules (TS.CREATERULE), which aggregate a source series into a destination series.
 
 A rule is in force while its source and its destination name each other. Deleting, expiring or moving one of them
 therefore needs no clean-up, and restoring both, in either order, brings the rule back.
@@ -27,7 +27,7 @@ def feeding_rule(db: Database, key: bytes, series: Series) -> Rule | None:
 
 
 def expire_partners(db: Database, series: Series) -> None:
-    """Delete a series' expired source and destination keys, so that replicas learn of it before the next write."""
+    """Delete a series' source and destination keys if expired, so that replicas get the DEL before the next write."""
     if series.source is not None:
         db.find_write(series.source)
     for rule in series.rules:
@@ -47,7 +47,7 @@ def require_partners(session: Session, key: bytes, series: Series) -> None:
 def open_bucket(db: Database, key: bytes, series: Series) -> bytes:
     """The sample that a destination would get if its source's current bucket closed now (LATEST).
 
-    Redis reports it in database 0 only.
+    As in Redis, there is such a sample only in database 0.
     """
     rule = feeding_rule(db, key, series) if db.index == 0 else None
     if rule is None or rule.start == NO_TIME or rule.start < series.last_time():
@@ -111,7 +111,7 @@ def _reopen(series: Series, rule: Rule, start: int) -> None:
 
 
 def resume_rule(series: Series, rule: Rule) -> bool:
-    """Add a rule whose open bucket is unknown. False if retention may have removed samples of that bucket."""
+    """Add a rule, and recompute its unfinished bucket. False if retention may have removed samples of that bucket."""
     series.rules.append(rule)
     if not series.count:
         return True

@@ -35,7 +35,7 @@ _SHRINK_FACTOR: Final = 8
 class DatabaseIndex:
     def __init__(self) -> None:
         self.labels: dict[bytes, bytes] = {}
-        self.keys: dict[bytes, set[bytes]] = {}  # by single label
+        self.keys: dict[bytes, set[bytes]] = {}  # a label (name and value) -> the keys that have it
         self.entry_bytes = 0
         self.max_keys = 0  # the peak number of keys since the tables were last rebuilt
         self.cursor: int | None = None  # cursor of the scan that follows a load

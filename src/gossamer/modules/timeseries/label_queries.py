@@ -45,7 +45,7 @@ def reply_labels(reply: ReplyWriter, labels: Sequence[tuple[bytes, bytes | None]
 
 
 def _selected(db: Database, key: bytes) -> Series:
-    """Look up one series. A look-up may decode a copy, so callers hold only one at a time."""
+    """Look up one series. That may decode a copy of it, so to save memory, callers hold only one series at a time."""
     series = peek(db, key)
     assert series is not None
     return series

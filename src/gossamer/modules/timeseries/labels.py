@@ -1,4 +1,4 @@
-"""The labels of a series as one byte string: name, value, name, value ..., each a string field."""
+"""The labels of a series as one byte string: name, value, name, value ..., each after its length in 4 bytes."""
 
 from librt.strings import BytesWriter
 
@@ -23,7 +23,7 @@ def label_pairs(labels: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def single_labels(labels: bytes) -> list[bytes]:
-    """Split packed labels into one byte string per name-value pair."""
+    """Split a series' labels into one byte string per name-value pair."""
     fields = Fields(labels, 0)
     found: list[bytes] = []
     while fields.has_more():

@@ -1,4 +1,7 @@
-"""A small time series in its packed form: the settings, the rules, then the chunks."""
+"""Packs a small time series into one byte string: the settings, the compaction rules, then the chunks.
+
+The series is kept in this form between commands (see datatypes/module_packing.py).
+"""
 
 from typing import Final, final
 

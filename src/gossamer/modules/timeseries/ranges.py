@@ -178,7 +178,10 @@ class RangeQuery:
         return list(starts)
 
     def run(self, key: bytes, series: Series, position: int = 0) -> list[bytes]:
-        """Query one series: a run of samples for each aggregator of key number `position`, or else the raw samples."""
+        """Query one series. Returns a byte string of samples for each aggregator; without any, one of the raw samples.
+
+        `position` is the number of the key in the command, and selects its aggregators.
+        """
         kinds = self.aggregators[position]
         inside = around = self._gather(key, series, bool(kinds) and max(kinds) <= TWA)
         if not kinds:

@@ -1,6 +1,6 @@
 """A time series: its settings, its compaction rules and its chunks. No chunk is empty.
 
-Retention drops whole chunks, so the first one can hold samples that reads skip.
+Retention drops whole chunks, so the first chunk can hold expired samples. Reads skip them.
 """
 
 from typing import Final, final
@@ -21,7 +21,7 @@ from gossamer.modules.timeseries.samples import (
     value_at,
 )
 
-# Duplicate policies by their stored numbers. Without one, a duplicate is refused as with `block`.
+# Duplicate policies by their numbers in RDB files. Without one, a duplicate is refused as with `block`.
 POLICIES: Final = [b"", b"block", b"last", b"first", b"min", b"max", b"sum"]
 KEEP_LAST: Final = 2
 _KEEP_FIRST: Final = 3
@@ -56,7 +56,7 @@ def _resolve(policy: int, old: float, new: float) -> float:
 
 @final
 class Rule:
-    """A compaction rule with its open bucket."""
+    """A compaction rule, with the state of the time bucket that it is currently filling."""
 
     def __init__(self, destination: bytes, kind: i64, buckets: Buckets) -> None:
         self.destination = destination

@@ -42,7 +42,10 @@ def _reading(session: Session, word: bytes) -> float:
 
 
 def _insert(session: Session, key: bytes, series: Series, time: int, value: float, policy: int) -> int:
-    """Add a sample and update the rules. Returns the timestamp for the reply. Policy 0 means the series' own."""
+    """Add a sample and update the compaction rules. Returns the timestamp for the reply.
+
+    A `policy` of 0 means the series' own DUPLICATE_POLICY.
+    """
     if time < series.horizon():
         raise failure(b"Timestamp is older than retention")
     require_partners(session, key, series)

@@ -259,7 +259,7 @@ def vrandmember(session: Session, argv: list[bytes]) -> None:
 
 
 def _rank(content: VectorSet, bound: bytes, after: bytes) -> int:
-    """The number of names before a range bound, including an equal name if the bound's bracket is `after`."""
+    """The number of names before a range bound. An equal name counts if the bound starts with the bracket `after`."""
     if len(bound) == 1:
         return 0 if bound == b"-" else len(content.names)
     return content.ordered.cut(AFTER_MEMBER if bound[:1] == after else BEFORE_MEMBER, 0.0, bound[1:])

@@ -1,7 +1,8 @@
 """An HNSW graph with bidirectional links. Redis loads only such graphs, and they let a row be removed at once.
 
+A row is an element's index in the matrix of vectors.
 A link or a search result is one integer, a *hit*: `float32 distance bits << 32 | row`. Hits sort by distance.
-A search expands many rows at a time, because one numpy call costs as much as computing ten distances.
+A search follows the links of many rows at a time, because one numpy call costs as much as computing ten distances.
 """
 
 from array import array
@@ -77,7 +78,7 @@ class Graph:
     def _walk(self, layer: Layer, probe: Array, best: Array, width: int) -> Array:
         if not self.vectors.count <= len(self.marks) <= 2 * self.vectors.count:
             self.marks = np.zeros(self.vectors.count * 9 // 8, np.int32)
-        marks = self.marks  # positive: measured; negative: expanded too
+        marks = self.marks  # by row; positive: its distance is known; negative: its links were followed too
         batch = best & ROW
         touched = [batch]
         try:
@@ -158,7 +159,10 @@ class Graph:
             self._splice_into_link(layer, row, hit)
 
     def _prune(self, layer: Layer, row: int, capacity: int) -> bool:
-        """Drop a long link that has a detour over two links no longer than itself, so that clusters stay connected."""
+        """Drop one of a row's longest links. Returns whether one could be dropped.
+
+        Its ends must remain connected through two other links, neither of them longer, so that the graph cannot split.
+        """
         hits = sorted(layer[row])
         nearer = {hit & ROW for hit in hits}
         for hit in hits[: -_PRUNE_ATTEMPTS - 1 : -1]:

@@ -102,7 +102,7 @@ class VectorSet:
         accepts: Callable[[bytes], bool] | None,
         limit: int,
     ) -> Array:
-        """Up to `count` hits. While a filter accepts too few, the search widens up to `limit` elements."""
+        """Up to `count` hits (see graph.py). While a filter accepts too few, the search widens to `limit` elements."""
         probe = self.vectors.probe(self.vectors.encode(vector))
         width = max(width, count)
         verdicts: dict[int, bool] = {}

@@ -1,10 +1,12 @@
-"""Vector sets in RDB files, as inferred from dumps of Redis 8.8. A float inside an integer is its 32 bits.
+"""Vector sets in RDB files, as inferred from dumps of Redis 8.8. A float in an integer field is stored as its 32 bits.
 
 dimensions, count, M << 8 | quantization, flags, [input dimensions, projection matrix]
 each element: name, [attributes], vector, number of integers that follow:
     id, layout << 24 | level
     each layer: links, capacity, the id of each neighbor, [longest distance << 32 | its position]
     peak << 32 | norm
+
+`norm` is the vector's original length. `peak` is the component that 127 stands for in an INT8 vector.
 """
 
 import copy

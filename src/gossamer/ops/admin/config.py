@@ -1,5 +1,6 @@
 """`gossamer config`: shows and changes the configuration of all servers of a system together.
 
+A system is a single server, a primary with its replicas, or a cluster.
 Owns: the values of each server, their differences, and changes that either all servers accept or none. With
 `appendonly yes`, the append-only file is written before the configuration file is changed: a server that
 restarted in between would start empty.
@@ -217,13 +218,13 @@ def change_all(
         if wanted.get("durability", "").lower() == "quorum" and not server.info("replication").get(
             "quorum_state"
         ):
-            wait_for_append_only_file(session, server)  # until then it could confirm no write
+            wait_for_append_only_file(session, server)  # a server needs its AOF to confirm writes
         if server not in touched:
             touched.append(server)
         try:
             set_together(server, wanted)
         except (Refused, Unreachable) as error:
-            touched.sort(key=lambda each: not each.is_primary)  # see durability.py
+            touched.sort(key=lambda each: not each.is_primary)  # undo on primaries first; see durability.py
             is_undone = all([undo(session, other, before[str(other)]) for other in touched])
             raise Stop(
                 f"[ERR] {error}; {'nothing was changed' if is_undone else 'the rollback is incomplete'}"

@@ -1,8 +1,7 @@
 """`gossamer doctor`: finds current and future problems, and suggests remedies.
 
 Owns the queries to the servers, and the rules for settings and hosts. Current problems are found by
-`alerts.py`: for this, the doctor takes two samples, as the monitor does, and adds the remedies. Changes
-nothing.
+`ops/monitor/alerts.py` in two samples of every server's INFO; the doctor adds the remedies. Changes nothing.
 """
 
 from __future__ import annotations

@@ -5,8 +5,11 @@ themselves (FAILOVER, CLUSTER FAILOVER, SENTINEL FAILOVER). The tool then makes 
 new primary, and has each server write its new role to its configuration file. If Sentinels watch the system, they
 must do the failover: they would undo one that they did not start.
 
-`to` names the server that will be the primary. With `steps_down`, the server at the target will not be a
-primary any more. If this is already true, nothing happens, so the same command can be repeated.
+In a FailoverRequest, `to` names the new primary. With `steps_down`, the server that the user addressed will not be a
+primary any more. If the roles are already as requested, nothing happens, so the same command can be repeated.
+
+Under `durability quorum`, a majority of a shard's servers (its members) must acknowledge each write. See
+docs/durability.md.
 """
 
 from __future__ import annotations
@@ -206,7 +209,7 @@ def chosen(
 def direct_failover(
     session: ClusterSession, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
 ) -> int:
-    """Let the primary wait until the new one has all data, and then hand over."""
+    """Send FAILOVER: the primary waits until the successor has all data, and then hands over."""
     at = str(primary.node.address)  # replicas of replicas keep their primary
     others = [server for server in opened.servers if server.node.primary == at and server is not successor]
     refuse_worse_copy(primary, [successor, *others])
@@ -495,7 +498,7 @@ def preferred(
 
     def put_back(address: Address) -> None:
         send_with_retry(session, target, address, "CONFIG", "SET", "replica-priority", priorities[address])
-        with suppress(Refused):  # then the Sentinels could not write the temporary value either
+        with suppress(Refused):  # if REWRITE is refused, the temporary priority cannot be in the file either
             send_with_retry(session, target, address, "CONFIG", "REWRITE")
 
     with ExitStack() as stack:

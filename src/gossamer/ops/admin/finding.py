@@ -1,4 +1,4 @@
-"""What the doctor reports."""
+"""What `gossamer doctor` reports."""
 
 from dataclasses import dataclass
 

@@ -48,7 +48,7 @@ class Found:
 
 
 def watch_primaries(session: ClusterSession, target: Target) -> Callable[[], str]:
-    """Wait for a failover that is in progress. Returns a function that describes a later one, if there is any."""
+    """Wait until no failover is in progress. Returns a function that describes any failover since; "" if none."""
     check = FailoverCheck(target, find_system(target, session.connect), session.connect)
     try:
         return partial(check.failover_since, check.primaries())

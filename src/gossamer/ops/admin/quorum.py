@@ -1,4 +1,8 @@
-"""`gossamer quorum`: shows the members of shards with `durability quorum`, removes one, and forces a new group."""
+"""`gossamer quorum`: shows the members of shards with `durability quorum`, removes one, and forces a new group.
+
+A shard's group is the set of servers (members) of which a majority must acknowledge each write. A member's log is its
+copy of the replication stream, and a term is the period of one primary. See docs/durability.md.
+"""
 
 from __future__ import annotations
 
@@ -151,7 +155,7 @@ def choose_survivor(group: QuorumGroup) -> Participant:
     """The server that founds the new group.
 
     A current primary is preferred, because Sentinels would restore its role. If a replica has a longer log, the
-    primary fetches it.
+    primary fetches that log.
     """
     best = group.best()
     primaries = [

@@ -1,4 +1,7 @@
-"""The doctor's rules for the settings of a shard with `durability quorum`. Current problems are in `alerts.py`."""
+"""The rules of `gossamer doctor` for the settings of a shard with `durability quorum`.
+
+Current problems, such as a lost majority, are found by `ops/monitor/alerts.py`.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +91,8 @@ def membership(primary: NodeSample) -> Iterator[Finding]:
         )  # fmt: skip
     hosts = Counter(member.address.rpartition(":")[0] for member in status.members)
     for host, held in hosts.items():
-        if held < count and count - held < status.majority():  # all on one host is `same-host`
+        # If all members are on one host, doctor.py reports that as `same-host`.
+        if held < count and count - held < status.majority():
             yield Finding(
                 WARNING, "quorum-same-host", primary.address, "The failure of one host stops writes",
                 f"{held} of the {count} members are on {host}.", "Move a member to another host.",

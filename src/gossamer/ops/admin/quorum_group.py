@@ -1,4 +1,8 @@
-"""The servers of one quorum group, whether or not it has a serving primary, and how to switch them to a new one."""
+"""The servers of one quorum group, whether or not it has a serving primary, and how to switch them to a new one.
+
+Under `durability quorum`, a shard's group is the set of servers (members) of which a majority must acknowledge each
+write. A member's log is its copy of the replication stream. See docs/durability.md.
+"""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ def stale_logins(
             if password is None or (not user and password == settings.get(str(other), {}).get("requirepass")):
                 continue
             if server == primary and not password and system.kind == "replication":
-                continue  # nothing turns it into a replica by itself
+                continue  # without Sentinel or Cluster, a primary never becomes a replica automatically
             if is_refused(
                 other,
                 replace(access.without_login(), user=user if password else "", password=password),

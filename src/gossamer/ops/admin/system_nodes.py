@@ -1,7 +1,7 @@
-"""A whole system of any topology, with a connection to each server that answers.
+"""A system (a single server, a primary with its replicas, or a cluster), with a connection to each reachable server.
 
-Owns: opening all connections, and finding a server by the name that a user typed. `discovery.py` finds the
-system. Must not know what the tools do with it.
+Owns: opening all connections, and finding a server by the name that a user typed. `ops/common/discovery.py`
+finds the servers. Must not know what the tools do with them.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ def find_system(target: Target, connect: Connect = Connection) -> System:
 def open_system(target: Target, connect: Connect = Connection, only_primaries: bool = False) -> OpenSystem:
     """Connect to all servers except Sentinels. Raises Unreachable if no seed answers, and Stop."""
     opened = OpenSystem(find_system(target, connect))
-    primary: dict[str, str] = {}  # its INFO; outside a cluster there is one, and it comes first
+    primary: dict[str, str] = {}  # the primary's INFO; outside a cluster there is one primary, the first node
     try:
         for node in opened.system.nodes():
             if only_primaries and node.role != "primary":

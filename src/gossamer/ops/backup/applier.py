@@ -1,15 +1,16 @@
 """Applies the writes of a live copy's source to its target, which may have other commands and other shards.
 
+A live copy (live_copy.py) loads the source's snapshots into the target, then follows its replication streams.
 A write is normally sent as it is. Whenever that might give another result than in the source, its keys are
 marked stale instead: the target refused it, the connection broke, its keys span slots, its slot is moving, or
-the key had already expired in the target. Writes to stale keys are skipped, and `live_copy.py` copies their
+the key had already expired in the target. Writes to stale keys are skipped, and `mirror.py` copies their
 current values.
 
 Invariant: a copied key stays stale until the streams have passed the moment of the copy without touching it.
 So no write is applied to a value that already includes it.
 
 After a slot migration, the old owner deletes the keys with ordinary commands, possibly long after the new owner
-received them. So once another shard has had keys of a slot, a deletion there only marks its keys stale.
+received them. So once another shard has had keys of a slot, a deletion in that slot only marks the keys stale.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from gossamer.ops.data.router import Pipeline, Router, is_transient
 from gossamer.replication.forwarding import Forwarder, NodeBatch
 from gossamer.resp.write_stream import Unit
 
-BATCH_UNITS: Final = 500  # the target works on one batch while the next is encoded
+BATCH_UNITS: Final = 500  # writes or transactions; the target works on one batch while the next is encoded
 # Commands that affect whole databases or slots.
 SWEEPING: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"SFLUSH"))
 KEYLESS: Final = SWEEPING | {b"CLUSTER", b"TRIMSLOTS", b"FUNCTION", b"PUBLISH", b"SPUBLISH"}

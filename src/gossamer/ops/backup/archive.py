@@ -1,7 +1,7 @@
-"""The replication stream of a shard in a store, in segments that can be replayed up to any moment.
+"""A backup's archive: each shard's replication stream since its snapshot, in segments, to replay up to any moment.
 
-Owns the format and the names of segments, and which segments form a window without a gap. Must not know the
-content of the stream.
+archiver.py writes the archive to a store: a directory or a remote location. This module owns the format and the names
+of segments, and the window: the times that they cover without a gap. Must not know the content of the stream.
 
     20261217-095500/stream/0/<from>-<to>-<first ms>-<last ms>.zst     offsets in 16 hexadecimal digits
     | time of arrival, ms u64 LE | size u32 LE | bytes | ...           the bytes that arrived at that time
@@ -14,8 +14,11 @@ moments can be restored:
     late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
     keys-<offset>-<count>        the source's key count at that offset; a replay is checked against it
 
-`stream/closed` records that the archiver has stopped, `stream/unknown-commands` that a replay needs
---replay-server, and `stream/0/restarted-after-<backup>` that a shard restarted between that archive and this one.
+Other empty files record events:
+
+    stream/closed                        `backup follow` has stopped writing this archive
+    stream/unknown-commands              a replay needs --replay-server
+    stream/0/restarted-after-<backup>    the shard restarted between that backup's archive and this one
 """
 
 from __future__ import annotations
@@ -241,7 +244,7 @@ def notes_in(files: list[str], kind: str) -> list[tuple[int, int]]:
 
 
 def late_in(files: list[str]) -> list[tuple[int, int]]:
-    """The periods in which the stream was late. A marker with an end replaces the marker without one."""
+    """The periods whose writes have unknown times. A marker with an end replaces the marker without one."""
     notes = notes_in(files, "late")
     ended = {from_ms for from_ms, to_ms in notes if to_ms != NO_END_MS}
     return [(from_ms, to_ms) for from_ms, to_ms in notes if to_ms != NO_END_MS or from_ms not in ended]

@@ -1,4 +1,7 @@
-"""Writes one archive: the snapshots, then the stream of every shard, with checkpoints.
+"""Writes one backup for `backup follow`: the snapshots, then the archive of every shard's replication stream.
+
+An archive consists of segments (files with a part of a stream) and checkpoints (files that say up to which time all
+writes are stored); archive.py has the format.
 
 A moment is a point in time to restore to. One thread per shard receives the stream and records arrival times. Another
 thread confirms that all writes up to a moment have arrived, and stores them:
@@ -94,7 +97,8 @@ class Receiver:
         except BaseException:
             self.feed.close()
             raise
-        store.retries.period_s = 0.0  # the archiver retries without a limit, and confirms moments meanwhile
+        # Let the store fail at once: the archiver itself retries without a limit, and confirms moments meanwhile.
+        store.retries.period_s = 0.0
         folder = stream_folder(backup.manifest.name, index)
         self.writer = SegmentWriter(store, folder, self.record.offset, backup.options.key)
         self.frames: deque[tuple[int, bytes]] = deque()  # not handed to the writer yet
@@ -230,7 +234,7 @@ class Archiver:
         def run() -> None:
             try:
                 work()
-            except Exception as error:  # kept for the watching thread: no caller would see it here
+            except Exception as error:  # no caller would see it in this thread; follow.py polls `problem`
                 self.problem = error
 
         self.threads.append(threading.Thread(target=run))
@@ -260,7 +264,10 @@ class Archiver:
             pass
 
     def mark_restart(self, earlier: Sequence[State]) -> None:
-        """Store a marker if the source has restarted since the last archive, which may then be the better copy."""
+        """Store a marker if the source restarted after the last archive ended.
+
+        That archive may hold writes that the source lost.
+        """
         backup = self.backup
         end = next((state for state in reversed(earlier) if state.window is not None), None)
         if end is None:

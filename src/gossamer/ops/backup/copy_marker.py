@@ -1,6 +1,7 @@
-"""The marker key of a live copy. It changes twice a second, so a running copy differs from an interrupted one.
+"""The marker: a key in the target that says that a live copy (live_copy.py) is writing there.
 
-Its lines: the source, a time, and the replication histories that were followed (`source_guard.py`).
+Its value changes twice a second, so a running copy can be told from an interrupted one. The value has three lines:
+the source, a time, and the replication IDs and offsets that were copied (`source_guard.py`).
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ class CopyMarker:
             with self.heartbeat():
                 yield
         except Exception:
-            self.router.wait_limit_s = 0  # the error to report is the first one
+            self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
             with suppress(DataError, Refused, Unreachable):
                 if not takes_over and InfoSnapshot(self.router).key_count() == count + 1:
                     self.call("DEL")

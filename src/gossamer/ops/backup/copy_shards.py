@@ -1,7 +1,8 @@
 """Replicates from every shard of a live copy's source, across failovers, backlog overruns and resharding.
 
-Each shard has a thread that writes its snapshot and then hands its stream to the `Applier`. A thread is matched
-to its shard by replication ID, which survives a failover.
+A live copy (live_copy.py) keeps a target equal to a running source. For each shard, a thread writes the snapshot to
+the target, and then hands the replication stream to the `Applier`. A thread is matched to its shard
+by replication ID, which survives a failover.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class SourceChanged(Exception):
 
 
 class Reporter:
-    """Ends the copy at the first loss, or with `allows_loss` prints each kind of loss once."""
+    """Ends the copy as soon as the target cannot hold some data. With `allows_loss`, prints each kind of loss once."""
 
     def __init__(self, print_line: PrintLine, progress: Progress, allows_loss: bool) -> None:
         self.print_line = print_line
@@ -179,7 +180,7 @@ class ShardCopy:
         return -1
 
     def update(self, shard: Shard) -> bool:
-        """Adopt the shard's current slots. Returns whether any may have moved, even if it has moved back."""
+        """Adopt the shard's current slots. Returns whether a slot may have moved, even if it has moved back."""
         before = self.origin.slots, self.epoch
         self.origin.slots, self.epoch = slots_of(shard), shard.primary.config_epoch
         self.name, self.slots = str(shard.primary.address), ranges_of(shard)
@@ -202,7 +203,7 @@ class ShardCopy:
 
 
 class SourceShards:
-    """The threads of all shards. `reading` and `writing` belong to the calling thread."""
+    """The threads of all shards. The routers `reading` (source) and `writing` (target) belong to the calling thread."""
 
     def __init__(
         self,

@@ -1,7 +1,8 @@
 """`gossamer backup`: saves a server, a primary with replicas, or a cluster into a store.
 
-Owns the checks that the backup is complete, and the order of the steps:
-the manifest is written last. No snapshot is trusted: each is read up to its checksum on its way to the
+A store is a directory or a remote location; records.py describes its files.
+Owns the checks that the backup is complete, and the order of the steps: the manifest, which lists the backup's
+snapshots, is written last. No snapshot is trusted: each is read up to its checksum on its way to the
 store, and its keys are counted.
 """
 
@@ -65,9 +66,9 @@ class BackupOptions:
     key: bytes | None = None
     keep: dict[str, int] = field(default_factory=dict)
     scans: bool = False  # use SCAN and DUMP even if replication is allowed
-    system: str = ""  # the name that groups the backups; empty: recognize the system
-    allows_shrink: bool = False  # apply retention even after a collapse in key count
-    allows_loss: bool = False  # accept that SCAN cannot read search indexes, or is denied the libraries
+    system: str = ""  # groups the backups of one server or cluster; empty: systems.py chooses the name
+    allows_shrink: bool = False  # apply retention even if over half of the keys are gone
+    allows_loss: bool = False  # accept that a SCAN backup lacks search indexes or function libraries
     shows_progress: bool | None = False  # None: only on a terminal
 
 
@@ -252,7 +253,10 @@ class Backup:
             record.keys = {str(db_index): count for db_index, count in counts_by_database(after).items()}
 
     def finish(self, prepare: Callable[[list[State]], None] | None = None) -> Manifest:
-        """Write the manifest, which marks the backup as complete. `prepare` is first called with the earlier states."""
+        """Write the manifest, which marks the backup as complete.
+
+        `prepare` is first called with the states (states.py) that the store can already restore.
+        """
         manifest = self.manifest
         if not manifest.is_whole():
             raise BackupError(f"no backup: it would hold {manifest.slot_count():,} slots only")
@@ -271,7 +275,7 @@ class Backup:
         return manifest
 
     def order_after(self, states: list[State], is_certain: bool) -> None:
-        """Order this backup after the states that existed when it began, and check for a key count collapse."""
+        """Order this backup after those that existed when it began, and warn if over half of the keys are gone."""
         manifest = self.manifest
         elapsed_ms = int((time.monotonic() - self.started_s) * 1000)  # an archive may have grown by so much
         earlier = [state for state in states if state.backup.name in self.predecessors]

@@ -1,7 +1,8 @@
 """`gossamer backup follow`: makes a backup and then archives every write, for point-in-time recovery.
 
-Owns when a new backup begins: when the last one is old enough, when the stream has a gap, or when there are
-new shards. archiver.py writes each archive.
+A backup's archive is the replication stream since its snapshots; an `Archiver` (archiver.py) writes one backup with
+its archive. This module owns when a new backup begins: when the last one is old enough, when the stream has a gap, or
+when there are new shards.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What the subcommands of `gossamer backup` do, and what they print.
 
-Owns the lines and the exit status. The work is done by create.py, follow.py, listing.py and retention.py.
+Owns the output and the exit status. The work is done by create.py, follow.py, listing.py and retention.py.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
 
 
 def check(source: Target, store: str, key: bytes | None) -> int:
-    """Try every step, and print a line for each."""
+    """Try every step of a backup without making one, and print a line for each."""
     status = 0
     for works, line in check_path(source, open_location(store), BackupOptions(key)):
         print_line(f"{'ok' if works else 'NO'}  {line}")

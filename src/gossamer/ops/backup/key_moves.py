@@ -1,7 +1,7 @@
-"""Finds the moments at which the streams of a cluster show a migrating key in no shard, or in two.
+"""Finds the moments at which the replication streams of a cluster show a migrating key in no shard, or in two.
 
 MIGRATE appears as RESTORE-ASKING in one stream and DEL in another, and the two arrive in either order. Whatever
-arrives in between is dated to the later one, so that no restore can end there. An atomic slot migration has no
+arrives in between gets the time of the later one, so no restore can end between them. An atomic slot migration has no
 such pairs; it is tracked as a whole, by the CLUSTER SYNCSLOTS commands around it.
 """
 
@@ -56,7 +56,7 @@ class KeyMoves:
             elif self.halves and len(argv) > 1:
                 written = (self.databases[shard], argv[1])
                 if self.halves.get(written, ())[:2] == (True, shard):
-                    del self.halves[written]  # a client had deleted it
+                    del self.halves[written]  # written again on the same shard, so the DEL was a client's
 
     def apply_half(self, key: bytes, is_deletion: bool, shard: int, at_ms: int) -> None:
         other = self.halves.pop((self.databases[shard], key), None)

@@ -1,5 +1,8 @@
 """`gossamer backup list`: the backups in a store, their recovery windows, and whether they are fresh.
 
+A recovery window is the period to which a backup can be restored by replaying its archive: the replication stream that
+`backup follow` stored. A collapse is the loss of over half the keys (states.py).
+
 Health is judged from manifests and file sizes alone; `gossamer backup verify` reads the contents.
 """
 

@@ -1,4 +1,7 @@
-"""Compares all keys of a live copy's source and target, starting over while slots move or nodes fail."""
+"""Compares all keys of a live copy's source and target, starting over while slots move or nodes fail.
+
+A live copy (live_copy.py) keeps a target equal to a running source.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,9 @@ class LiveComparer:
                     return comparison
             except (DataError, Unreachable) as error:
                 deadline_s = deadline_s or time.monotonic() + WAIT_LIMIT_S
-                scans &= not isinstance(error, Interrupted)  # replication is not subject to client limits
+                # A dropped request may be a DUMP that exceeded a client limit. From now on, read a snapshot by
+                # replication instead of SCAN and DUMP.
+                scans &= not isinstance(error, Interrupted)
                 waits_for_slots = isinstance(error, SlotsMoved) and not self.stop.is_set()
                 if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):
                     raise

@@ -2,8 +2,9 @@
 
 Owns which targets are accepted, and the switch; `mirror.py` keeps the target up to date.
 
-A switch compares everything while the source still accepts writes. Only the keys that changed meanwhile are
-compared again during the pause, so its length does not depend on the size of the data set.
+A switch prepares for moving the clients to the target. It compares everything while the source still accepts writes.
+It then pauses the source's writes, and compares again only the keys that changed meanwhile. So the length of the
+pause does not depend on the size of the data set.
 """
 
 from __future__ import annotations
@@ -201,7 +202,7 @@ class LiveCopy:
     def keeps_primaries(self, paused: InfoSnapshot) -> bool:
         """Whether the paused source nodes and the synchronized target nodes are still the primaries.
 
-        If a failover is in progress, the pause is lifted until it has ended: it also blocks the Sentinels.
+        If a failover is in progress, the pause is lifted until the failover ends, as a pause also blocks the Sentinels.
         """
         try:
             self.reading.settle(waits=False)
@@ -218,7 +219,7 @@ class LiveCopy:
         )
 
     def wait_for_failovers(self) -> None:
-        """Wait until neither side has a failover in progress, and copy what one has dropped."""
+        """Wait until neither side has a failover in progress, then copy again what a failover has dropped."""
         try:
             self.reading.settle()
             self.writing.settle()
@@ -227,9 +228,9 @@ class LiveCopy:
         self.mirror.synchronize()
 
     def repair(self, comparison: Comparison, repaired: set[Name]) -> None:
-        """Recheck the keys that may differ, and copy those that do once more.
+        """Recheck the keys that may differ, and copy the differing ones again.
 
-        Keys that others wrote are not deleted.
+        Keys that exist only in the target are not deleted: another client wrote them.
         """
         comparison.sift(reads_again=True)
         names = {name for name, what in comparison.differing_keys() if what != EXTRA} - repaired
@@ -237,8 +238,9 @@ class LiveCopy:
         self.applier.mark_stale(map(self.mirror.in_source, names))
 
     def pause_replicas(self, source: InfoSnapshot) -> None:
-        """Keep Sentinels from ending the pause: it blocks their PUBLISH, so they consider the primary down.
+        """Pause the source's replicas too, so that a failover by the Sentinels does not end the pause.
 
+        The pause blocks the Sentinels' PUBLISH, so they consider the primary down.
         This comes last, because a paused replica no longer passes on the replication stream.
         """
         if not self.reading.failover_check.sentinels or any(

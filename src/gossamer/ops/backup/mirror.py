@@ -1,7 +1,8 @@
 """Keeps the target of a live copy equal to its source where replaying writes is not enough.
 
-It copies stale keys and function libraries, and compares all keys when it is unknown which ones differ:
-after a gap in a stream, a flush, or a failover of the target.
+The live copy (live_copy.py) normally forwards the source's replication stream. This module copies function libraries
+and stale keys: those whose writes could not be forwarded (applier.py). It compares all keys when it is unknown which
+ones differ: after a gap in a stream, a flush, or a failover of the target.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Finds the data set that a command line argument names: a backup, a point in time, files or a live system."""
+"""Finds the data set that a command line argument names: a backup, a point in time, files or a live system.
+
+A store is a location that holds backups (records.py). A backup may have an archive: the replication stream since its
+snapshots (archive.py). A state is a backup's snapshot or the end of its archive (states.py). The result is a list of
+parts, each one snapshot to read.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +66,7 @@ class NoBackup(DataError):
 
 
 class CollapsedBackup(DataError):
-    """The chosen backup has lost most of the keys that another one has, or writes in a restart."""
+    """The chosen backup lacks most of the keys of another backup, or lacks writes that its source lost in a restart."""
 
 
 def may_be_store(word: str) -> bool:
@@ -124,7 +129,7 @@ def parts_of(
 
 
 def check_no_manifest_is_lost(store: Store) -> None:
-    """Raise DataError if a folder has checkpoints but no manifest. The manifest is written first, so it was lost."""
+    """Raise DataError if a folder has checkpoints but no manifest. Checkpoints come later, so it was lost."""
     for name in read_catalog(store).unfinished:
         if any("/checkpoint-" in file for file in store.files(name)):
             raise DataError(f"{store.where(name)} holds an archive, but its {MANIFEST} is missing")
@@ -154,7 +159,7 @@ def check_key_count(
 def check_restarts(
     store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: PrintLine
 ) -> None:
-    """Refuse an archive that began after a restart, unless its snapshot has all that the previous one ended with."""
+    """Refuse an archive that began after a restart, unless its snapshot has all data of the previous archive's end."""
     for before, after in restarts_before(states, chosen):
         assert before.window is not None
         earlier, later = store.where(before.backup.name), store.where(chosen.backup.name)

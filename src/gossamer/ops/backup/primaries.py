@@ -1,7 +1,7 @@
 """Asks the current primaries of a system how far their replication streams have got.
 
-The archiver uses the answers to prove that it has every write up to a moment. A stream is identified by its
-replication ID, so failovers and new addresses need no special case.
+`backup follow` (archiver.py) uses the answers to prove that it has received every write up to a point in time. A stream
+is identified by its replication ID, so failovers and new addresses need no special case.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from gossamer.ops.data.server_info import counts_by_database, info_of
 from gossamer.ops.data.shards import candidates, with_nodes
 
 REDISCOVER_S: Final = 10.0
-# While it is set, Redis 8 still counts keys that its stream has already removed.
+# While this field is not 0, Redis 8 still counts keys that its stream has already removed.
 TRIMMING: Final = "cluster_slot_migration_active_trim_running"
 
 
@@ -67,7 +67,7 @@ class Positions:
     offsets: dict[str, int] = field(default_factory=dict)  # by replication ID
     keys: dict[str, int] = field(default_factory=dict)  # key counts at those offsets, where known
     empty: set[str] = field(default_factory=set)  # the IDs of primaries that neither own nor import a slot
-    # The IDs of primaries that count a tool as a replica for min-replicas-to-write.
+    # The IDs of primaries that count a stream reader such as `backup follow` as a replica for min-replicas-to-write.
     counting: set[str] = field(default_factory=set)
     slots_agree: bool = True
 

@@ -1,5 +1,6 @@
 """What a store of backups contains: manifests, snapshots and archived streams, grouped by system.
 
+A system is the server, replication group or cluster that was backed up. A manifest describes one backup.
 Owns the names in a store and the format of a manifest. Must not know servers.
 
     20261217-095500/                      one backup, named by its start time in UTC
@@ -68,7 +69,7 @@ class Manifest:
     is_named: bool = False  # the user chose the system
     identifiers: list[str] = field(default_factory=list)  # IDs and addresses that identify the system
     primary: str = ""  # the primary's address; empty for a cluster
-    is_baseline: bool = False  # its key count has not collapsed, or the collapse was accepted
+    is_baseline: bool = False  # it has not lost over half of the keys, or --allow-shrink accepted that
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
     order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
 
@@ -88,7 +89,7 @@ class Manifest:
         return len({slot for shard in self.shards for a, b in shard.slots for slot in range(a, b + 1)})
 
     def needs_replay(self) -> bool:
-        """Whether slots moved between the snapshots, so that only the archive has their keys."""
+        """Whether slots moved between the snapshots, so that only the archived stream has those slots' keys."""
         return self.method == "replay"
 
     def is_whole(self) -> bool:

@@ -1,4 +1,4 @@
-"""Replays an archived replication stream on top of its snapshot.
+"""Replays a replication stream that `backup follow` stored on top of its snapshot.
 
 This process acts as the primary of a temporary server. As a replica, that server does not delete keys which
 have expired since. It is not a cluster node, so the commands of atomic slot migration are interpreted here.
@@ -50,7 +50,8 @@ class ReplayedSnapshot:
     ) -> None:
         # Messages about the first offset at which the replay had fewer, or more, keys than the source.
         self.missing = self.surplus = ""
-        # Gossamer releases without checkpoints could keep keys of a failed import, and sent DEL for those they dropped.
+        # Whether to delete the keys of a failed slot import. Not for old Gossamer releases, whose backups have no
+        # checkpoints: they could keep such keys, and sent DEL for those they dropped.
         self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
         self.offset = 0
         self.outgoing = StreamEncoder(0)

@@ -1,8 +1,9 @@
 """Finds writes that an archive has, and that its source lost in a restart.
 
-The archiver marks a backup that follows a restart, because only it can see the source's uptime. The restore
-compares the contents, because that needs a replay. A write between the restart and the new snapshot cannot be
-distinguished from a lost one, so any changed key leaves the choice to the operator.
+An archive is the replication stream that `backup follow` stores after a backup's snapshot. `backup follow` marks a
+backup that it makes after a restart, because only it can see the source's uptime. `restore` then compares the keys at
+the end of the old archive with those in the new snapshot, because that needs a replay of the archive. A write between
+the restart and the new snapshot looks like a lost one, so if any key differs, the operator must choose.
 """
 
 from __future__ import annotations
@@ -35,11 +36,11 @@ def has_restarted_since(end: State, primary: dict[str, str], now_ms: int) -> boo
 
 
 def restarts_before(states: Sequence[State], end: State) -> Iterator[tuple[State, State]]:
-    """The ends of the archives before and after each restart in the unbroken series that leads to `end`."""
+    """Go back from `end` while each archive began after a restart. Yields the ends of the (earlier, later) archive."""
     ends = {state.backup.name: state for state in states if state.window and state is not end}
     while end.window and (before := ends.pop(end.window.restarted_after, None)):
         if loss(before, snapshot_state(end.backup)):
-            return  # a collapse has its own checks, and may have been accepted
+            return  # losing over half of the keys has its own checks (states.py), and may have been accepted
         yield before, end
         end = before
 

@@ -2,6 +2,8 @@
 
 Owns the expiry times of restored keys, which targets are refused, and how an interrupted restore resumes: until
 everything is written and checked, the key MARKER in the target records which restore is running.
+
+The data is read in parts. A part is one snapshot: a file, or one shard of a backup or of a live server.
 """
 
 from __future__ import annotations
@@ -84,7 +86,7 @@ class BackupRestoreOptions(Choice):
 
 
 def time_fields(entries: list[Entry], reader: DataReader, ttl: str) -> None:
-    """Remove the expiry times of fields, or note those that have passed since the snapshot."""
+    """Remove the expiry times of hash fields, or note those that have passed since the snapshot."""
     if ttl == "drop-all":
         for entry in of_types(entries, list(WITH_FIELD_EXPIRY)):
             plain = encoded_for(entry, VERSION_OLDEST_WRITTEN, at_ms=0).entry
@@ -223,7 +225,7 @@ class ServerRestore:
             )
         self.check_source(reads_all=bool(count))
         if marker is None:
-            self.unmark()  # a user who may not delete the marker must not set it
+            self.unmark()  # tests the permission: a user who may not delete the marker must not set it
         return True
 
     def check_source(self, reads_all: bool) -> None:
@@ -277,7 +279,7 @@ class ServerRestore:
                 if not self.options.dry_run:
                     destination.reconcile()
             except Exception:
-                self.router.wait_limit_s = 0  # the error to report is the first one
+                self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
                 with suppress(DataError, Unreachable, Refused):
                     if self.is_resumed or destination.writer.may_have_written:
                         self.mark(self.done)  # eviction may have taken the marker too

@@ -1,8 +1,11 @@
 """Retention: which backups of a system are kept, and the checks that precede any removal.
 
+A system is the server or cluster that was backed up. A backup's archive is the replication stream that
+`backup follow` stored after its snapshots. A state is a snapshot or the end of an archive (states.py).
+
 Invariants: only the backups of one system are considered. None is removed before the newest one has been read
-back from the store, or while the key count has collapsed. A backup is removed only if both its history and
-its time precede the newest one. An archive is kept or removed as a whole.
+back from the store, or while over half of the keys are gone (a collapse). A backup is removed only if it precedes
+the newest one both by replication history and by time. An archive is kept or removed as a whole.
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ def kept(backups: Sequence[Manifest], rules: Rules) -> set[str]:
 
 
 def may_be_growing(end: State, snapshots: Sequence[State], now: datetime) -> bool:
-    """Whether an archiver may still be writing to an archive.
+    """Whether `backup follow` may still be writing to an archive.
 
     That is assumed if the archive continues the replication history of a recent snapshot, or was written to recently.
     """

@@ -1,9 +1,11 @@
 """Stops a live copy before a source that has lost data deletes the same data from the target.
 
+A live copy (live_copy.py) keeps a target equal to a running source.
 After a break in a shard's replication history, that shard's copied keys are counted in both systems by SCAN, and
-`base/copies.py` decides from the counts. Keys are counted only then, as resharding moves them. If the new history
-is unrelated to the old one, as after a restart from an AOF, counts cannot show whether the last writes were lost, so
-the contents are compared. The histories are saved in the target's marker key, so they survive a restart of the copy.
+`base/copies.py` decides from the counts. Keys are counted only after a break, since resharding changes the counts.
+If the new history is unrelated to the old one, as after a restart from an AOF, counts cannot show whether the last
+writes were lost, so the keys' values are compared. The histories are saved in a key of the target (copy_marker.py), so
+they survive a restart of the copy.
 """
 
 from __future__ import annotations
@@ -112,7 +114,7 @@ class SourceGuard:
     def __init__(self, comparer: LiveComparer) -> None:
         self.comparer = comparer
         self.reading, self.writing, self.scope = comparer.reading, comparer.writing, comparer.scope
-        # shards whose streams have ended, until all are followed again
+        # The shards whose streams have ended. Cleared once every shard is followed again.
         self.dropped: list[ShardPosition] = []
         # The last check that passed: number of dropped shards, source processes.
         self.accepted: tuple[int, set[str]] = (0, set())

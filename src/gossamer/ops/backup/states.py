@@ -1,6 +1,8 @@
 """The states of a system that a store can restore, from the earliest to the latest, and collapses between them.
 
-A state is a backup's snapshot or the end of its archive. A collapse is the loss of over half the keys.
+A system is the server or cluster that was backed up. A backup's archive is the replication stream that
+`backup follow` stored after its snapshot. A state is a backup's snapshot or the end of its archive. A collapse is
+the loss of over half the keys.
 Two states that share a replication history are ordered by it (`base/copies.py`). Others are ordered by time,
 corrected by `Manifest.order_ms`.
 """
@@ -26,7 +28,7 @@ class State:
     backup: Manifest
     at_ms: int  # its time, by the clock of the process that stored it
     shards: list[Copy]
-    window: Window | None = None  # for the end of an archive
+    window: Window | None = None  # the archive's restorable times; None if the state is a snapshot
 
     def order_ms(self) -> int:
         return self.at_ms + max(0, self.backup.order_ms - self.backup.begun_ms)
@@ -143,7 +145,7 @@ def loss(before: State, after: State) -> str:
 
 @dataclass
 class Collapse:
-    before: State  # the last full state
+    before: State  # the last state that had not collapsed
     text: str
 
     def __str__(self) -> str:

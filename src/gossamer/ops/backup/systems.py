@@ -1,6 +1,7 @@
 """Decides which system a new backup belongs to, so that one store can hold the backups of several.
 
-A system is named by --system or by its entry in the targets file. Otherwise it is recognized by its
+A system is a server, a primary with its replicas, or a cluster.
+It is named by --system or by its entry in the targets file. Otherwise it is recognized by its
 identifiers (`Manifest.identifiers`) and keeps the name of its first backup. If there is no certain match, a
 backup starts a new system: that costs space, while a wrong match lets retention remove another system's
 backups.

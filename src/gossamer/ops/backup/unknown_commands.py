@@ -1,5 +1,6 @@
 """Finds the commands in a replication stream that the temporary server of a replay does not have.
 
+A point-in-time restore replays the stream in a temporary Gossamer server (replay.py).
 A source replicates a command under the name that `rename-command` gave it.
 """
 

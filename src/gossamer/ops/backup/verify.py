@@ -1,4 +1,7 @@
-"""`gossamer backup verify`: restores a backup into a temporary server, compares the two, and replays its archive."""
+"""`gossamer backup verify`: restores a backup into a temporary server, compares the two, and replays its archive.
+
+The archive is the replication stream that `backup follow` stored after the backup's snapshots.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ def verify(
 
 
 def is_foreign(entry: Entry) -> bool:
-    """Whether Gossamer can decode a value, but its server cannot hold it."""
+    """Whether this tool can decode a value that a Gossamer server cannot hold."""
     return is_long_bitmap(entry) if entry.value_type == TYPE_BITMAP else entry.value_type in FOREIGN_TYPES
 
 

@@ -96,7 +96,7 @@ def edit(key: Key, kind: str, name: bytes, version: str, value: bytes) -> None:
                 raise BrowseError(CHANGED)
             if value != name and connection.call("SISMEMBER", key.name, value):
                 raise BrowseError("The set already has this member.")
-            # In this order the set is never empty, which would remove its TTL.
+            # SADD comes first: if the set became empty, it would lose its TTL.
             return [("SADD", key.name, value), *([("SREM", key.name, name)] if value != name else [])]
         check_unchanged(connection, key, kind, name, version)
         if kind == "string":

@@ -1,4 +1,7 @@
-"""Subscribes to channels for one viewer, reconnects after failovers, and forwards a bounded number of messages."""
+"""Subscribes to Pub/Sub channels for one page of `gossamer browse`.
+
+It reconnects after failovers, and forwards a bounded number of messages, each as a `cell` (clipped text; see text.py).
+"""
 
 from __future__ import annotations
 

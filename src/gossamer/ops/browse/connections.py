@@ -1,6 +1,6 @@
 """A connection whose replies take bounded memory, whatever the server sends.
 
-The shared reply parser keeps a whole reply. This one reads a reply to its end, but keeps only the beginning of a long
+The tools' usual parser keeps a whole reply. This one reads a reply to its end, but keeps only the beginning of a long
 string (`Clipped`) or of a long array (`ClippedList`). The connection uses RESP2, in which scores and
 other numbers arrive as the server's own text.
 """

@@ -1,4 +1,4 @@
-"""Runs the commands that a user types: decides which may run, sends them to the right nodes, and formats the replies.
+"""The console of `gossamer browse`: decides which commands may run, routes them to nodes, and formats the replies.
 
 Read-only mode is an allowlist, and the connection enforces it again (`ops/common/guard.py`). Commands that would
 change the state of a shared connection, wait, or administer the server are refused in every mode.
@@ -186,7 +186,7 @@ def run_command(
         )
     check_allowed(words, source.is_writable(), confirmed)
     if words[0].lower() == b"pfcount" and len(words) == 2:
-        words.append(words[1])  # for a single key, the server would store the result in the value
+        words.append(words[1])  # name the key twice: with one key, PFCOUNT writes its result into the value
     with nullcontext() if is_read(words) else source.changing(), source.router() as router:
         keys = keys_of(router, words)
         if not confirmed:

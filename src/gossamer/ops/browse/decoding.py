@@ -2,6 +2,8 @@
 
 A node is `[kind, content]`. The content of an "object" is a list of [name, node], that of an "array" a list of
 nodes; both may have a label as a third item. All other content is text, so numbers keep every digit.
+
+A value that is not shown as a tree is returned as a `cell`: its beginning as text, with its full size (see text.py).
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ class Difference(NamedTuple):
 
 
 def differences(backup: Key, live: Key, kind: str) -> Iterator[Difference | None]:
-    """The elements that differ. None follows each step, so that the caller can pause. Raises NotComparable."""
+    """Yield the elements that differ, and None after each step, so the caller can pause. Raises NotComparable."""
     try:
         if kind == "string":
             yield from string_differences(backup, live)

@@ -19,7 +19,7 @@ from gossamer.ops.common.progress import size_text
 
 PAGE_ELEMENTS: Final = 100
 PAGE_BYTES: Final = 256 << 10
-CELL_BYTES: Final = 16 << 10
+CELL_BYTES: Final = 16 << 10  # the most that is shown of one name or value
 EXACT_MAX_ELEMENTS: Final = 10_000  # up to here, a command that visits each element takes about a millisecond
 BLOCKING_BYTES: Final = 4 << 20  # copying more into a reply may take several milliseconds
 SUSPECT_ELEMENT_BYTES: Final = 1024  # a larger mean element size may be due to one huge element
@@ -140,7 +140,8 @@ class Collection:
     def scan_page(self, position: str, scan: Callable[[int, int], tuple[int, list[Element]]]) -> Page:
         """Read a page with HSCAN, SSCAN or ZSCAN.
 
-        A position is `cursor-skipped-count`: compact encodings ignore COUNT, so one reply may span several pages.
+        A position is `cursor-skipped-count`, where `skipped` is how many elements of that reply were already shown.
+        Compact encodings ignore COUNT, so one reply may span several pages.
         """
         searches = self.pattern != b"*" and self.count == PAGE_ELEMENTS
         parts = position.split("-") if position else ["0", "0", str(SEARCH_COUNT if searches else self.count)]
@@ -174,7 +175,7 @@ class Collection:
         )
 
     def scan_fields(self, cursor: int, count: int) -> tuple[int, list[Element]]:
-        """Fields without their values, if the server can send them so."""
+        """Fields without their values, if the server has HSCAN NOVALUES."""
         reply = self.key.call_if_available("HSCAN", cursor, "MATCH", self.pattern, "COUNT", count, "NOVALUES")
         if reply is not None:
             return int(reply[0]), elements_of(reply[1], 1)

@@ -1,4 +1,4 @@
-"""Work that outlasts a request: scans, comparisons and bulk changes. The page polls for its state.
+"""Work that outlasts a request: scans, comparisons and bulk changes. The web page polls for the job's state.
 
 Memory is bounded because only the newest few jobs of each kind are kept. A job that only reads pauses while no page
 polls it, so a closed tab puts no load on the server.

@@ -1,5 +1,6 @@
 """The keys that a scan has found, in a temporary file, so that memory does not grow with their number.
 
+Keys are shown as a tree: a folder is a key prefix that ends with the separator, such as `user:`.
 SQLite removes duplicates and keeps the keys in order. The primary key starts with the depth (the number of separators
 in the key), so the keys directly in a folder are one range, and its subfolders are found by one seek each. The totals
 of large folders are kept up to date in memory; those of small ones are summed when they are shown.
@@ -85,7 +86,7 @@ class KeyIndex:
         return found
 
     def add(self, rows: Sequence[KeyRow]) -> None:
-        """Add keys that are not in the index. The caller must hold `lock` from that check until this call returns."""
+        """Add keys that are not in the index. The caller must hold `lock` from checking that until this returns."""
         records = [(self.depth_of(row.key), *row) for row in rows]
         self.database.executemany("INSERT INTO keys VALUES (?, ?, ?, ?, ?, ?)", records)
         self.depths.update(record[0] for record in records)

@@ -85,7 +85,7 @@ class KeyScan(Job):
             self.unmeasured += sum(not row.memory_bytes for row in rows)
 
     def update(self, db_index: int, key: bytes) -> None:
-        """Read a key again after the page has changed it."""
+        """Read a key again after the user has changed it in the browser."""
         pattern = self.filter.pattern  # as in SCAN, only a single * matches the empty name
         if self.filter.db in (-1, db_index) and (pattern == b"*" or match(pattern, key, False)):
             with self.source.router() as router:

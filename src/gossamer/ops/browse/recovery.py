@@ -48,7 +48,7 @@ def query(router: SourceRouter, db_index: int, commands: Iterable[tuple[bytes, S
 
 
 def small_keys(router: SourceRouter, db_index: int, kinds: dict[bytes, str]) -> list[bytes]:
-    """The keys that DUMP serializes quickly. Their memory is measured only once they are known to be short."""
+    """The keys that DUMP serializes quickly. MEMORY USAGE is sent only for keys known to have few elements."""
     counted = [key for key, kind in kinds.items() if kind in LENGTH_COMMANDS and kind != "string"]
     lengths = query(router, db_index, ((key, (LENGTH_COMMANDS[kinds[key]], key)) for key in counted))
     long = {
@@ -227,7 +227,8 @@ def verdict_of(saved: Entry, present: Entry | None) -> str:
 class Restore(Job):
     """Copies keys from the backup, with their remaining TTL at backup time, and checks that they arrived.
 
-    Each batch has a flag that allows it to replace keys. A key that was missing and has been created since is kept.
+    Each batch has a flag that says whether it may replace keys. So a key that was missing during the comparison, and
+    has been created since, is kept.
     """
 
     pauses_unwatched = False

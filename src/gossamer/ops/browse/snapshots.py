@@ -1,4 +1,4 @@
-"""Loads a file, a backup or a closed data directory into a temporary server, so that all views work on it.
+"""Loads a file, a backup or a stopped server's data directory into a temporary server, for `gossamer browse`.
 
 The original is only read. The server's clock is frozen at the time of the snapshot (`cli/frozen_server.py`), and its
 memory is limited to a share of what the machine has available.

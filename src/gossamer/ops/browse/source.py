@@ -1,6 +1,7 @@
 """The data set that is browsed: its servers, the connections to them, and the limit on the scan rate.
 
-Every view reads from a server; `snapshots.py` loads a file or a backup into a temporary one.
+Every view reads from a server; `snapshots.py` loads a file or a backup into a temporary one. A router
+(`ops/data/router.py`) holds the connections, and sends each command to the primary that owns its key.
 """
 
 from __future__ import annotations
@@ -134,7 +135,7 @@ class DataSource:
 
     @contextmanager
     def router(self) -> Iterator[SourceRouter]:
-        """Borrow one of a few routers, whose replies are clipped."""
+        """Borrow a router from a small pool. It keeps only the beginning of long replies (connections.py)."""
         self.check_ready()
         if not self.free.acquire(timeout=WAIT_LIMIT_S):
             raise BrowseError("Too many requests are waiting for the server.")

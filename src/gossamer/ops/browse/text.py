@@ -1,4 +1,4 @@
-r"""Converts between bytes and the text that the page shows and sends back, without loss.
+r"""Converts between bytes and the text that the web page of `gossamer browse` shows and sends back, without loss.
 
 Escaped text is UTF-8 with `\\` for a backslash and `\xNN` for each byte that is invalid or invisible. Names are
 always escaped. A value is escaped only if a text field would alter or hide a part of it.

@@ -1,4 +1,7 @@
-"""Describes a key and one page of its value, for every type."""
+"""Describes a key and one page of its value, for every type.
+
+Strings are sent to the browser as cells. A cell is the beginning of a string as text, with its full size (see text.py).
+"""
 
 from __future__ import annotations
 
@@ -154,7 +157,7 @@ def string_page(key: Key, length: int, offset: int) -> Document:
 def whole_value(head: bytes, length: int) -> Document:
     """The first page of a string or an element, with its decoded form."""
     document = {**bytes_page(head, 0, length), "decoded": decode(head, len(head) == length), "size": length}
-    if head.startswith(b"HYLL") and len(head) >= 16:  # PFCOUNT would write to the key
+    if head.startswith(b"HYLL") and len(head) >= 16:  # read the cached count: PFCOUNT would write to the key
         cached = "not cached" if head[15] & 0x80 else str(int.from_bytes(head[8:16], "little"))
         document["properties"] = [["Format", "HyperLogLog"], ["Cardinality", cached]]
     return document

@@ -1,4 +1,4 @@
-"""What one `gossamer browse` has open: its sources and the jobs on them."""
+"""What one `gossamer browse` has open: its data sets (source.py), and the background jobs on them (jobs.py)."""
 
 from __future__ import annotations
 

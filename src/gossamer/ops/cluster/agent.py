@@ -1,7 +1,7 @@
 """`gossamer cluster join`: makes the servers behind a DNS name one healthy cluster, and keeps it healthy.
 
 Owns the rounds: ask DNS, ask all nodes, run the next step, repeat. `joining.py` decides what the next step
-is. The agent keeps no files, and needs no rights except those of a client of the servers.
+is. This process, the agent, keeps no files, and needs no rights except those of a client of the servers.
 
 Several agents may run, but only one makes changes at a time. An agent that wants to make a change first sets
 its own client name on its connections to all nodes. Then it checks whether another agent has done the same.
@@ -182,7 +182,7 @@ class Agent:
             return None
 
     def remember(self) -> None:
-        """Record how long nodes have been absent, and slots open."""
+        """Record how long nodes have been absent, and how long slots have been migrating or importing."""
         grace_s = self.joining.wanted.grace_s
         silent = self.lasting("silent", [address for address in self.listed if address not in self.members])
         self.state.silent = [address for address, for_s in silent.items() if for_s < grace_s]
@@ -341,7 +341,7 @@ class Agent:
 
 
 def machine_of(member: Member) -> str:
-    """The MACHINE of a node that is named POD_on_MACHINE. Without it, each address counts as a machine."""
+    """The MACHINE of a node that is named POD_on_MACHINE. Without such a name, each address counts as a machine."""
     reply = member.connection.call_each([["CONFIG", "GET", "cluster-announce-human-nodename"]])[0]
     return text_of(reply[1]).partition("_on_")[2] if isinstance(reply, list) and reply else ""
 

@@ -1,6 +1,6 @@
 """Vectors that many documents share, such as a placeholder. Each is stored once, and searched exactly.
 
-In a graph such copies link only to each other, and a search that reaches them finds no way out.
+In the HNSW graph, identical vectors would link only to each other, and a search that reached them could not leave.
 """
 
 from typing import Final
@@ -93,7 +93,7 @@ class SharedVectors(Table):
             hits = self.expanded(super().nearest(query, count, None, effort), k, candidates)
             if len(hits[0]) == k or count >= self.live:
                 return hits
-            count *= 4  # the groups share documents
+            count *= 4  # too few hits: a document can be in several groups
 
     def within(self, query: Array, radius: float, effort: SearchWidth) -> Hits:
         return self.expanded(super().within(query, radius, effort), None, None)

@@ -1,6 +1,7 @@
-"""The options of a VECTOR field: in FT.CREATE, FT.INFO and RDB files. Needs no library, so the tools can use it.
+"""The options of a VECTOR field: in FT.CREATE, FT.INFO and RDB files. Imports neither numpy nor faiss.
 
-In an RDB file every item is an unsigned integer; EPSILON is not stored:
+The command-line tools can therefore use this module too. In an RDB file every item is an unsigned integer, and
+EPSILON is not stored:
 
     FLAT   bytes per vector, 0,       type, dimensions, metric, multi, INITIAL_CAP, BLOCK_SIZE
     HNSW   bytes per vector, 2, 1, 0, type, dimensions, metric, multi, INITIAL_CAP, M, EF_CONSTRUCTION, EF_RUNTIME

@@ -1,7 +1,7 @@
 """An HNSW graph on faiss. faiss cannot delete, so a removed row stays as a tombstone that searches pass through.
 
-A search ignores the filter, and widens (a larger efSearch) until enough of its results qualify or a scan is cheaper.
-Unlike a filter inside the graph, this keeps its recall when the documents that qualify are far from the query.
+A search ignores the query's filter, and widens (a larger efSearch) until enough of its results qualify or a scan is
+cheaper. Unlike a filter inside the graph, this keeps its recall when the qualifying documents are far from the query.
 
 OpenMP's thread count is per thread. It is 1 during each call, since a thread pool hangs after fork, and is then
 restored for a host process that uses faiss itself.
@@ -70,7 +70,7 @@ class Graph(Table):
         return super().memory_bytes() + self.used * self.node_bytes
 
     def needs_rebuild(self) -> bool:
-        """Whether it has so many tombstones that it will be rebuilt."""
+        """Whether the graph has so many tombstones that it will be rebuilt."""
         return self.live * 3 < self.used * 2
 
     def store(self, vectors: Array) -> None:
@@ -112,7 +112,7 @@ class Graph(Table):
         single_threaded(self.index.search_c, 1, query_at, count, scores_at, rows_at)
 
     def nearest_to_blob(self, blob: bytes, k: int, width: int) -> Hits | None:
-        """The common query, FLOAT32 without a filter, with none of numpy's call overhead. None: use `nearest`."""
+        """A fast path without numpy calls, for an unfiltered FLOAT32 query. Returns None if `nearest` must be used."""
         count = k if self.live == self.used else 2 * k
         width = max(width * self.used // self.live, count)
         if self.more_rows or count > BUFFER_ROWS or width * ROWS_PER_WIDTH >= self.live:

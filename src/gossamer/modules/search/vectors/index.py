@@ -1,7 +1,7 @@
 """The index of one VECTOR field.
 
 Every vector is in exactly one table, and a query merges the results of all. Writes go to `flat`, so they are cheap
-and visible at once. For HNSW, `maintain` moves them on into `graph`. A graph with too many tombstones becomes
+and visible at once. For HNSW, `maintain` moves them on into `graph`. A graph with too many deleted rows becomes
 `retired` and is emptied into a new one in the same way.
 """
 
@@ -20,7 +20,7 @@ from gossamer.modules.search.vectors.table import Hits, Table, ranked
 if TYPE_CHECKING:
     from gossamer.modules.search.vectors.graph import Graph
 
-GRAPH_MINIMUM: Final = 2000  # fewer vectors are scanned, without importing faiss
+GRAPH_MINIMUM: Final = 2000  # with fewer vectors, no graph is built and faiss is not imported
 SLICE_WORK: Final = 13_000_000  # vectors x (dimensions + 128) x EF_CONSTRUCTION x M: a few milliseconds
 LARGEST_IN_GRAPH: Final = 1e16  # larger elements can overflow a float32 distance
 

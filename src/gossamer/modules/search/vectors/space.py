@@ -81,7 +81,7 @@ class Space:
         return distances if self.cosine else np.fmin(distances, math.inf)  # an overflow can give NaN
 
     def lower_bounds(self, products: Array, squares: Array, query: Array) -> Array:
-        """|x|² + |q|² - 2xq, less its largest rounding error: never above the L2 distance, and cheaper."""
+        """|x|² + |q|² - 2xq, minus its largest rounding error: a lower bound of the L2 distance, cheaper to compute."""
         bounds = (squares + self.dot(query, query)) * self.slack - 2 * products
         bounds[~np.isfinite(bounds)] = 0
         return bounds
