@@ -108,7 +108,7 @@ class Cron:
         return 1000 // max(1, self.config.settings.hz)
 
     def fast_expire(self) -> None:
-        """Run a fast expire cycle at the end of an event loop iteration, if the slow cycle could not finish."""
+        """Run a short expire step at the end of an event loop iteration, if expire() left work undone."""
         if self.engine.debug.active_expire and self.engine.state.expires_now:
             self.expire_cycle.fast()
 

@@ -3,8 +3,9 @@
 Owns the server's subsystems and the path of a request through them:
 
     begin_iteration()    reads the clock
-    execute()            lookup.py finds the command, admission.py decides whether it may run, calls.py runs it,
-                         blocking.py blocks it if needed and serves the clients blocked on the keys that it changed
+    execute()            dispatch/lookup.py finds the command, dispatch/admission.py decides whether it may run,
+                         dispatch/calls.py runs it, clients/blocking.py blocks the client if needed and serves the
+                         clients blocked on the keys that the command changed
     end_iteration()      resumes unblocked clients, makes writes durable, sends the replies
 
 Higher layers are reached through backends (interfaces.py, and each client's ClientTransport).
@@ -285,7 +286,7 @@ class Engine:
             self.run_modules()
 
     def run_modules(self) -> None:
-        """Update the indexes, and run one step of index building unless keys are still loading."""
+        """Update the search indexes, and run one step of index building unless keys are still loading."""
         modules = self.keyspace.modules
         try:
             if self.server_flags.bits & SERVER_LOADING:

@@ -119,7 +119,7 @@ class DurabilityBackend:
         return False
 
     def fed_bytes(self) -> i64:
-        """The offset after everything fed so far."""
+        """The offset after everything passed to the AOF so far, fsynced or not."""
         return 0
 
     def durable_bytes(self) -> i64:
@@ -172,7 +172,7 @@ class ClusterRouting:
         return []
 
     def has_lease(self) -> bool:
-        """Whether this primary's lease is still valid, so that no other node of the shard can have been elected."""
+        """Whether a majority confirmed this primary so recently that no other node can have replaced it yet."""
         return True
 
     def on_transfer_failed(self, keys: list[bytes]) -> None:
@@ -277,7 +277,7 @@ class ReplicationBackend:
         return 0
 
     def count_slot_aware_replicas(self, version: i64) -> i64:
-        """The number of up-to-date replicas, or -1 if any replica cannot apply slot migration commands from the stream.
+        """The number of up-to-date replicas, or -1 if any replica cannot apply replicated slot migration commands.
 
         Valkey replicas can apply them from release `version` on; Redis rejects them and logs an error.
         """
@@ -292,7 +292,7 @@ class ReplicationBackend:
         return 0
 
     def refusal(self, command: Command, argv: list[bytes]) -> bytes | None:
-        """The error for a command with `needs_replica_support`, if a replica could not apply it."""
+        """The error for a write that a replica could not apply. Asked only if `command.needs_replica_support`."""
         return None
 
     def ask_for_acknowledgements(self) -> None:
@@ -352,7 +352,7 @@ class SnapshotBackend:
         """Start a background save; raises CommandError if that is impossible.
 
         Returns False if it was scheduled instead. With `may_wait`, it may be deferred until another child exits.
-        Without `may_run_now`, it is deferred until the current transaction ends, to avoid saving half of it.
+        Without `may_run_now`, it is deferred until the current transaction ends, to avoid saving half a transaction.
         """
         return False
 

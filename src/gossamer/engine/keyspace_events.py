@@ -1,7 +1,7 @@
 """The engine's keyspace listener: notifies subsystems when a key is changed, added or removed.
 
 Routes changes to WATCH, client tracking and blocked clients, and propagates the server's own changes (expiry,
-eviction) to the AOF and replicas. The effects of commands are collected in calls.py.
+eviction) to the AOF and replicas. What commands propagate is collected in dispatch/calls.py.
 """
 
 from typing import final
@@ -108,7 +108,7 @@ class KeyspaceEvents(KeyspaceListener):
         return command is not None and command.flags & WRITE != 0
 
     def add_effect(self, db_index: i64, argv: list[bytes]) -> None:
-        """Add a server-generated effect to the running command's, or propagate it immediately if none is running."""
+        """Propagate a change that the server made: along with the running command, or at once if none is running."""
         self.effects.add(db_index, argv)
         if self.loop_state.running is None:
             self.effects.flush(False)

@@ -42,10 +42,10 @@ class MemoryAccount:
         self.scripts_bytes = self.engine.scripts.memory_bytes() + self.engine.functions.memory_bytes()
 
     def free_scripts_garbage(self) -> bool:
-        """Collect Lua garbage before any key is evicted; False if the runtimes are too small for that to help."""
+        """Collect Lua garbage, to spare keys from eviction; False if the Lua runtimes are too small to matter."""
         if self.scripts_bytes <= SCRIPTS_IDLE_BYTES:
             return False
-        self.measure_scripts()  # a flush or the collector may have freed it since
+        self.measure_scripts()  # a flush or the collector may have freed memory since the last measurement
         self.scripts_kept_bytes = min(self.scripts_kept_bytes, self.scripts_bytes)
         if self.scripts_bytes > SCRIPTS_IDLE_BYTES + 2 * self.scripts_kept_bytes:
             self.engine.scripts.collect()

@@ -1,7 +1,8 @@
 """Holds replies under `durability quorum` until the writes that they may reveal are committed.
 
 A command runs immediately. Its reply, like anything else that a client is sent, is stamped with the replication
-offset and the time. It is sent when that offset is committed and the primary's lease covers that time.
+offset and the time. It is sent when that offset is committed (a majority of the nodes has it) and that time is
+within the primary's lease, the period in which no other primary can be elected.
 
 Must not know how offsets are committed: replication/quorum/ calls `release`, `start_serving` and `stop_serving`.
 
@@ -74,13 +75,12 @@ class ReplyHold:
         self.backends: Backends = backends
         self.effects: Effects = effects
         self.is_on: bool = False  # `durability quorum` is set
-        self.has_group: bool = False  # this server belongs to a quorum group
+        self.has_group: bool = False  # this server belongs to a group of nodes that elect a leader
         self.is_serving: bool = False  # this server is the group's leader and serves clients
-        self.suspends_expiry: bool = False
-        self.refusal: bytes | None = (
-            None  # under SERVER_NO_QUORUM: the error for data commands; None: they wait
-        )
-        self.fails_ping: bool = False
+        self.suspends_expiry: bool = False  # this server is the leader but does not serve clients
+        # The error for data commands while SERVER_NO_QUORUM is set. If it is None, they wait instead.
+        self.refusal: bytes | None = None
+        self.fails_ping: bool = False  # PING gets `refusal` too, so that Sentinels replace this primary
         self.committed: i64 = 0  # the replication offset that a majority has
         self.lease_until_us: i64 = 0
         self.queue: deque[HeldOutput] = deque()
@@ -93,7 +93,7 @@ class ReplyHold:
     def needed_offset(self) -> i64:
         """The offset that must be committed before the current output is sent.
 
-        A slow script may have notified subscribers of writes that are not in the stream yet.
+        A slow script may have notified subscribers of writes that are not in the replication stream yet.
         """
         offset: i64 = self.backends.replication.offset()
         return offset + 1 if self.effects.waiting else offset
@@ -144,7 +144,7 @@ class ReplyHold:
     def stop_serving(self, clients: list[Client]) -> i64:
         """Close the clients whose replies are not confirmed, and return their number.
 
-        Their writes may or may not survive. An error reply would wrongly imply that they failed.
+        Their writes may or may not survive. An error reply would wrongly imply that the writes failed.
         """
         unconfirmed = [client for client in clients if self.has_output(client) and self.must_hold(client)]
         self.is_serving = False

@@ -16,9 +16,9 @@ SERVER_IMPORTING: Final = 1 << 6  # import-mode: whether expired keys are visibl
 SERVER_HOT_KEYS: Final = 1 << 7  # HOTKEYS START: requests are counted by key
 SERVER_BUSY: Final = 1 << 5  # a slow script runs
 SERVER_READ_ONLY: Final = 1 << 13  # a read-only replica
-SERVER_STALE: Final = 1 << 14  # link down, with replica-serve-stale-data no
+SERVER_STALE: Final = 1 << 14  # the link to the primary is down, with replica-serve-stale-data no
 SERVER_ASYNC_LOADING: Final = 1 << 15  # loading a new data set while serving the old one
-SERVER_GUARDED: Final = 1 << 16  # safe-start-guard: replicas may have newer data
+SERVER_GUARDED: Final = 1 << 16  # safe-start-guard: writes are refused, as replicas may have newer data
 # The last command came from a NO-TOUCH client, so the mode must be reset for the next one.
 SERVER_NO_TOUCH: Final = 1 << 17
 SERVER_SLOT_STATS: Final = 1 << 18  # cluster-slot-stats-enabled: requests are counted by slot

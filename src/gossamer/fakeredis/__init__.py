@@ -1,9 +1,9 @@
-"""The names of fakeredis, with a real server behind each.
+"""A drop-in replacement for the fakeredis package: the same class names, backed by a real server.
 
 The only line to change is the import: `import gossamer.fakeredis as fakeredis`.
 
 Differences: every command exists and answers as Redis does, Lua scripts need no extra package, and there is
-search. JSON, search and vector sets need the extra `search`.
+search. JSON, search and vector sets need the pip extra `search`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""A key's access field: the access time under LRU, or Redis's logarithmic counter under LFU."""
+"""The access field: 24 bits stored with each key, which eviction reads.
+
+Under LRU it is the second of the last access. Under LFU it is `minutes << 8 | counter`: the time of the last update,
+and Redis's logarithmic access counter.
+"""
 
 from mypy_extensions import i64
 

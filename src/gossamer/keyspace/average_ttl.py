@@ -1,9 +1,10 @@
 """A database's mean expire time, for INFO keyspace.
 
-It is the mean of the first SAMPLED_BUCKETS buckets that have expiring keys. Finding those takes a pass over the table
-if few keys expire, so the same buckets are reused for as long as they remain a fair sample.
+The mean is taken over the first SAMPLED_BUCKETS hash table buckets that have expiring keys. Finding those takes a pass
+over the table if few keys expire, so the same buckets are reused for as long as they remain a fair sample.
 
-With many expiring keys, a mean is reused within the same second, until the changes amount to 1/32 of those keys.
+With many expiring keys, a mean is reused within the same second, until the number of changes to the data set
+exceeds 1/32 of the number of expiring keys.
 """
 
 from typing import Final, final
@@ -27,11 +28,8 @@ class ExpireSample:
         self.mean_ms: i64 = 0
         self.keys: i64 = 0  # expiring keys in the sampled buckets
         self.buckets: i64 = 0  # sampled buckets that have expiring keys
-        self.version: tuple[i64, i64, i64] = (
-            -1,
-            -1,
-            -1,
-        )  # identifies the data set's state when last measured
+        # KeyspaceState.version() at the last measurement: changes, expiring keys, second.
+        self.version: tuple[i64, i64, i64] = (-1, -1, -1)
 
     def invalidate(self) -> None:
         self.version = (-1, -1, -1)

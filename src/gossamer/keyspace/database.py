@@ -1,7 +1,9 @@
 """One logical database: maps keys to values, with expire times and access (LRU/LFU) fields.
 
-Owns how keys are stored (a PackedTable: small values in the bucket itself, others in its overflow store) and hides
-that: commands see `bytes` for strings and `Value` objects for other types. It does not know clients.
+Owns how keys are stored, and hides that: commands see `bytes` for strings and `Value` objects for other types. It
+does not know clients. The keys are in a hash table (datatypes/packed_table.py) that keeps short values in the bucket
+itself and long ones in its "overflow store", a list of Python objects. A small collection is "packed": stored as one
+byte string, and decoded for each command (entries.py).
 
 Invariants: a Value with `ref >= 0` is "held", i.e. stored as an object in slot `ref` of the overflow store, and its
 `accounted` bytes are part of `used_bytes()`; a Value decoded from an entry (`ref == -1`) is a copy that must be
@@ -92,7 +94,8 @@ NO_EXPIRE: Final = 0
 KEEP_EXPIRE: Final = -1
 BUCKET_SHARE_BYTES: Final = 6  # a key's share of its bucket's header and list slot
 INTEGER_PREFIX_BYTES: Final = 21  # longer than any 64-bit integer
-FEW_STREAMS: Final = 512  # up to this many stay objects instead of being packed; likewise the next two
+# Up to this many streams, module values and arrays stay objects instead of being packed.
+FEW_STREAMS: Final = 512
 FEW_MODULE_VALUES: Final = 1024
 FEW_ARRAYS: Final = 512
 SHORT_ARRAY_ELEMENTS: Final = 4
@@ -104,8 +107,8 @@ class Database:
     """Keys and values of one SELECTable database.
 
     A look-up leaves the table's cursor on the entry, so that the methods with `found` in their name need not search
-    again. Any other look-up or change moves the cursor. Outside this package those methods take the expected key,
-    and the interpreted build raises AssertionError if the cursor is elsewhere.
+    again. Any other look-up or change moves the cursor. Those that other packages call take the expected key;
+    unless the code is compiled with mypyc, they raise AssertionError if the cursor is elsewhere.
     """
 
     def __init__(self, index: i64, state: KeyspaceState) -> None:
@@ -119,7 +122,7 @@ class Database:
         self.held_module_values: i64 = 0
         self.held_arrays: i64 = 0
         self.expire_sample: ExpireSample = ExpireSample()
-        self.packed_arrays: i64 = 0  # affects the snapshot's RDB version
+        self.packed_arrays: i64 = 0  # counted because arrays affect the snapshot's RDB version
         self.timed_hashes: TimedHashes = TimedHashes()  # hashes with expiring fields
         self.field_expiry: FieldExpiry = FieldExpiry(self)
 
@@ -537,7 +540,7 @@ class Database:
             self.state.notify(NOTIFY_NEW, b"new", key, self.index)
 
     def pack_held(self, key: bytes, value: Value) -> None:
-        """Repack a held value that has shrunk."""
+        """Store a held value in packed form again, after it has shrunk."""
         key_exists: bool = self.locate(key)
         assert key_exists and self.table.found_object() is value, "a held value belongs to one key"
         self.keep_access()
@@ -716,7 +719,7 @@ class Database:
         return decode_packed(kind, table.found_payload(), self.state)
 
     def found_stream(self, key: bytes) -> Stream | None:
-        """The stream at the cursor, possibly without its groups; None for another type."""
+        """The stream at the cursor, whose consumer groups may not be unpacked yet; None for another type."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -791,7 +794,8 @@ class Database:
     def stored_form(self, value: Value) -> Value:
         """The form in which to store a value.
 
-        Streams are packed, except that up to FEW_STREAMS busy ones stay objects, which are faster.
+        Streams are packed, except that up to FEW_STREAMS busy ones stay objects, which are faster. A stream is busy if
+        it has consumer groups or more than QUIET_MAX_ADDED entries were added.
         """
         if not isinstance(value, Stream):
             return value
@@ -1012,7 +1016,7 @@ class Database:
                 if len(argv) > 1:
                     prefetcher.add(self.by_slot, argv[1])
             with_keys: list[list[bytes]] | None = None
-            # Prefetching inside a value writes its reference count, which would copy pages shared with a child.
+            # Prefetching inside a value writes its reference count, which copies pages shared with a fork.
             if self.values_bytes > 0 and not self.state.has_child:
                 with_keys = [argv for argv in requests if len(argv) > 1]
                 if len(first) > 1:
@@ -1201,9 +1205,9 @@ class FieldExpiry:
         return value
 
     def expire_fields(self, key: bytes, value: Hash, buckets: i64) -> bool:
-        """Remove and report a hash's expired fields. If none is left, delete the key and return False.
+        """Remove and report a hash's expired fields, and delete the key if no field is left.
 
-        Only about `buckets` buckets of a large hash are checked, so the caller may have to call again.
+        Only about `buckets` buckets of a large hash are checked. Returns True if the caller should call again.
         """
         table = value.table
         assert table is not None

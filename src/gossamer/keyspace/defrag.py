@@ -1,9 +1,10 @@
 """Defragmentation: moves stored bytes out of sparsely used regions of the heap, whose pages can then be returned.
 
-A pass walks the data twice. The first walk measures how much of each region is in use, and the emptiest regions
-become sources. The second replaces each block in a source with a copy. The allocator chooses the copy's address, so a
-copy may land in a source. Such copies and the replaced originals stay allocated, so that their space is not reused, and
-are freed at the end. Until then a pass increases resident memory in proportion to its sources.
+A region is REGION_BYTES of address space, and a block is one allocation that holds stored bytes. A pass walks the data
+twice. The first walk measures how much of each region is in use, and picks the emptiest regions as "sources" to
+vacate. The second replaces each block in a source with a copy. The allocator chooses the copy's address, so a copy
+may land in a source, and is then made again. Those unused copies and the replaced originals stay allocated until the
+pass ends, so that their space is not reused. Until then a pass increases resident memory in proportion to its sources.
 
 Commands run between the steps. They may cause a pass to miss blocks or visit them twice, which is harmless: a step
 only replaces bytes with an equal copy.
@@ -149,7 +150,7 @@ class Defragmenter:
             self.in_use[last] += size
 
     def choose_sources(self) -> None:
-        """Choose the emptiest regions as sources, as long as their blocks fill at most 2/3 of the others' holes."""
+        """Choose the emptiest regions as sources, while their blocks fit into 2/3 of the other regions' holes."""
         regions = vec[i64]([0] * (SOURCE_GRADE_MAX + 1))
         holes: i64 = 0
         for used in self.in_use:

@@ -1,4 +1,7 @@
-"""Values stored as bytes in a database entry rather than as objects: strings and packed collections."""
+"""Values stored as bytes in a database entry rather than as objects: strings and packed collections.
+
+A packed collection is one byte string, such as a listpack. An entry's `kind` (datatypes/value.py) names its format.
+"""
 
 from typing import Final
 

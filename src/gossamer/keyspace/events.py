@@ -98,7 +98,7 @@ class KeyspaceListener:
         """A keyspace event whose class is enabled."""
 
     def on_field_event(self, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
-        """The fields affected by a hash event, for subkey notifications."""
+        """The fields affected by a hash event, for the notifications that name fields (classes S, T, I and V)."""
 
     def on_modified(self, key: bytes, db_index: i64) -> None:
         """A key changed in a way that affects WATCH, client tracking and blocked clients."""
@@ -114,7 +114,7 @@ class KeyspaceListener:
         """Wake the clients blocked on a key, without affecting WATCH or client tracking."""
 
     def on_state_needed(self, state_class: Lazy) -> None:
-        """A module value was stored, and its module needs a state object of this class, such as an index."""
+        """A value of a built-in module was stored; the module now needs a state of this class (module_states.py)."""
 
     def wants_effects(self) -> bool:
         """Whether an AOF or replicas are attached. If not, a command need not build what it would propagate."""

@@ -1,8 +1,8 @@
 """maxmemory: which keys are evicted when memory is short, under each policy.
 
 As in Redis, a few keys sampled from each database compete for a pool of sixteen candidates that persists between
-evictions, which approximates LRU or LFU without keeping keys in order. Buckets are sampled whole and in sequence,
-so that the next one can be prefetched; hashing makes their contents random.
+evictions, which approximates LRU or LFU without keeping keys in order. The hash table's buckets are sampled whole and
+in sequence, so that the next one can be prefetched into the CPU cache; hashing makes their contents random.
 
 Invariant: every evicted key is reported to the listener (replicas get a DEL).
 """
@@ -30,7 +30,7 @@ from gossamer.keyspace.keyspace import Keyspace
 
 POOL_SIZE: Final = 16
 KEYS_PER_CLOCK_CHECK: Final = 16  # keys evicted between clock checks
-SAMPLES_MAX: Final = 100  # consecutive samples that find only keys of importing slots
+SAMPLES_MAX: Final = 100  # give up after this many samples that found only keys of slots being imported
 BUCKET_BYTES: Final = 512  # typical size of a bucket, for prefetching
 _TENACITY_STEP: Final = 1.15
 
@@ -169,13 +169,13 @@ class Evictor:
         return eligible
 
     def offer_found(self, database: Database, score: i64) -> None:
-        """Insert the entry at the cursor into the pool if it scores higher than the worst candidate."""
+        """Insert the entry at the table's cursor into the pool if it scores higher than the worst candidate."""
         pool = self.pool
         n: i64 = len(pool)
         if n >= POOL_SIZE and score <= pool[0].score:
             return
         key = database.table.found_key()
-        if database.is_hidden(key):  # the import source is still sending changes to it
+        if database.is_hidden(key):  # its slot is being imported, and the source node may still change it
             return
         at: i64 = 0
         i: i64 = 0

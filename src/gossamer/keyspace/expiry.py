@@ -1,7 +1,7 @@
 """The active expire cycle: it removes expired keys that no command touches.
 
-Redis samples keys. Here each bucket records its earliest expire time, so the sweep is exact: it reads only the
-buckets with expired keys, and a database whose earliest expire time is in the future costs nothing. A sweep runs in
+Redis samples keys. Here each hash table bucket records its earliest expire time, so the sweep is exact: it reads only
+the buckets with expired keys, and a database whose earliest expire time is in the future costs nothing. A sweep runs in
 slices of at most a millisecond with pauses between them, so a burst of expirations never delays clients by more
 than one slice.
 
@@ -24,7 +24,7 @@ from gossamer.keyspace.keyspace import Keyspace
 
 SLICE_US: Final = 1000
 FAST_SLICE_US: Final = 500
-SHARE_PERCENT: Final = 25  # of one core at effort 1; each further level adds two
+SHARE_PERCENT: Final = 25  # of one core, at active-expire-effort 1; each further level adds 2
 BUCKETS_PER_STEP: Final = 1024
 HASH_BUCKETS_PER_STEP: Final = 256
 
@@ -42,10 +42,9 @@ class ExpireCycle:
         self.more: bool = False  # the last slice ended before its sweep did
         self.last_fast_us: i64 = 0
         self.due: list[bytes] = []
-        self.skipped_keys: set[tuple[int, bytes]] = (
-            set()
-        )  # (database, key): expired, but still being imported
-        self.skipped_slots: frozenset[int] = frozenset()  # the hidden slots at the last sweep
+        # The (database, key) pairs that have expired, but whose cluster slot is still being imported.
+        self.skipped_keys: set[tuple[int, bytes]] = set()
+        self.skipped_slots: frozenset[int] = frozenset()  # the slots being imported at the last sweep
 
     def configure(self, effort: i64, hz: i64) -> None:
         """Apply `active-expire-effort` (1 to 10) and `hz`."""

@@ -64,7 +64,7 @@ class Keyspace:
     def used_bytes(self) -> i64:
         """Accounted memory of all keys, values and indexes."""
         total: i64 = self.modules.used_bytes() if self.modules.active else 0
-        for i in range(i64(len(self.databases))):  # hot path under maxmemory; most are empty
+        for i in range(i64(len(self.databases))):  # a hot path under maxmemory; most databases are empty
             if self.databases[i].by_slot is None and self.databases[i].table.count == 0:
                 total += self.databases[i].table.bytes_used
             else:

@@ -1,7 +1,8 @@
 """State that built-in modules keep alongside the keys, such as indexes, and how it is kept up to date.
 
-A change is only recorded when it happens, because the command or cycle that made it is still using the table. It is
-delivered before a module reads its state, or otherwise at the end of the event loop iteration.
+When a key changes, only its name is recorded, because the command or cycle that changed it is still using the hash
+table. The change is "delivered" (passed to the modules) before a module reads its state, or otherwise at the end of
+the event loop iteration. "Aux" data is what a module saves in an RDB file outside any key, such as index definitions.
 """
 
 from typing import Any, final
@@ -39,7 +40,7 @@ class ModuleHooks:
         """A key now has this value; None if it was removed."""
 
     def key_renamed(self, db: Database, old: bytes, new: bytes) -> None:
-        """Called within RENAME, so that replicas and the AOF repeat what it writes."""
+        """Called within RENAME, so that replicas and the AOF repeat what this hook writes."""
 
     def flushed(self, db_index: int) -> None:
         """A database is about to be flushed."""
@@ -75,9 +76,8 @@ class ModuleStates:
     """One server's module states, each created on first use. Callers skip this class while `active` is false."""
 
     def __init__(self, databases: list[Database]) -> None:
-        self.keyspace: object = (
-            None  # passed to the states' constructors; set by the engine to avoid an import cycle
-        )
+        # The Keyspace, for the states' constructors. The engine sets it, to avoid an import cycle.
+        self.keyspace: object = None
         self.databases: list[Database] = databases
         self.active: bool = False
         self.by_class: dict[object, ModuleHooks] = {}
@@ -87,9 +87,9 @@ class ModuleStates:
         self.changes_db: i64 = 0
         self.queue: list[tuple[i64, bytes]] = []  # earlier changes
         self.has_work: bool = False  # step() has work to do
-        self.builds_synchronously: bool = False  # in the test kit, whose loop runs only for requests
+        self.builds_synchronously: bool = False  # for gossamer.testing, whose loop runs only for requests
         self.measured_bytes: i64 = -1  # -1: must be measured again
-        self.opaque_aux: list[bytes] = []  # records that need an uninstalled extra; saved unchanged
+        self.opaque_aux: list[bytes] = []  # aux records that need a missing pip extra; saved unchanged
 
     def reset(self) -> None:
         """Drop every state; the databases are empty."""

@@ -4,6 +4,9 @@ A look-up in a large database is a chain of cache misses: the bucket list, the d
 location, the value. The processor can wait for many misses at once, so each step of the chain is fetched for all keys
 before the next step is read. This only affects speed: it changes nothing, and keeps nothing for the look-ups that
 follow.
+
+The directory is the index at the start of a bucket (datatypes/buckets.py). A value outside its bucket is found by a
+"handle" into the arena (datatypes/arena.py) or by an object number in the overflow store (datatypes/overflow.py).
 """
 
 from typing import Final, final
@@ -129,7 +132,7 @@ class Prefetcher:
 
 
 def prefetch_entry(bucket: bytes, tag: i64) -> i64:
-    """Fetch the first entry with a tag; returns its start << 32 | its end, or 0."""
+    """Fetch the first entry with this tag (a byte of the key's hash); returns its start << 32 | its end, or 0."""
     slot: i64 = 0
     end: i64 = len(bucket)
     while slot < end:

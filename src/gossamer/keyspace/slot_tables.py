@@ -95,7 +95,7 @@ class SlotTables:
 
     def new_table(self) -> PackedTable:
         table = PackedTable(ACCESS_BYTES)
-        # Shared, since every arena has a partly filled page per size class.
+        # The tables share one arena (datatypes/arena.py), since each arena has a partly filled page per size class.
         table.arena = self.nothing.own_arena()
         self.all.append(table)
         self.bytes += table.bytes_used
@@ -167,8 +167,8 @@ class SlotTables:
     def scan(self, cursor: i64, keys: list[bytes]) -> i64:
         """SCAN group by group: a cursor's low bits select the group, and the rest are the position in it.
 
-        Positions are in hash space, so they stay valid after a group is split: all its tables then resume from
-        that position, and the table with the fewest buckets determines how far one call advances.
+        A position stands for a hash value, not a bucket, so it stays valid after a group is split: all the group's
+        tables then resume from it, and the table with the fewest buckets determines how far one call advances.
         """
         group: i64 = cursor & (GROUP_COUNT - 1)
         slot_cursor: i64 = cursor >> CURSOR_BITS

@@ -34,9 +34,10 @@ class KeyspaceState:
         self.stopwatch: Clock | None = None  # set while expiry and eviction latency is measured
         self.now_ms: i64 = 0  # Unix time, written once per command
         self.access_mode: i64 = ACCESS_LRU
-        self.access_now: i64 = 0  # LRU: seconds, 24 bits; LFU: minutes (16 bits) << 8 | counter of a new key
+        # The access field (access.py) of a key created now. LRU: seconds, 24 bits; LFU: 16-bit minutes << 8 | counter.
+        self.access_now: i64 = 0
         self.notify_mask: i64 = 0
-        self.has_child: bool = False  # reads then skip the access field, to avoid copy-on-write
+        self.has_child: bool = False  # a fork is running: reads skip the access field, to avoid copy-on-write
         self.prefetcher: Prefetcher | None = None  # created once a database is large enough
         self.touches: bool = True  # reads update the access field (off for CLIENT NO-TOUCH)
         # Normally an expired key is removed on access. On a replica and while loading, the primary controls expiry:
@@ -44,7 +45,8 @@ class KeyspaceState:
         self.expiry_paused: bool = False  # CLIENT PAUSE: expired keys are hidden, not removed
         self.expires_now: bool = True
         self.hides_expired: bool = True
-        self.primary_compat: Compat | None = None  # on a replica: from the last snapshot received
+        # On a replica: the release that the primary behaves as, judged by the last snapshot received.
+        self.primary_compat: Compat | None = None
         self.importing: bool = False  # import-mode on a primary: nothing expires or is evicted
         self.hidden_slots: frozenset[int] = frozenset()  # slots being imported, still owned by another node
         self.lazyfree: LazyFree = LazyFree()
@@ -66,10 +68,12 @@ class KeyspaceState:
         self.defrag_misses: i64 = 0  # blocks left in place
         self.defrag_us: i64 = 0
         self.payloads_sanitized: i64 = 0
-        self.may_need_newer_rdb: bool = False  # a value once needed more than RDB 12, so snapshots must check
-        self.routed_key: bytes | None = None  # cache: the last routed key and its slot
+        # Some value has needed an RDB version above 12, so each snapshot must check which version it needs.
+        self.may_need_newer_rdb: bool = False
+        self.routed_key: bytes | None = None  # cache: the last key that cluster routing hashed, and its slot
         self.routed_slot: i64 = 0
-        # One set per slot export: the (database, key) pairs that commands wrote without naming them as keys.
+        # One set per outgoing slot migration: the (database, key) pairs that commands wrote although they were not
+        # among the commands' key arguments.
         self.unnamed_writes: list[set[tuple[int, bytes]]] = []
 
     def removes_expired(self) -> bool:

@@ -45,7 +45,8 @@ class TimedHashes:
             self.hashes = PackedTable(0)
         if self.hashes.find(key):
             self.hashes.set_found_expire(check_ms)
-            self.hashes.record_expire(self.hashes.at_bucket, check_ms)  # a sweep reports a time only once
+            # The expire cycle (expiry.py) reports a due entry only once, so register the time with its bucket again.
+            self.hashes.record_expire(self.hashes.at_bucket, check_ms)
         else:
             self.hashes.insert(key, KIND_STRING, b"", check_ms)
         value.scheduled_ms = check_ms

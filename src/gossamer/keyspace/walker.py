@@ -22,8 +22,8 @@ from gossamer.keyspace.entries import decode_packed
 class Walker:
     """Iterates over a database: next() moves to the next entry and fills the attributes, or returns False at the end.
 
-    A string has its bytes in `payload` and kind KIND_STRING; a packed value has its bytes there too, with its own kind;
-    any other value is in `value`, with kind KIND_OBJECT.
+    `kind` (datatypes/value.py) tells where the value is. KIND_STRING: `payload` is the string. KIND_OBJECT: it is in
+    `value`. Any other kind: `payload` is a listpack or an intset.
     """
 
     def __init__(self, database: Database) -> None:
@@ -37,7 +37,7 @@ class Walker:
         self.payload: bytes = b""
         self.value: Value | None = None
         self.expire_ms: i64 = 0  # Unix time, 0: none
-        self.access: i64 = 0  # the access field
+        self.access: i64 = 0  # the key's LRU or LFU field (access.py)
 
     def next(self) -> bool:
         if not self.tables:

@@ -1,4 +1,8 @@
-"""The server interface that the built-in modules are implemented against."""
+"""The server interface that the built-in modules are implemented against.
+
+A key of a module's type (a DataType) holds a ModuleValue, whose `content` is the module's own object. A write is
+"replayed" if it comes from a primary, an AOF or a slot import.
+"""
 
 from collections.abc import Iterable
 from typing import Any, Final, TypeVar, cast
@@ -28,7 +32,7 @@ __all__: Final = [
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Codec:
-    """The operations on the content of one DataType's values. The tools use it too, without a server."""
+    """The operations on the content of one DataType's values. Command-line tools use it too, without a server."""
 
     def read(self, reader: FieldReader, version: int) -> Any:
         """Decode untrusted bytes; any exception counts as damage."""

@@ -23,7 +23,10 @@ def command_docs() -> dict[str, dict[str, Any]]:
 
 
 def _by_tag(types: list[DataType]) -> list[DataType]:
-    """List the inline type, then the types with a packer, and set each type's tag to its position in the list."""
+    """List the types whose small values a database stores as bytes (see DataType), the `inline` one first.
+
+    Each type's `tag`, which identifies it in those bytes, is set to its position in the list.
+    """
     (inline,) = [each for each in types if each.inline]
     found = [inline, *[each for each in types if each.packer_class.path]]
     assert len(found) <= TAGS_END

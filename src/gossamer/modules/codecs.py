@@ -1,4 +1,4 @@
-"""What the codecs of the probabilistic types and time series share."""
+"""What the RDB codecs (api.Codec) of the probabilistic types and time series share."""
 
 from typing import Any
 

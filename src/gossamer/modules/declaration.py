@@ -37,7 +37,7 @@ class ModuleCommand:
         """Import the handler and put it into this server's table, so that later calls reach it directly."""
         function: Handler = self.handler.get()
         running: Command = client.last_command
-        if running.function is self.declared.function:  # else the test kit has wrapped it
+        if running.function is self.declared.function:  # else gossamer.testing has wrapped the function
             running.function = function
         function(client, argv)
 
@@ -63,7 +63,7 @@ def command(
 
 @final
 class Module:
-    """One entry of MODULE LIST. `extra` names the optional dependencies that its implementation imports."""
+    """One entry of MODULE LIST. `extra` names the pip extra with the libraries that its implementation imports."""
 
     def __init__(
         self,

@@ -57,7 +57,7 @@ def config_set(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(error.reply) from None
     finally:
         for position in hidden:
-            argv[position] = REDACTED  # the slow log sees argv after the call
+            argv[position] = REDACTED  # keeps secrets out of the slow log, which reads argv after the call
     client.reply.ok()
 
 

@@ -1,4 +1,4 @@
-"""Connection commands: PING, ECHO, AUTH, HELLO, SELECT, QUIT, RESET. Cluster-only ones return an error here."""
+"""Connection commands: PING, ECHO, AUTH, HELLO, SELECT, QUIT, RESET."""
 
 from typing import Final
 
@@ -79,7 +79,7 @@ def auth(client: Caller, argv: list[bytes]) -> None:
 
 
 def checked_client_name(name: bytes, what: bytes, compat: Compat) -> None:
-    """Reject spaces and anything but printable ASCII. Since 7.2 the check stops at a NUL."""
+    """Reject spaces and anything but printable ASCII. Since Redis 7.2 the check stops at a NUL."""
     for c in quoted(name) if compat.since_72 else name:
         if c < 33 or c > 126:
             raise CommandError(b"ERR " + what + b" cannot contain spaces, newlines or special characters.")
@@ -114,7 +114,7 @@ def hello(client: Caller, argv: list[bytes]) -> None:
             name = argv[i + 1]
             checked_client_name(name, b"Client names", client.limits.compat)
             i += 2
-            if not client.limits.compat.since_72:  # 7.0 applies each option as it parses it
+            if not client.limits.compat.since_72:  # Redis 7.0 applies each option as it parses it
                 client.name = name
         else:
             raise CommandError(b"ERR Syntax error in HELLO option '" + quoted(argv[i]) + b"'")

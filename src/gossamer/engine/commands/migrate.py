@@ -1,7 +1,9 @@
 """MIGRATE: moves keys to another server, each atomically.
 
 Owns: the options, the requests sent to the target, the handling of its replies, and the retry after a lost
-connection. Must not know sockets (interfaces.py), the payload format (rdb/payload.py).
+connection. Must not know sockets (engine/interfaces.py) or the payload format (rdb/payload.py).
+
+In a cluster with `durability quorum`, a connection may start with a "fence" request: see Transfer.fence().
 
 Invariants: a key is removed here only after the target has confirmed it. AOF and replicas get one DEL for all
 removed keys, even if a later key failed. The server does nothing else meanwhile, and no single wait for the target
@@ -105,7 +107,7 @@ class Transfer:
         self.replied: i64 = 0  # number of keys with a reply
         self.moved: list[bytes] = [b"DEL"]
         self.refusal: bytes | None = None  # the first error that the target sent
-        self.back_lengths: i64 = LONG
+        self.back_lengths: i64 = LONG  # the listpack form that the target reads (datatypes/back_lengths.py)
         self.rejects_fence: bool = False  # Redis 8 closes the connection when it gets the fence request
 
     def run(self) -> None:
@@ -125,7 +127,8 @@ class Transfer:
     def fence(self) -> None:
         """Make the target close this shard's earlier MIGRATE connection, so that no delayed request on it can run.
 
-        Redis and Valkey reply with ERR instead. Any other error, such as NOPERM, ends the MIGRATE.
+        Redis and Valkey do not know the request and reply with ERR, which is ignored. Any other error, such as
+        NOPERM, ends the MIGRATE.
         """
         cluster = self.client.engine.backends.cluster
         migration = self.migration
@@ -143,12 +146,14 @@ class Transfer:
         if reply.endswith(b"only allowed for internal clients"):
             self.rejects_fence = True
             raise TargetLost(False)
-        if not cluster.has_lease():  # without a lease, our fence may have replaced that of a newer primary
+        # The lease is the time in which no other primary can be elected. After it, our fence request may have
+        # closed the connection of a newer primary.
+        if not cluster.has_lease():
             raise CommandError(NO_LEASE)
         self.target.is_fenced = True
 
     def detect_back_lengths(self) -> None:
-        """Detect how the target encodes listpack back-lengths. It would accept the wrong form and crash later."""
+        """Detect how the target encodes listpack back-lengths: it would load the wrong form and crash later."""
         timeout_ms = self.migration.timeout_ms
         login = self.migration.login
         if login:
@@ -175,7 +180,7 @@ class Transfer:
         self.writing = True
 
     def repeat_in_other_format(self) -> None:
-        """Resend rejected keys in the other format.
+        """Resend the rejected hashes in Valkey's format if they were sent in Redis's, and vice versa.
 
         Redis and Valkey reject each other's encoding of field TTLs, and it is not known which the target is.
         """

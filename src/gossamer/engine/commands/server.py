@@ -56,7 +56,7 @@ def shutdown(client: Caller, argv: list[bytes]) -> None:
         elif option == b"safe" and client.limits.compat.shutdown_safe:
             safe = True
         elif option == b"failover" and client.limits.compat.shutdown_safe:
-            if client.engine.backends.cluster is None:  # a cluster primary fails over by default
+            if client.engine.backends.cluster is None:  # in a cluster, failing over is already the default
                 raise CommandError(b"ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
         else:
             raise CommandError(SYNTAX)

@@ -81,7 +81,7 @@ def check_prefixes(known: TrackingState | None, prefixes: list[bytes]) -> None:
 
 
 def find_overlapping(words: list[bytes]) -> set[bytes]:
-    """The strings that are a prefix of another or have another as a prefix. Sorting makes them adjacent."""
+    """The strings that are a prefix of another or start with another. Sorting puts each after its prefix."""
     found: set[bytes] = set()
     first: bytes | None = None
     for word in sorted(words):

@@ -85,8 +85,9 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
         client.executing = 0
         client.last_command = itself
     if denied and itself is not None:
-        itself.failed_calls += 1  # counted for EXEC: the command was accepted when it was queued
-    client.propagate_nothing()  # its commands are propagated instead
+        # An ACL denial counts as a failure of EXEC, because the denied command was accepted when it was queued.
+        itself.failed_calls += 1
+    client.propagate_nothing()  # the queued commands are propagated, not EXEC itself
 
 
 def watched_key_expired(client: Caller) -> bool:

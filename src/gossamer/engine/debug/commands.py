@@ -429,7 +429,7 @@ class Subcommand:
         self.handler = function
         self.fewest = fewest
         self.most = most
-        # The maximum argv length for releases where compat.has(extended) is false.
+        # Only the releases that `extended` names (see Compat.has()) accept an argv longer than this.
         self.max_if_not_extended = max_if_not_extended
         self.extended = extended
 

@@ -4,7 +4,7 @@ Owns the order of the checks, which matches Redis. The conditions are the server
 client flags (`client.py`); if no flag is set, admission is skipped.
 
 Admission returns a verdict, and the engine acts on it. It has only two side effects: it evicts keys when needed,
-and it consumes ASKING.
+and it clears a client's ASKING flag once a command has used it.
 
 Invariant: no server state rejects a command from the primary, because the replication offset advances whatever the
 reply is. A replicated command that cannot run now is held back before it reaches the engine.
@@ -172,7 +172,7 @@ class Admission:
             hold.classify(client, command)
         queued = client.queued if command.name == b"exec" else None
         if queued is not None and client.queued_flags & ADMIN and self.changes_role_and_writes(queued):
-            # Its writes would be in the data set and the AOF, but not in the replication stream.
+            # The transaction's writes would be in the data set and the AOF, but not in the replication stream.
             return for_command(command, ROLE_CHANGE_WITH_DATA)
         if not self.server_flags.bits & SERVER_NO_QUORUM:
             return None
@@ -301,7 +301,7 @@ class Admission:
         if not self.pausing.stops_writes():
             return False
         if command.name == b"publish" and self.pausing.holders == BY_SAFE_START and not self.pausing.is_on():
-            return False  # a Sentinel's PING would wait behind its hello message
+            return False  # else the safe-start guard would hold a Sentinel's hello message, and the PING behind it
         if command.name == b"exec" and client.queued is not None:
             for request in client.queued:
                 queued = self.commands.find(request)

@@ -4,6 +4,8 @@ Owns the order of these steps: the command's function, MONITOR, timing, statisti
 propagation. Must not know why a command was admitted, or which blocked clients its writes serve
 (engine/clients/blocking.py).
 
+An "effect" is a command to propagate, and a "feed" is its receiver: the AOF or the replicas (effects.py).
+
 Invariants: a command that raises leaves exactly one error reply; one command's end time is the next one's start time.
 """
 
@@ -27,9 +29,8 @@ from gossamer.engine.server_flags import SERVER_HOT_KEYS, SERVER_MONITORED, SERV
 from gossamer.keyspace.state import KeyspaceState
 
 ERROR_MARK: Final = 45  # "-", the first byte of an error reply
-TOUCHING_ARBITRARY_KEYS: Final = frozenset(
-    (b"scan", b"randomkey")
-)  # their expired keys need not be propagated atomically
+# The deletions of the expired keys that these commands come across are propagated without MULTI and EXEC.
+TOUCHING_ARBITRARY_KEYS: Final = frozenset((b"scan", b"randomkey"))
 
 
 @final

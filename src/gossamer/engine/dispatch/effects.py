@@ -1,7 +1,8 @@
-"""Propagation: sends effects to the AOF and replica feeds in order, as a transaction or one by one.
+"""Propagation: sends effects (the commands to replay) to feeds (the AOF, the replicas), atomically or one by one.
 
-Owns the feeds and the effects of the running command or transaction. An effect is an argument list plus an integer:
-the database in the low bits and the target feeds (redis.set_repl) above them, or ~database for a pub/sub message.
+Owns the feeds and the effects of the running command or transaction, and keeps their order. An effect is an argument
+list in `waiting` plus an integer in `databases`. That integer has the database number in its low bits and the target
+feeds (redis.set_repl) above them. For a pub/sub message it is ~database instead.
 
 Invariant: `waiting` is empty between requests.
 """

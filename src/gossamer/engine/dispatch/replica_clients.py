@@ -16,7 +16,7 @@ NO_KEYSPACE = b"ERR Replica can't interact with the keyspace"
 
 
 def is_allowed_for_replica(command: Command) -> bool:
-    """Whether a replica or monitor may run a command: it may not access keys, block or subscribe."""
+    """Whether a replica or monitor may run a command: only if the command does not access keys, block or subscribe."""
     return command.flags & (READONLY | WRITE | BLOCKING | PUBSUB) == 0 and command.name not in MAY_REPLICATE
 
 

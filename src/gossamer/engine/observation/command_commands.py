@@ -131,7 +131,7 @@ def command_getkeysandflags(client: Caller, argv: list[bytes]) -> None:
 
 
 def container_help(client: Caller, argv: list[bytes]) -> None:
-    """HELP of any container, generated from the documentation of the subcommands that this server has."""
+    """HELP of any command with subcommands, generated from the documentation of those that this server has."""
     container = client.engine.commands.by_name[argv[0].lower()]
     client.reply.simple_array(help_lines(container.name, list(container.subcommands), client.limits.compat))
 

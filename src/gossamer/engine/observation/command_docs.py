@@ -11,7 +11,7 @@ The file has one record per full name (`config|get`); all but the first three fi
                     "flags", "arguments"}, ...],
      "variants": {"before_72": {field: value or null}, "valkey": ...}}
 
-Records describe 7.2. Anything newer than the emulated release is omitted, and a variant overrides the fields that
+Records describe Redis 7.2. Anything newer than the emulated release is omitted, and a variant overrides the fields that
 differ in another release. `display_text` is present only if it differs from the argument's name.
 """
 
@@ -112,7 +112,7 @@ def argument_text(argument: dict[str, Any]) -> str:
 
 
 def help_lines(container: bytes, subcommands: list[bytes], compat: Compat) -> tuple[bytes, ...]:
-    """The reply to a container's HELP: the syntax and summary of each subcommand."""
+    """The reply to HELP of a command with subcommands (`container`): the syntax and summary of each."""
     lines = [container.upper() + b" <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
     for name in sorted(subcommands):
         record = DOCS.record(container + b"|" + name, compat)

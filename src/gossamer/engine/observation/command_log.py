@@ -9,8 +9,8 @@ from typing import Final, final
 from mypy_extensions import i64
 
 NEVER: Final = 1 << 62
-# Each entry is stored as one block too large for CPython's small-object allocator. Small objects allocated among
-# the data would pin 1 MiB arenas after that data is deleted.
+# Each entry is stored as one block too large for CPython's small-object allocator. A small object would share a
+# 1 MiB arena with keys and values, and keep that arena allocated after they are deleted.
 RECORD_MIN_BYTES: Final = 512
 
 

@@ -447,7 +447,7 @@ def module_sections(engine: Engine, words: list[bytes]) -> list[bytes]:
     """The sections of modules. A field belongs to the section named by its first word."""
     wants_all = b"modules" in words or b"everything" in words
     modules = engine.keyspace.modules
-    fields: dict[str, int | str] = {  # the tools read these two even before search is imported
+    fields: dict[str, int | str] = {  # always shown: Gossamer's command-line tools read these two
         "search_number_of_indexes": 0,
         "search_aux_types": len(modules.aux()) + len(modules.opaque_aux),
     }

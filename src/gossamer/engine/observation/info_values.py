@@ -3,7 +3,7 @@
 A set of sections is a mask of INFO_* bits. Each source of values declares the sections that it contributes to, and
 runs only if one of them is requested.
 
-Invariant: a value is visible only until the next begin(), so no reply shows the value of an earlier one.
+Invariant: a value is visible only until the next begin(), so no reply shows a value left from an earlier request.
 """
 
 from collections.abc import Callable
@@ -80,7 +80,7 @@ def human_bytes(amount: int) -> bytes:
 
 @final
 class Slot:
-    """Holds the value of one INFO field."""
+    """Holds the value of one INFO field. Unrelated to cluster slots."""
 
     def __init__(self, name: bytes) -> None:
         self.name: bytes = name
@@ -111,7 +111,7 @@ class InfoFields:
         self.recent: list[Slot] = []
         self.layouts: dict[bytes, list[Line]] = {}  # by section, for `compat`
         self.compat: Compat | None = None
-        self.declared: i64 = INFO_ALL  # the sections of the running source
+        self.declared: i64 = INFO_ALL  # the sections that the InfoSource now running has declared
 
     def begin(self, sections: i64) -> None:
         """Forget all values."""

@@ -113,7 +113,7 @@ def latency_histogram(client: Caller, argv: list[bytes]) -> None:
 
 
 def named(commands: list[Command], name: bytes) -> list[Command]:
-    """The commands with this name. The name of a container selects all its subcommands."""
+    """The commands with this name. A name such as `config` selects all its subcommands."""
     return [each for each in commands if name in (each.full_name, each.full_name.partition(b"|")[0])]
 
 

@@ -48,7 +48,10 @@ class Logs:
     def record_in(
         self, log: CommandLog, client: Client, command: Command, argv: list[bytes], cost: i64
     ) -> None:
-        """Log a command if it reaches the threshold. Since Redis 7.2, a script's commands name its caller."""
+        """Log a command if its cost reaches the log's threshold.
+
+        Since Redis 7.2, a command called by a script is logged under the client that ran the script.
+        """
         if command.flags & SKIP_SLOWLOG == 0 and client.block_keys is None:
             if log.threshold >= 0 and cost >= log.threshold:
                 if log is self.slow and log.max_len > 0:

@@ -165,7 +165,7 @@ class Statistics:
         self.longest_cycle_us: i64 = 0
         self.max_commands_in_cycle: i64 = 0
         self.commands_before_cycle: i64 = 0
-        self.nested_us: i64 = 0  # time of commands inside transactions and scripts, which is counted twice
+        self.nested_us: i64 = 0  # time of commands inside EXEC or a script; the outer command counts it too
         self.timers_us: i64 = 0
         self.aof_us: i64 = 0
         self.input_bytes: i64 = 0

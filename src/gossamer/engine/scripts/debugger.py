@@ -158,7 +158,7 @@ class ScriptDebugger(LuaDebugger):
         return self.serve(is_count)
 
     def on_answer(self, text: bytes) -> tuple[bytes, bytes] | None:
-        """Send the NUL-separated lines of Lua's response, and serve the next debugger command."""
+        """Send the NUL-separated lines that lua/debugger.lua answered, and serve the next debugger command."""
         for line in text.split(b"\0"):
             self.log_shortened(line)
         return self.serve(False)
@@ -334,7 +334,7 @@ def debug_script(
         scripts.debugger = debugger
         function = scripts.sandbox().compile(
             read_first_line(script.body, scripts.limits.compat)[1]
-        )  # the source as written
+        )  # compiled again: under the debugger, no speed-up prologue is added to the source
         script = Script(script.body, script.digest, function, script.flags, True)
         scripts.sandbox().debug(debugger)
         scripts.run(caller, argv, keys_count, script, read_only)

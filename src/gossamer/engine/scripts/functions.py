@@ -82,7 +82,7 @@ class LibraryRegistrar(Registrar):
 
 
 def load_error(text: bytes, compat: Compat) -> bytes:
-    """Adapt a load error: releases with pluggable script engines check function names outside Lua."""
+    """Reword a load error for releases with pluggable script engines, which check function names outside Lua."""
     if compat.pluggable_script_engines and text.endswith(BAD_NAME):
         return BAD_NAME.replace(b"Library", b"Function")
     return DUPLICATE if compat.pluggable_script_engines and text.endswith(DUPLICATE) else text

@@ -3,6 +3,10 @@
 Owns lupa and the Lua sources (lua/sandbox.lua defines what a script sees). Must not know what a script's commands
 do: they go to a LuaHost.
 
+lupa is the Python binding of Lua. The "host" is the server's side of a script's calls (LuaHost). The "bridge" is
+lua_bridge.c, an optional faster path for those calls. The "watchdog" is a hook that calls LuaHost.tick()
+periodically, so that a slow script can be noticed and killed.
+
 Invariants: no Python object is reachable from a script (host functions live in upvalues of the sandbox, return
 bytes and never raise; attribute access is denied to all Lua code); the runtime's memory is limited, and whatever the
 host pushes onto Lua's stack fits in a reserve above the limit, because a Lua error there would abort the process;
@@ -125,7 +129,7 @@ class LuaHost:
         return True
 
     def release_runtime(self) -> None:
-        """Drop the reference to the runtime. It refers back to this host, and that cycle would never be collected."""
+        """Drop this host's reference to the runtime: they refer to each other, and that cycle is never collected."""
 
     def check_acl(self, *arguments: object) -> bytes:
         """redis.acl_check_cmd: the RESP integer 1 if the user may run the command, else 0."""
@@ -447,7 +451,7 @@ _SOURCES: Final[dict[str, bytes]] = {}
 
 def source_of(name: str) -> bytes:
     """The text of one of the Lua sources of this package."""
-    if not _SOURCES:  # read all: an upgrade may replace the files under a running server
+    if not _SOURCES:  # read every file at once: an upgrade may replace the files under a running server
         from importlib.resources import files
 
         folder = files("gossamer.engine.scripts").joinpath("lua")

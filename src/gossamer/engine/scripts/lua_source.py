@@ -39,8 +39,8 @@ _RETURN_ENDS: Final = frozenset((b"end", b"until", b"else", b"elseif", b";"))
 
 
 # Detect globals that a script only reads. For each name, _USES matches all uses, and _READS those that read a field or
-# the length, or pass the value on. Calls and arithmetic do not count, because their errors would name the global; nor
-# do assignments.
+# the length, or pass the value on. _READS excludes assignments. It also excludes calls and arithmetic, because their
+# error messages would change if the global became a local.
 _USES: Final = rb"(?<![A-Za-z0-9_.])%b(?![A-Za-z0-9_])"
 _READS: Final = (
     rb"(?<![A-Za-z0-9_.])%b\s*(?:\[|\.\s*[A-Za-z_])|(?<=#)%b(?![A-Za-z0-9_])|(?<=[A-Za-z0-9_]\()%b(?=\))"
@@ -52,7 +52,7 @@ _OCCURRENCES: Final = rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])"
 _CALLS: Final = rb"(?<![A-Za-z0-9_])%b\s*\.\s*[A-Za-z_][A-Za-z0-9_]*\s*[({\"']"
 _LIBRARIES: Final = (b"redis", b"string", b"table", b"cjson", b"cmsgpack", b"math", b"bit", b"struct")
 _REPEATED: Final = re.compile(rb"\b(?:for|while|repeat|function)\b")
-# `function string.len()` would be an assignment.
+# Detect definitions such as `function string.len()`, which look like a call of a library but assign to it.
 _FUNCTION: Final = re.compile(rb"\bfunction\b")
 _PLAIN_FUNCTION: Final = re.compile(rb"\bfunction\s*(?:[A-Za-z_][A-Za-z0-9_]*\s*)?\(")
 _UNNAMED: Final = (b"\x80k", b"\x80a")  # LuaJIT identifiers that no script can write
@@ -67,8 +67,9 @@ def opening(text: bytes) -> tuple[bytes, bytes] | None:
     """A prologue for a script's main function that speeds up access to globals, and the libraries that it needs.
 
     Scripts reach globals and libraries through read-only proxies, which are slow. So KEYS and ARGV become
-    parameters if the script only reads them. A library that is only used to call functions is passed directly; any
-    other becomes a local if it is read repeatedly. Returns None if the script could see the parameters (`...`).
+    parameters if the script only reads them. A library that is only used to call functions is passed in without its
+    proxy; any other library is copied to a local variable if it is read repeatedly. Returns None if the script
+    contains `...`, through which it could see the added parameters.
     """
     if b"..." in text:
         return None

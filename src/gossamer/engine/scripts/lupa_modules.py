@@ -1,4 +1,4 @@
-"""Loads lupa's Lua libraries so that each binds to its own symbols.
+"""Loads the shared libraries of lupa (the Python binding of Lua) so that each binds to its own symbols.
 
 They all export the same names. If a program has loaded one with global symbols, as fakeredis does, ours would call
 that library's functions with an incompatible Lua state.

@@ -3,7 +3,7 @@
 Owns the EVAL cache, the client that runs a script's commands, and the handling of slow scripts. `lua.py` owns the
 runtime; `script_commands.py` has the commands.
 
-Invariants: one script runs at a time; the time is frozen for its commands; its effects are propagated as one
+Invariants: one script runs at a time; the time is frozen for its commands; its writes are propagated as one
 transaction; a script that has written cannot be killed; however a script ends, it leaves no state for the next one.
 """
 
@@ -178,7 +178,7 @@ class EngineLuaHost(LuaHost):
             if problem is not None:
                 return False, problem
             spelled = respelled(text, is_main)
-            # The debugger shows only the script's own lines and locals.
+            # No prologue under the debugger, which must show only the script's own lines and locals.
             begins = opening(text) if is_main and self.scripts.debugger is None else None
             if begins is not None:
                 return spelled, False, begins[0], begins[1]
@@ -226,7 +226,7 @@ class EngineLuaHost(LuaHost):
 
 
 def fits_runtime(reply_bytes: int) -> bool:
-    """The limit for the reply that a script receives. As in Redis, its caller's output limits do not apply."""
+    """Whether a script may receive a reply of this size. As in Redis, its caller's output limits do not apply."""
     return reply_bytes <= MEMORY_MAX_BYTES
 
 
@@ -259,7 +259,8 @@ class Scripts:
         self.known: dict[bytes, Script] = {}  # by lower-case SHA-1, oldest first
         self.by_body: dict[bytes, Script] = {}  # the same scripts, by their text
         self.may_use_signals: bool = True
-        self.real_clock: Clock | None = None  # times slow scripts if the engine's clock can be frozen
+        # Measures a script's run time if the engine's clock can be frozen.
+        self.real_clock: Clock | None = None
         self.limits_replies: bool = False  # a limit applies to the output of normal clients
         self.first_tick_us: i64 = 0  # time of the running script's first tick(), on `real_clock`
         self.from_eval: i64 = 0  # number of cached scripts added by EVAL

@@ -1,4 +1,8 @@
-"""What the JSON commands share: finding a key's document, editing it, and their errors."""
+"""What the JSON commands share: finding a key's document, editing it, and their errors.
+
+A document is a tree of nodes: canonical (minified, normalized) JSON text, or "branches" for large containers
+(nodes.py). A legacy path is one without the leading `$`. A write is "replayed" if a primary or an AOF sent it.
+"""
 
 from typing import Final, final
 
@@ -105,12 +109,12 @@ class Edit:
         self.key: bytes = key
         self.value: ModuleValue = value
         self.path: Path = path
-        # No limits on replay: a replica may store the document in another form, so its visit counts and sizes differ.
+        # No limits on replay: a replica may store the document in another form, so its work and size counts differ.
         self.limited: bool = not session.state.is_replaying()
         self.selection: Selection = Selection(entered(session, key, value), self.limited)
         self.changed: bool = False
         self.matches: list[Match] = []
-        # Indexes of the matches of the wanted kind. The deepest come first, so that no change moves a later one.
+        # Indexes of the matches of the wanted kind. Deepest first, so that changing one never moves a later one.
         self.targets: list[int] = []
         self.select(path.steps, kind)
 
@@ -156,7 +160,7 @@ class Edit:
         self.changed = True
 
     def undo(self, scalars: list[Node]) -> None:
-        """Put back the scalar that each target had. Pages may have been repacked, so memory is counted again."""
+        """Put back the scalar that each target had. The stored size may differ, so memory is counted again."""
         if self.changed:
             for index in self.targets:
                 self.matches[index].refresh()

@@ -1,4 +1,4 @@
-"""Every use of msgspec, with its errors translated to Redis's messages."""
+"""Every use of the JSON library msgspec, with its errors translated to Redis's messages."""
 
 import re
 from collections.abc import Callable
@@ -17,7 +17,7 @@ _format: Final[Callable[..., bytes]] = msgspec.json.format
 _STRING: Final = rb'"(?:[^"\\]++|\\.)*+"'
 _STRING_OR_NUMBER: Final = re.compile(_STRING + rb"|-?[0-9][0-9.eE+-]*+")
 _OUTSIDE_STRINGS: Final = re.compile(rb'(?s)(?:[^"]++|' + _STRING + rb")*+")
-# msgspec's reason -> ours, and the distance from its offset to the end of the offending byte.
+# msgspec's reason -> ours, and what to add to the offset that msgspec reports to get just past the offending byte.
 _REASONS: Final = {
     "trailing comma in array": ("trailing comma", 1),
     "trailing comma in object": ("trailing comma", 1),

@@ -1,8 +1,9 @@
-"""A stored JSON value: canonical text, or a branch whose children are nodes.
+"""A node is a stored JSON value: canonical text (see scanning.py), or a branch whose children are nodes.
 
 A document is stored as text. When a path first enters one that is longer than LEAF_BYTES, divided() turns its large
 containers into branches, so that the cost of a path does not grow with the document. Small containers stay text.
-Functions that change a node return the node that replaces it; a branch is changed in place. Member names are quoted.
+Functions that change a node return the node that replaces it; a branch is changed in place. Member names are passed
+as JSON strings, with their quotes.
 """
 
 from typing import Final, TypeAlias, final
@@ -30,7 +31,7 @@ from gossamer.modules.json.scanning import (
 )
 
 LEAF_BYTES: Final = 2048
-# Above Python's small-object size, so that pages reuse the memory of texts that were split.
+# Above Python's small-object size, so that an ArrayBranch's pages reuse the memory of texts that were split.
 _PAGE_BYTES: Final = 640
 _PAGE_ELEMENTS: Final = 32
 

@@ -1,7 +1,8 @@
 """Turns JSON from clients and files into canonical text, and scalars in canonical text into Python values.
 
-msgspec validates and rewrites. A preliminary scan enforces the depth limit and finds out whether removing the white
-space is enough; that case builds no Python objects.
+Canonical text has no white space or duplicate names, and one spelling for each string and number. The library msgspec
+validates and rewrites. A preliminary scan enforces the depth limit and finds out whether removing the white space is
+enough; that case builds no Python objects.
 """
 
 from typing import Final
@@ -121,7 +122,7 @@ def _scan_number(text: bytes, start: i64) -> tuple[i64, i64]:
             if code == 46:
                 point = at
                 while at + 8 <= size and load(text, at + 1, 7) & 0xF0F0F0F0F0F0F0 == 0x30303030303030:
-                    at += 7  # digits, or else invalid
+                    at += 7  # these seven bytes are digits, unless the text is invalid anyway
             elif code == 101 or code == 69:
                 exponent = True
             elif code != 45 and code != 43:

@@ -58,7 +58,7 @@ class Term:
     def __init__(self, kind: i64, parts: list["Term"]) -> None:
         self.kind: i64 = kind
         self.parts: list[Term] = parts
-        self.texts: list[bytes] = []  # canonical JSON
+        self.texts: list[bytes] = []  # member names or a literal, as canonical JSON (parsing.py)
         self.numbers: list[int] = []
         self.definite: bool = False  # selects at most one value
 

@@ -14,7 +14,7 @@ __all__ = ["Path", "Reader", "compile_path", "dumps", "loads", "text_of"]
 class Reader:
     """Evaluates several paths on the content of one JSON value, which it never changes.
 
-    Both methods raise CommandError for a path that exceeds the limit of visits or has an invalid pattern.
+    Both methods raise CommandError for a path that visits too many values or has an invalid regular expression.
     """
 
     def __init__(self, content: Node) -> None:

@@ -1,4 +1,4 @@
-"""The JSON commands that read. A JSONPath gives one result per match; a legacy path gives only the first."""
+"""The JSON commands that read. A JSONPath (`$.a`) gives one result per match; a legacy path (`.a`), only the first."""
 
 from typing import Final
 
@@ -88,7 +88,7 @@ def _matches(session: Session, key: bytes, path: Path) -> list[Node] | None:
 def _array_text(reply: ReplyWriter, nodes: list[Node]) -> bytes:
     """The nodes as a JSON array; b"" if that would exceed the client's output limit.
 
-    It can be far larger than the document: a path can match a node many times, and its ancestors too.
+    The array can be far larger than the document: a path can match a node many times, and that node's ancestors too.
     """
     if len(nodes) < 2 or _total_size(nodes) <= LIMIT_STEP_BYTES:
         return array_text(nodes)

@@ -1,4 +1,4 @@
-"""Evaluates a compiled path on a node, and replaces what it has matched."""
+"""Evaluates a compiled path (paths.py) on a stored JSON value (nodes.py), and replaces the values that match."""
 
 from collections.abc import Callable
 from typing import Final, final

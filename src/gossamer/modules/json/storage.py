@@ -1,4 +1,4 @@
-"""JSON values in RDB files and in the tools: one string of compact JSON."""
+"""JSON values in RDB files and in the command-line tools: one string of compact JSON."""
 
 from collections.abc import Iterable
 from typing import Any

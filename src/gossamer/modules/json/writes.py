@@ -44,7 +44,7 @@ from gossamer.modules.json.selection import Match
 
 
 def _merged(target: Node | None, patch: Node) -> Node:
-    """Apply a JSON merge patch (RFC 7396). The result may share branches with the patch."""
+    """Apply a JSON merge patch (RFC 7396). The result may share mutable nodes (nodes.py) with the patch."""
     if kind_of(patch) != OBJECT:
         return patch
     result: Node = b"{}" if target is None or kind_of(target) != OBJECT else target
@@ -80,7 +80,7 @@ class _Assignment:
         edit.check_room([text], 1 if len(self.name) else 0)
 
     def rebase(self) -> None:
-        """Continue from the key's present value, and leave out the targets that no longer exist."""
+        """Reload the document, which an earlier part of JSON.MSET may have changed; drop targets that are gone."""
         edit = self.edit
         value = document(edit.session, edit.key, True)
         assert value is not None

@@ -1,4 +1,4 @@
-"""A scalable Bloom filter: a chain of bitmaps, each larger and stricter than the one before."""
+"""A scalable Bloom filter: a chain of bitmaps (layers), each larger than the one before, with a lower error rate."""
 
 import math
 from typing import Final, final

@@ -43,7 +43,7 @@ class CountMinSketch:
         return least
 
     def merge(self, sources: list["CountMinSketch"], weights: list[int]) -> bool:
-        """Set the counters to the weighted sum of equally sized sketches. On overflow, return False unchanged."""
+        """Set the counters to the weighted sum of equally sized sketches. Overflow: False, and no change."""
         total = 0
         for index, source in enumerate(sources):
             total += source.total * weights[index]

@@ -12,7 +12,7 @@ from gossamer.modules.probabilistic.t_digest import TDigest
 from gossamer.modules.probabilistic.top_k import SMALL_K, TopK
 
 SMALL_BYTES: Final = 6144
-SMALL_NODES: Final = 128  # for t-digests; low, because each read of a packed one compresses its nodes
+SMALL_NODES: Final = 128  # for t-digests; low, because each read of a packed digest recomputes its centroids
 
 
 @final

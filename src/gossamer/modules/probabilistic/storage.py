@@ -26,7 +26,8 @@ from gossamer.modules.probabilistic.cuckoo import (
 from gossamer.modules.probabilistic.t_digest import MAX_COMPRESSION, MAX_WEIGHT, TDigest
 from gossamer.modules.probabilistic.top_k import BUCKET_BYTES, TopK, fingerprint_of
 
-# Fingerprint, length, an unused pointer, count, padding. The first entry's padding holds TopK.draws.
+# An entry of a top-k heap: fingerprint, length, an unused pointer, count, padding. The first entry's padding holds
+# TopK.draws, the state of the random number generator.
 HEAP_ENTRY: Final = struct.Struct("<II8xII")
 _NODE: Final = struct.Struct("<dd")
 _MAX_HASHES: Final = 1100  # more than the smallest error rate needs
@@ -93,7 +94,7 @@ class BloomCodec(RoundTripCodec):
 
 
 def cuckoo_from_header(fields: list[int]) -> tuple[CuckooFilter, list[int]]:
-    """A filter without tables, and the sizes that they must have."""
+    """A filter that has no tables yet, and the size in bytes of each table that it must be given."""
     tables, buckets, items, deletions, bucket_size, iterations, expansion = fields
     require(0 < bucket_size <= MAX_BUCKET_SIZE and 0 < iterations <= MAX_ITERATIONS, "Cuckoo filter settings")
     require(expansion <= MAX_EXPANSION and expansion.bit_count() <= 1, "expansion")

@@ -1,7 +1,8 @@
 """Dunning's merging t-digest. Nodes are pairs of doubles (mean, weight) in a bytes object, in ascending order.
 
-Only writes compress the nodes; reads use a compressed copy. Every answer therefore depends on the set of nodes
-alone, which a snapshot holds in full, and reads cannot make a replica differ from its primary.
+To compress is to merge neighboring nodes; the resulting nodes are the "centroids". Only writes compress the stored
+nodes; reads use a compressed copy. Every answer therefore depends on the set of nodes alone, which a snapshot holds in
+full, and reads cannot make a replica differ from its primary.
 """
 
 import math

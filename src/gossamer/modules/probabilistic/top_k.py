@@ -54,7 +54,7 @@ class TopK:
         return (row * self.width + murmur32(item, row) % self.width) * BUCKET_BYTES
 
     def _trials_until_decay(self, count: i64) -> float:
-        """A geometrically distributed number, so that a large increment needs no draw for each unit."""
+        """How many increments it takes to decay a count by one. One geometric draw replaces a draw per increment."""
         chance = math.pow(self.decay, float(count))
         if chance < 1e-15:
             return math.inf
@@ -63,7 +63,7 @@ class TopK:
         return 1.0 + math.log(uniform) / math.log(1.0 - chance)
 
     def _contest(self, at: i64, count: i64, amount: i64) -> i64:
-        """Decay another item's bucket. Returns what is left of the increment if that empties it, else 0."""
+        """Decay another item's bucket. If its count reaches 0, returns the rest of the increment; else 0."""
         if self.decay == 1.0:
             spent = min(count, amount)
             count -= spent

@@ -1,4 +1,7 @@
-"""Words to terms: stop words, stems, synonyms and phonetic codes, for documents and for queries."""
+"""Words to terms: stop words, stems, synonyms and phonetic codes, for documents and for queries.
+
+A term is a key of the inverted index (postings.py): a word, `+stem`, `~synonym group` or `<phonetic code`.
+"""
 
 from typing import Final
 
@@ -59,7 +62,8 @@ def _add_words(
 ) -> None:
     """Index words with their stems, synonyms and phonetic codes.
 
-    A word whose localized form differs is indexed under both forms, so that a query in any language finds it.
+    `localized` has the same words, case-folded by the rules of `language` (casing.py). Where the two forms differ,
+    both are indexed, so that a query in any language finds the word.
     """
     index = writer.index
     is_localized = localized is not words

@@ -1,7 +1,7 @@
 """Letter case beyond ASCII. Not compiled: mypyc's `str.lower` maps one letter to one, and so differs from Python's.
 
-A word has three forms. `lowered` is shown in replies and saved. `folded` is matched in every language. `localized` is
-also matched in languages where upper-casing loses or changes letters: I and ı, Ο and ό, SS and ß.
+A word has three forms. `lowered` is shown in replies and saved. `folded` is used for matching in every language.
+`localized` is used as well in languages where upper-casing loses or changes letters: I and ı, Ο and ό, SS and ß.
 """
 
 import re

@@ -14,7 +14,7 @@ from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.schema import VECTOR, Schema, load_part
 
-# Work is counted as in index.py.
+# A unit of work is the cost of indexing one byte of text (see index.py).
 SLICE_WORK: Final = 20_000  # about a millisecond
 COMMAND_WORK: Final = 600_000  # indexing work done inside a command, so that a small index is ready at once
 _RELEASE_SLICE: Final = 4000
@@ -226,10 +226,10 @@ def find_index(session: Session, name: bytes, unknown: bytes) -> Index:
 
 
 def waits_for_index(session: Session, name: bytes, words: list[bytes] | None = None) -> bool:
-    """Block the client until the background scan has indexed what it needs. If True, the command must return.
+    """Block the client until the background scan has indexed what the command needs; True if it was blocked.
 
-    The command is run again later. `words` are a query and its options. Raises CommandError if they name a field that
-    is still being indexed and the client cannot wait.
+    The command must then return, and is run again later. `words` are a query and its options. Raises CommandError if
+    they name a field that is still being indexed and the client cannot wait.
     """
     index = catalog_of(session).find(name)
     if index is None or not index.building:

@@ -1,4 +1,4 @@
-"""Wildcard and fuzzy terms in Chinese. The index has no word boundaries, so each becomes a sequence of characters."""
+"""Wildcard and fuzzy terms in Chinese. The index has no word boundaries, so a term is matched by character."""
 
 from collections.abc import Iterator
 from itertools import combinations
@@ -12,7 +12,7 @@ STAR_CHARACTERS: Final = 4  # what a `*` between characters may stand for: the r
 
 
 def sequences(node: QueryNode) -> Iterator[tuple[list[bytes], int]]:
-    """The alternatives that a pattern matches: terms in order, and how many others may lie among them."""
+    """The alternatives that a pattern matches: each is a list of terms, and how many others may lie among them."""
     pieces = split_ideographs([node.text])
     if not pieces:
         return

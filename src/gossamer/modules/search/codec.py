@@ -1,4 +1,4 @@
-"""Index definitions in an RDB file: the auxiliary record `ft_index0`, version 23. Postings are not saved."""
+"""Index definitions in an RDB file: the auxiliary record `ft_index0`, version 23. Indexed data is not saved."""
 
 import math
 from typing import Any

@@ -169,7 +169,7 @@ def field_arguments(field: Field, on_json: bool) -> list[bytes]:
     elif field.kind not in _SCALARS:
         argv += plugin_of(field.kind).options_arguments(field.options)
     if field.phonetic:
-        argv += [b"PHONETIC", b"dm:en"]  # all matchers are the same, and files do not tell them apart
+        argv += [b"PHONETIC", b"dm:en"]  # all phonetic matchers behave alike, and RDB files do not name one
     return argv + [flag for flag, (attribute, _) in FIELD_FLAGS.items() if getattr(field, attribute)]
 
 

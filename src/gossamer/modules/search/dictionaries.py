@@ -1,7 +1,7 @@
 """FT.DICTADD, DICTDEL and DICTDUMP: named lists of words for FT.SPELLCHECK. They are not keys.
 
-In an RDB file they follow the keys: a count, then for each its name, a count, and each word with the weight 1.0.
-Strings end in NUL.
+In an RDB file they follow the keys: the number of dictionaries, then for each one its name, its number of words, and
+each word with the weight 1.0. Strings end in NUL.
 """
 
 from collections.abc import Iterator

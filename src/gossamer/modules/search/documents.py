@@ -1,8 +1,8 @@
 """The documents of an index, and sets of them.
 
-A document's id is its row in the columns of `Documents`, and is reused. Its stamp is `serial << ID_BITS | id`, and is
-never reused. Postings hold stamps, so appending keeps them sorted; a posting whose stamp is no longer in `Documents` is
-dead.
+A document's id is its row in the columns of `Documents`, and is reused. Its stamp is `serial << ID_BITS | id`, where
+`serial` counts the documents ever added, so a stamp is never reused. Postings (the entries of an inverted index,
+postings.py) hold stamps, so appending keeps them sorted; a posting whose stamp is no longer in `Documents` is dead.
 """
 
 from sys import getsizeof
@@ -136,7 +136,7 @@ class Documents:
         return kept
 
     def mark(self, hits: Hits) -> None:
-        """Prepare position_in() for these hits. `marked_positions` is a sparse set, so it is never cleared."""
+        """Prepare position_in() for these hits. Old positions need no clearing: position_in() verifies them."""
         if hits.mark != self.last_mark:
             self.last_mark += 1
             hits.mark = self.last_mark

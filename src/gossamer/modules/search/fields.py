@@ -40,7 +40,7 @@ class ValidatedValue:
     def __init__(self, is_missing: bool) -> None:
         self.is_missing: bool = is_missing
         self.values: list[bytes] = _NO_VALUES
-        self.content: Any = None  # tags, numbers, or what a plugin made
+        self.content: Any = None  # tags, numbers, or a prepared vector or shape
 
 
 @final
@@ -58,6 +58,7 @@ class FieldIndex:
         self.numbers: NumericIndex | None = NumericIndex() if field.kind in (NUMERIC, GEO) else None
         if field.phonetic:  # report a missing library before the first document arrives
             load_part("phonetics").check_matcher(field.phonetic)
+        # The index of a VECTOR or GEOSHAPE field, whose code is imported on demand.
         self.plugin: Any = (
             plugin_of(field.kind).new_index(field) if field.kind in (VECTOR, GEOSHAPE) else None
         )

@@ -1,4 +1,4 @@
-"""The option of a GEOSHAPE field: its coordinate system. Needs no library, so the tools can use it."""
+"""The option of a GEOSHAPE field: its coordinate system. Needs no pip extra, so command-line tools can use it."""
 
 from typing import Any, Final
 

@@ -2,6 +2,8 @@
 
 An expression compiles to functions that each evaluate one node for many rows. `&&`, `||` and `case` evaluate an operand
 only for the rows that need it, so `exists(@a) && @a > 1` never reads a missing `a`.
+
+A "property" (`@name`) is a column of the rows: a document's field, or the result of an earlier step.
 """
 
 import re

@@ -47,7 +47,7 @@ class Plan:
         self.limit_early()
 
     def limit_early(self) -> None:
-        """Move a LIMIT without SORTBY before the steps that keep every row, so that they have less to do."""
+        """Move a LIMIT that has no SORTBY ahead of LOAD and APPLY steps, so that those process fewer rows."""
         steps = self.steps
         for at in range(len(steps) - 1, 0, -1):
             before, step = steps[at - 1 : at + 1]

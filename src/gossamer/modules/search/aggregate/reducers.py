@@ -108,7 +108,7 @@ def parse_reducer(name: bytes, words: list[bytes], below: Callable[[int], int]) 
     ):
         return Reducer([*names, words[2].removeprefix(b"@")], partial(_first_by, rest[2:] == [b"DESC"]))
     number = number_or_none(rest[0]) if rest else None
-    if name == b"QUANTILE" and number is not None and len(rest) <= 2:  # exact, so any resolution is met
+    if name == b"QUANTILE" and number is not None and len(rest) <= 2:  # exact: the resolution is ignored
         if not 0 <= number <= 1:
             raise CommandError(b"Percentage must be between 0.0 and 1.0")
         return Reducer(names, partial(_quantile, number))

@@ -1,6 +1,8 @@
 """The rows of an aggregation, stored by column.
 
 A field is read from the keys only when a step or the reply needs it, so LOAD before SORTBY ... MAX 10 reads ten keys.
+
+A "property" is a column's name, as in `@name`. An "attribute" is a field of the index's schema.
 """
 
 from collections.abc import Sequence
