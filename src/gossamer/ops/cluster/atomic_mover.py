@@ -1,4 +1,7 @@
-"""Lets two nodes move whole slots by themselves (CLUSTER MIGRATESLOTS), and decides when that is safe."""
+"""Lets two nodes move whole slots by themselves (CLUSTER MIGRATESLOTS), and decides when that is safe.
+
+The handover is the last phase of such a migration, in which the slots change their owner.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +25,8 @@ HANDOVER: Final = "slot handover"
 def uses_atomic(session: ClusterSession, view: ClusterView, source: Member, target: Member) -> bool:
     """Whether to use atomic slot migration between these nodes.
 
-    By default it is used only if every node of both shards fences its slots: it refuses writes to them until the
-    handover is decided. Other servers resume writes after a timeout.
+    By default it is used only if every node of both shards fences migrating slots, that is, refuses writes to them
+    until the handover is decided. Other servers resume writes after a timeout.
     """
     wanted = session.options.atomic
     if wanted is False or (wanted is None and session.options.pipeline):
@@ -86,7 +89,7 @@ def jobs_of(member: Member) -> list[dict[str, object]]:
 def activity(member: Member) -> str:
     """What a node's migrations are doing; empty if there is none."""
     running = {text_of(job["state"]) for job in jobs_of(member)}.difference(ENDED)
-    # Asked second: a fence begins while its job runs, and can outlast it.
+    # Fenced slots are read after the jobs: a fence begins while its job runs, and can outlast the job.
     return HANDOVER if member.fenced_slots() else ", ".join(sorted(running))
 
 

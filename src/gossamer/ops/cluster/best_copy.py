@@ -1,7 +1,7 @@
 """Refuses to promote, reset or restart a node if that would lose the only good copy of a shard's data.
 
-The rule is that of `base/copies.py`. A node that only lacks the last writes is no reason to stop: every
-failover without the primary accepts that.
+`base/copies.py` decides whether one copy may replace another. A node that only lacks the last writes is no reason
+to refuse: every failover without the primary accepts that loss.
 """
 
 from __future__ import annotations

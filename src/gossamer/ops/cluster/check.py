@@ -157,7 +157,7 @@ def report_open_slots(session: ClusterSession, view: ClusterView, findings: Find
 def report_quorums(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
     """Report the quorum of each shard.
 
-    This is separate from `check`, which must pass before `add-node` runs: `add-node` is how a quorum is repaired.
+    This is not part of `check`: `add-node` runs only if `check` passes, and is needed to repair a broken quorum.
     """
     statuses = {member.node_id: quorum_of(member) for member in view.members}
     if not any(status.state for status in statuses.values()):
@@ -275,7 +275,7 @@ def member_differences(view: ClusterView) -> list[str]:
 
 
 def clock_differences(view: ClusterView) -> list[str]:
-    """Clocks that differ from the first node's: expire times shift when such a replica takes over."""
+    """Clocks that differ from the first node's: expire times shift if a node with another clock takes over."""
     offsets = []
     for member in view.members:
         started_s = time.time()

@@ -2,7 +2,7 @@
 
 Owns the division of the slots, the spread of replicas over hosts and zones, and the wait until all nodes know
 each other. This wait has a time limit; then the pairs of nodes that cannot reach each other are named. After
-a killed run, the same command uses the journal to finish the work.
+a killed run, the same command finishes the work from its journal, a file with the plan (`plan.py`).
 """
 
 from __future__ import annotations

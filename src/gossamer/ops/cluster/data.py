@@ -1,6 +1,6 @@
 """`call`, `set-timeout`, `backup` and `where`: one request to all nodes, snapshots, and the location of keys.
 
-Owns the output of these subcommands. The snapshots of a backup are transferred as to a replica.
+Owns the output of these subcommands. `backup` fetches each primary's snapshot as a replica would.
 """
 
 from __future__ import annotations

@@ -30,7 +30,7 @@ def could_undo_failover(view: ClusterView, primary: Member) -> bool:
 
 
 def is_seen(view: ClusterView, primary: Member, epoch: int) -> bool:
-    """Whether every primary sees this one as a working primary with at least that config epoch."""
+    """Whether all primaries see `primary` as a working primary whose config epoch is at least `epoch`."""
     for member in view.primaries():
         for node in parse_nodes(text_of(member.cluster("NODES")), member.address):
             if node.node_id == primary.node_id:

@@ -39,7 +39,7 @@ def run_fix(session: ClusterSession) -> int:
                 raise Stop(
                     "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
                 )
-            # A primary that does not answer may have the keys of its open slots: cover() decides on those first.
+            # A primary that does not answer may have the keys of its open slots, so those are closed after cover().
             lost = {slot for node in lost_primaries(view) for slot in slots_of(node)}
             fixer.close_slots(set(view.open_slots()) - lost)
             if view.uncovered():
@@ -208,7 +208,7 @@ class Fixer:
             member.cluster("SETSLOT", slot, "STABLE")
 
     def claim_slot(self, slot: int, owner: Member) -> None:
-        """Make a node the owner of a slot with a new config epoch, against all other claims."""
+        """Make a node the owner of a slot, with a new config epoch that overrides all other claims."""
         if could_undo_failover(self.view, owner):
             require_contact(self.view, owner)
         others = [member for member in self.view.primaries() if member is not owner]

@@ -69,12 +69,15 @@ def run_import(session: ClusterSession, source: Target) -> int:
 
 
 def watch_source(session: ClusterSession, source: Target) -> tuple[Address, Callable[[], str]]:
-    """The server to read, and a function that describes a failover which may undo the deletions there."""
+    """The server to read, and a function that describes any failover of the source from now on.
+
+    A failover may undo the deletions in the source.
+    """
     deletes = not session.options.copy and not session.options.dry_run
     if not deletes and not source.sentinel_name:
         return source.seeds[0], lambda: ""
     failover_check = FailoverCheck(source, discover(source, session.connect), session.connect)
-    # A server that the user has named would be a replica after the wait.
+    # Wait for a running failover only with Sentinels: a server that the user named would be a replica afterwards.
     primaries = failover_check.primaries(waits=bool(failover_check.system.sentinels))
     address = next(iter(primaries)) if failover_check.system.sentinels else source.seeds[0]
     return address, partial(failover_check.failover_since, primaries)
@@ -190,7 +193,7 @@ class Import:
             raise DataError(f"{'; '.join(loss_lines(self.tally.losses))}. The source is unchanged")
 
     def remove(self, names: list[Name]) -> None:
-        """Delete keys of one database from the source; one by one if a client changes any of them."""
+        """Delete keys of one database from the source together, or one by one if a client changes any meanwhile."""
         for name in () if self.try_remove(names) else names:
             if not any(self.try_remove([name]) for _ in range(ATTEMPTS)):
                 raise DataError(f"key {key_text(name[1])} keeps changing; use `gossamer restore --follow`")

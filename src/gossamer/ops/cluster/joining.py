@@ -1,6 +1,6 @@
-"""Finds the next step from any state of some nodes towards one healthy cluster, for `gossamer cluster join`.
+"""For `gossamer cluster join`: finds the next step that brings nodes in any state closer to one healthy cluster.
 
-Owns the decisions, but makes no changes: `agent.py` does. There is no journal: the state after a killed run
+Owns the decisions, but makes no changes: `agent.py` does. No plan is stored: the state after a killed run
 is handled like any other state.
 
     a family is a set of nodes that know each other, directly or not; a family with slots is a cluster
@@ -47,7 +47,7 @@ OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a ki
 ELECTION_S: Final = 10.0  # replicas get this long to replace a lost primary by themselves
 MEETINGS_AT_ONCE: Final = 100  # gossip introduces the others
 LOST: Final = frozenset(("handshake", "noaddr"))
-TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, their addresses may be translated
+TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, they may be behind NAT
 MOVES_AT_ONCE: Final = 512  # then the state is examined again
 
 
@@ -82,7 +82,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         or incomplete_quorum(state, members)
     )
     safe = guarded(state, members, step)
-    if isinstance(safe, Wait) and state.quorums:  # a group may be incomplete because of a node that is gone
+    if isinstance(safe, Wait) and state.quorums:  # the wait may be for a quorum member that is gone
         removal = (
             long_dead(state, members, wanted) if absent_nodes(members) else former_member(state, members)
         )
@@ -148,7 +148,10 @@ def is_stale(state: State, node: DiscoveredNode) -> bool:
 
 
 def assumes_nat(state: State, meeting_s: float) -> bool:
-    """Whether the nodes' addresses cannot be checked. A slow meeting alone may be due to a busy machine."""
+    """Whether the nodes seem to be behind NAT, so that their addresses cannot be checked.
+
+    `meeting_s` is how long they have been trying to meet. A long time alone may be due to a busy machine.
+    """
     is_elsewhere = any(state.node_ids.get(member.me.address) != member.node_id for member in state.members)
     return (is_elsewhere or not state.members) and (state.is_translated or meeting_s > TRANSLATED_S)
 

@@ -1,4 +1,4 @@
-"""Moves the keys of one open slot, in every database, from node to node.
+"""Moves the keys of one open (migrating) slot, in every database, from node to node.
 
 Owns the batch size, and what happens if both nodes have a key: the copy that clients see stays, and a different
 one is written to a file first. Must not know who owns the slot afterwards.
@@ -174,7 +174,10 @@ class KeyMover:
         return len(forms) > 1 or UNKNOWN in forms
 
     def migrate_unambiguous(self, words: list[Word], keys: Sequence[bytes]) -> bool:
-        """MIGRATE keys that were inspected and have not changed since. False if some must be converted."""
+        """MIGRATE keys after checking, under WATCH, that their DUMP payloads cannot crash the target.
+
+        Returns False if some keys fail that check or change meanwhile, so that `convert` must move them.
+        """
         from gossamer.rdb.ambiguous import form_of_payload
 
         connection = self.source.connection
@@ -244,7 +247,10 @@ class KeyMover:
             keep(self.session, slot, self.target, key, doubled[key][1])
 
     def return_to_owner(self, slot: int) -> None:
-        """Move stray keys to the target, which owns the slot, and close the slot. The target's copies win."""
+        """Move the source's keys to the target, which already owns the slot, and close the slot.
+
+        If both nodes have a key, the target's copy wins.
+        """
         stray, owner = self.source, self.target
         owner.cluster("SETSLOT", slot, "STABLE")  # else it redirects requests for missing keys
         stray.cluster("SETSLOT", slot, "IMPORTING", owner.node_id)  # else it refuses requests for the slot

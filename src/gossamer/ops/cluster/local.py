@@ -75,7 +75,7 @@ def durability_directives(session: ClusterSession, directory: Path, is_new: bool
     present = "quorum" if marker.exists() else "async"
     if wanted not in ("", present):
         raise Stop(f"[ERR] The cluster in {directory} has durability {present}; choose another --dir.")
-    session.options.durability = ""  # the nodes start with it
+    session.options.durability = ""  # the nodes get it as an argument, so `create` need not set it
     return ["--appendonly", "yes", "--durability", "quorum"] if present == "quorum" else []
 
 

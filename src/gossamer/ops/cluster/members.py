@@ -319,7 +319,8 @@ def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNo
 def confirm_forgotten(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
     """Watch until gossip cannot bring the nodes back.
 
-    That takes QUIET_S if all nodes have run CLUSTER FORGET. Otherwise it lasts until the 60-second ban has expired.
+    That takes QUIET_S if all nodes have run CLUSTER FORGET. Otherwise it takes until the 60-second ban that
+    CLUSTER FORGET puts on a node has expired.
     """
     gone = set(node_ids)
     not_notified = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]

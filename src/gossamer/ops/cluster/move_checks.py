@@ -113,7 +113,11 @@ class KeyCountsBefore:
         self.expected = self.keys + (sum(counts(target, slots).values()) if merges else 0)
 
     def removals(self) -> tuple[int, int, int]:
-        """Expired keys, keys evicted by the target, and calls of commands that may have deleted some."""
+        """Three counters from INFO that can explain missing keys.
+
+        They count the keys that expired or that the source evicted, the keys that the target evicted, and the calls of
+        commands that may delete keys.
+        """
         source, target = self.source.info("all"), self.target.info("all")
         expired = calls = 0
         for fields in (source, target):

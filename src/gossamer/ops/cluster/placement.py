@@ -3,7 +3,7 @@
 A StatefulSet removes the pods with the highest ordinals. With --scale-in, every role is moved off the pods beyond
 the wanted number, until they are empty primaries.
 
-Invariant: a replica leaves its shard, and a primary is switched, only while all nodes answer and all replicas are
+Invariant: a replica leaves its shard, and a primary is replaced, only while all nodes answer and all replicas are
 in sync.
 """
 
@@ -130,7 +130,7 @@ def spread_step(shards: Shards) -> Step | None:
         return None
     for primary, replicas in shards:
         if {replica.machine for replica in replicas} == {primary.machine}:
-            for other, theirs in shards:  # one of `theirs` moves here in the next step
+            for other, theirs in shards:  # one of `theirs` is attached to `primary` in the next step
                 if other.machine != primary.machine and any(m.machine != primary.machine for m in theirs):
                     return attach(replicas[0], other)
     load = Counter(primary.machine for primary, _ in shards)

@@ -86,7 +86,7 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
 
 
 def slot_groups(counts: Iterable[tuple[int, int]], limit: int) -> Iterator[list[tuple[int, int]]]:
-    """Runs of (slot, number of keys) with at most `limit` keys; a larger slot is alone."""
+    """Split (slot, number of keys) pairs into groups of at most `limit` keys. A larger slot gets its own group."""
     group: list[tuple[int, int]] = []
     total = 0
     for slot, count in counts:

@@ -1,7 +1,7 @@
 """`rebalance`: gives each primary its share of the slots, keys, bytes or CPU time.
 
 Owns the shares and the choice of slots. With `--by slots` (the default) the moves are the same as
-redis-cli's. With another measure, the weight of a slot is what it holds, or the CPU time that it used.
+redis-cli's. With another measure, each slot has a load: its keys, its bytes, or the CPU time that it used.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ def shares_of(view: ClusterView, weights: dict[str, float], loads: dict[int, flo
 
 
 def is_off(share: Share, threshold: float, in_slots: bool) -> bool:
-    """Whether a node differs from its share by more than the threshold, in percent of what it has."""
+    """Whether a node differs from its share by more than `threshold` percent of what the node has."""
     if threshold <= 0 and in_slots:
         return False  # as in redis-cli
     if share.has <= 0:

@@ -1,4 +1,4 @@
-"""`move`: replaces all nodes of a running cluster, shard by shard, by new ones, even another kind of server.
+"""`move`: replaces all nodes of a running cluster, shard by shard, by new ones, which may be another product.
 
 Owns which new node replaces which old one, and the order of the steps. The new nodes join as replicas and get
 the data. In each shard, one of them takes over without losing a write. After the last shard, the old nodes
@@ -39,7 +39,7 @@ from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.server_info import expiring_hashes, number_in
 
-COMMON_RDB_VERSION: Final = 11  # the version that Valkey sends to older replicas and to Redis
+COMMON_RDB_VERSION: Final = 11  # the RDB version that Valkey sends to older replicas and to Redis
 SYNC_ATTEMPTS: Final = 5
 REPORT_S: Final = 10.0
 
@@ -49,7 +49,7 @@ class Shard:
     """The ids of a shard's current primary, of its new primary, and of the new replicas."""
 
     old: str
-    heir: str  # the new primary; the name is stored in journals
+    heir: str  # the new primary; journal files store it under this field name
     replicas: list[str]
 
 
@@ -208,7 +208,7 @@ def carry_out(
     for shard in shards:
         heir = by_id[shard.heir]
         if not heir.me.slots:
-            for node_id in shard.replicas:  # one that is still loading could not be pointed at the successor
+            for node_id in shard.replicas:  # a replica that is still loading could not switch to `heir`
                 wait_for_data(session, by_id[node_id], by_id[shard.old])
             replace_primary(session, view, by_id[shard.old], heir)
         for node_id in shard.replicas:
@@ -284,7 +284,7 @@ def retire(
         member = next((member for member in gone if member.node_id == node_id), None)
         member_id = quorum_of(member).member_id if member is not None else ""
         reset_removed(session, view, node_id, member, str(address), "HARD")
-        wait_for_removal(session, view, member_id)  # several at once could be a majority
+        wait_for_removal(session, view, member_id)  # one at a time: several could be a majority of a quorum
     confirm_forgotten(session, view, list(old))
     for member in gone:
         member.connection.close()

@@ -1,7 +1,7 @@
 """`reshard`: moves a number of slots to one node.
 
 Owns the questions about missing options, the choice of slots, and the plan, which is printed and kept in a
-journal: after a killed run, the same command makes only the remaining moves.
+journal file (`plan.py`): after a killed run, the same command makes only the remaining moves.
 """
 
 from __future__ import annotations
@@ -66,7 +66,8 @@ def moves_left(session: ClusterSession, view: ClusterView, journal: Journal) -> 
     if not all(move.source in known and move.target in known for move in moves):
         session.print_line("*** An earlier run left a journal about nodes that are gone; starting over.")
         return None
-    wait_until_idle(session, *filter(has_migrateslots, view.primaries()))  # a handover can still roll back
+    # An atomic slot migration that is still running may yet be rolled back.
+    wait_until_idle(session, *filter(has_migrateslots, view.primaries()))
     for member in view.primaries():
         member.read()
     owners = view.owners()

@@ -1,7 +1,8 @@
 """`rolling`: restarts all nodes, one at a time, while the cluster continues serving.
 
-Owns the order: replicas first; before a primary is restarted, its best replica takes over. The user's command
-restarts a node. A journal records which nodes are done, so the next run continues after a killed one.
+Owns the order: replicas first; before a primary is restarted, its best replica takes over. Each node is
+restarted by the user's shell command. A journal file records which nodes are done, so the next run continues after
+a killed one.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ def refuse_unsaved(member: Member) -> None:
 
 
 def wait_to_rejoin(session: ClusterSession, view: ClusterView, member: Member) -> None:
-    """Wait until a restarted member confirms writes again."""
+    """Wait until a restarted member of a shard with `durability quorum` confirms writes again."""
     primary = primary_of(view, member)
     if not quorum_of(member).state:
         raise Stop(f"[ERR] {member} came back without durability quorum, so no other node is restarted.")

@@ -42,7 +42,7 @@ class ClusterOptions:
     dry_run: bool = False
     json: bool = False
     valkey: bool = False  # use the wording of valkey-cli
-    journal: str = ""  # the directory of journals; "none" for no journal
+    journal: str = ""  # the directory of the files that let a killed run resume; "none": write no such file
     replicas: int = 0
     sources: list[str] = field(default_factory=list)
     to: str = ""
@@ -52,9 +52,9 @@ class ClusterOptions:
     use_empty: bool = False
     threshold: float = 2.0
     timeout_ms: int = 60000
-    pipeline: int = 0  # keys in one MIGRATE; 0: chosen by the time that they take
+    pipeline: int = 0  # keys in one MIGRATE; 0: adapted to how long a batch takes
     max_latency_ms: float = 0.0
-    atomic: bool | None = None  # None: only where it cannot lose writes
+    atomic: bool | None = None  # use atomic slot migration; None: only where it cannot lose writes
     allows_eviction: bool = False
     allows_loss: bool = False
     copy: bool = False

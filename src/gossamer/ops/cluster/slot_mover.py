@@ -4,7 +4,7 @@ Owns the order of the steps: whenever a run is killed, clients still find every 
 were chosen.
 
 Key by key, several slots are opened together: the target imports them and the source migrates them. Then
-key_mover.py moves the keys. The target becomes the owner only after the source has counted no key in any
+key_mover.py moves the keys. The target becomes the owner only after the source has no key of these slots left in any
 database. Where it is safe, the nodes move the slots themselves (atomic_mover.py).
 """
 
@@ -71,7 +71,7 @@ class Mover:
 
     def move_between(self, slots: list[int], source: Member, target: Member) -> None:
         session = self.session
-        wait_until_idle(session, *filter(has_migrateslots, (source, target)))  # started by an earlier run
+        wait_until_idle(session, *filter(has_migrateslots, (source, target)))  # an earlier run's migration
         source.read()
         target.read()
         if not target.is_primary:
@@ -132,7 +132,7 @@ class Mover:
         done = {database: keys.move_small(database, found) for database, found in left.items()}
         for slot in slots:
             self.report(slot, source, target)
-            # If both nodes had the slot open before, the target's copies come from that move.
+            # If both nodes had the slot open before, the target's copies are left over from that move.
             was_open = slot in source.me.migrating and slot in target.me.importing
             keys.source_wins = self.session.options.replace or was_open
             try:
@@ -173,7 +173,7 @@ class Mover:
         for member in [source, *others]:
             demand(
                 member, setslots, but="only with"
-            )  # a node that loses its last slot becomes a replica at once
+            )  # a node that loses its last slot becomes a replica at once, and answers "only with masters"
         if is_guarded:
             require_epoch_known(self.view, target)
 

@@ -1,4 +1,7 @@
-"""The inputs and results of the decisions of `gossamer cluster join` (joining.py, placement.py)."""
+"""The inputs and results of the decisions of `gossamer cluster join` (joining.py, placement.py).
+
+The agent (agent.py) is the process of that command: it collects the `State` and carries out each `Step`.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ class State:
     silent: Sequence[Address] = ()  # in DNS, but not answering yet
     with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys
     has_seen_cluster: bool = False  # a cluster has been seen before
-    is_balancing: bool = False  # slots were being moved
+    is_balancing: bool = False  # the agent's last step moved slots
     misaddressed: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
     is_stable: bool = False  # no role has changed lately, so no pod is stepping down

@@ -89,7 +89,7 @@ def has_later_epoch(voter: Member, successor: Member) -> bool:
 def share_of_votes(view: ClusterView, successor: Member) -> float:
     """The fraction of the reachable primaries whose vote the successor would get.
 
-    Such a primary receives the request, grants it, and can deliver its vote.
+    A primary counts if it would receive the request, grant it, and be able to deliver its vote.
     """
     voters = voters_of(view)
     willing = [
@@ -148,9 +148,9 @@ def replica_for_s(successor: Member) -> int:
 
 
 class Takeover:
-    """Repeats CLUSTER FAILOVER until it succeeds or --wait has passed.
+    """Repeats CLUSTER FAILOVER until `successor` has replaced the primary `member`, or --wait has passed.
 
-    The delays between elections are counted separately, and may add up to another --wait.
+    The time that a replica must wait between two elections is counted separately, and may add up to another --wait.
     """
 
     def __init__(
@@ -165,8 +165,8 @@ class Takeover:
         self.spare_s = session.options.wait_s  # time left for delays between elections
 
     def run(self) -> None:
-        # Redis keeps the votes of a won election for the first half of the delay. If it gets CLUSTER FAILOVER
-        # in that time, it declares itself the primary without a new epoch, and the writes that it accepts are lost.
+        # A Redis replica keeps the votes of a won election for the first half of `election_delay_s`. If it gets
+        # CLUSTER FAILOVER in that time, it declares itself the primary without a new epoch, and loses new writes.
         # A forced attempt pauses no writes, so it waits for that half only.
         delay_s = election_delay_s(self.successor) / (2 if self.is_forced else 1)
         if delay_s and self.wait_for_election(delay_s - replica_for_s(self.successor)):

@@ -75,7 +75,7 @@ def ranges_text(slots: Iterable[int]) -> str:
 
 @dataclass
 class Member:
-    """A cluster node that answers, with its connection."""
+    """A cluster node that answers, with its connection. `me` is its own line of CLUSTER NODES."""
 
     address: Address
     connection: Connection
@@ -144,7 +144,7 @@ class Member:
         return found
 
     def fenced_slots(self) -> int:
-        """How many slots wait for the end of a handover."""
+        """How many slots refuse writes until an atomic slot migration has decided their owner."""
         return self.figure("cluster_slots_fenced")
 
     def figure(self, name: str) -> int:

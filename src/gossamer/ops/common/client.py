@@ -71,7 +71,7 @@ class Refused(Exception):
         return self.error.code().decode("latin-1")
 
     def is_denial(self) -> bool:
-        """Whether the command is not available to us, as opposed to failing for now."""
+        """Whether the command is not available to us at all, as opposed to a temporary failure."""
         return is_denial(self.error.message)
 
 
@@ -191,9 +191,9 @@ class Connection:
         self.socket.settimeout(timeout_s)
 
     def log_in(self) -> None:
-        """Authenticate with the server's credentials, then with the Sentinel's: any address may be a Sentinel.
+        """Authenticate with the server's credentials, or else with the Sentinel's: any address may be a Sentinel.
 
-        Passwords are renewed only after both the server's and the Sentinel's have failed. Otherwise every connection
+        Passwords are fetched again (`passwords.py`) only after both logins have failed. Otherwise every connection
         to a Sentinel would run the external password command.
         """
         access = self.access
@@ -236,7 +236,10 @@ class Connection:
         return isinstance(password, RenewablePassword) and current(password) != self.sent_password
 
     def refresh_login(self) -> None:
-        """Send the new token before the server closes the connection for the old one. No reply may be pending."""
+        """Log in with a renewed token, before the old one expires and the server closes the connection.
+
+        No reply may be pending.
+        """
         if not self.in_transaction and self.has_new_password():
             with suppress(Refused):  # the old login stays valid, or the next request reports it
                 self.authenticate(*self.login)
@@ -446,8 +449,8 @@ def login_error(refused: Refused, password: str) -> Refused:
 def send_large(connection: Connection, words: Sequence[Word]) -> None:
     """Send a request with a LargeArgument. Everything up to and including that argument's length goes in one write.
 
-    If a length above its limit arrives later than the start of the request, Redis 8.8 neither replies nor
-    closes the connection.
+    Redis 8.8 neither replies nor closes the connection if a length that exceeds its limit arrives later than the
+    start of the request.
     """
     connection.check_write(text_of(words[0]))
     pending = b"*%d\r\n" % len(words)

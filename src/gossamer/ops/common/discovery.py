@@ -1,4 +1,4 @@
-"""Finds a whole system from one seed: every node, its role, its shard and its slots.
+"""Finds a whole system from one seed address: every node, its role, its shard and its slots.
 
 Owns the parsing of CLUSTER NODES, INFO and SENTINEL replies from all versions of Redis, Valkey and Gossamer.
 Changes nothing. What a node reports about itself counts more than what others report about it.
@@ -49,7 +49,7 @@ class DiscoveredNode:
     is_connected: bool = True  # from the view of the node that was asked
     hostname: str = ""
     bus_port: int = 0
-    # When the node that was asked last got a pong from this one, by the former's clock; 0: never.
+    # The time of this node's last pong, by the clock of the node that was asked; 0: never.
     last_received_ms: int = 0
     run_id: str = ""  # as a Sentinel reports it
 
@@ -137,8 +137,8 @@ def read_cluster(connection: Connection) -> System:
 def managed_cluster(connection: Connection, server: dict[str, str]) -> System | None:
     """The cluster of a service that offers the cluster protocol, whatever mode its INFO reports.
 
-    Mistaken for a single server, it would be read in part. A server that names its executable in INFO is not
-    a proxy, so it is not sent a command that would count as an error.
+    If it were mistaken for a single server, only some of its keys would be read. A server that names its executable
+    in INFO is no proxy, so it is spared the CLUSTER NODES, which would count as an error in its statistics.
     """
     if server.get("executable", "").startswith("/"):
         return None
@@ -267,9 +267,9 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
 
 
 def elected_primary(fields: dict[str, str], access: Access, connect: Connect) -> Connection | None:
-    """A connection to the serving member of a quorum group, if the node with this INFO is not serving; else None.
+    """With `durability quorum`: a connection to the group's serving primary, if that is another node; else None.
 
-    That node may not have noticed the election yet.
+    `fields` is the INFO of the node that was asked, which may not have noticed the last election yet.
     """
     own = quorum_in(fields)
     for member in () if own.is_serving else own.members:

@@ -1,7 +1,7 @@
 """Enforces dry runs and read-only targets in the shared layer, so that no tool can forget them.
 
 `Connection` checks every request before it is sent. Code that writes a file or a store, or starts or stops a
-process, calls `check_change` first. Temporary files and scratch servers that a tool removes again are exempt.
+process, calls `check_change` first. Temporary files and temporary servers that a tool removes again are exempt.
 
 A dry run is a state of the whole process on purpose: it must also hold for threads and for connections that
 were given no options. Read-only is a property of one target, and is stored in its `Access`.

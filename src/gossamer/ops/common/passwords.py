@@ -36,7 +36,7 @@ class RenewablePassword(str):
         return self
 
     def renew(self, stale: str) -> bool:
-        """Read the source, unless another connection just has. Returns whether `latest` differs from `stale`."""
+        """Fetch the password, unless another connection just has. Returns whether `latest` differs from `stale`."""
         with self.lock:
             if self.latest == stale and time.monotonic() >= self.retry_at_s:
                 try:

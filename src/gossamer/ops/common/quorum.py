@@ -1,4 +1,8 @@
-"""Parses the fields that a server with `durability quorum` reports in INFO replication."""
+"""Parses the fields that a server with `durability quorum` reports in INFO replication.
+
+With that setting, a primary and its replicas are the members of a group that elects its primary, and acknowledges a
+write once a majority has it (docs/durability.md). Each election begins a new term, as in Raft.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ class QuorumStatus:
     state: str
     problem: str
     member_id: str
-    group: str  # the group ID; empty until the group is created, or this server has received its log
+    group: str  # the group ID; empty until this server has created the group or received its log
     is_member: bool
     term: int
     position: tuple[int, int]  # the term and the offset at which its log ends

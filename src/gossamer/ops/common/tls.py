@@ -83,7 +83,8 @@ def has_public_ca(ca_file: str, ca_directory: str) -> bool:
 def server_names(address: Address, tls: Tls) -> list[str]:
     """The names that a server's certificate may have, the most likely first.
 
-    Nodes report each other by IP address, while certificates usually hold the announced name or the seed's.
+    Nodes report each other by IP address, while certificates usually hold the announced host name, or the one that
+    the user gave.
     """
     if tls.server_name:
         return [tls.server_name]
@@ -94,7 +95,7 @@ def server_names(address: Address, tls: Tls) -> list[str]:
 
 
 def may_be_plaintext(error: OSError) -> bool:
-    """Whether a handshake failed as it does with a server without TLS, which waits for a newline, answers or closes."""
+    """Whether a failed handshake suggests a server without TLS, which stays silent, answers in plain text or closes."""
     return isinstance(error, TimeoutError | ConnectionError) or getattr(error, "reason", "") in NOT_TLS
 
 

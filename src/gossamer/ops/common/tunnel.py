@@ -26,7 +26,7 @@ def options(*given: str) -> list[str]:
 
 
 def sharing() -> list[str]:
-    """The ssh options by which all connections to a machine share one login, if its socket can be stored."""
+    """The ssh options by which all connections to a machine share one login; none if its socket cannot be stored."""
     directory = os.environ.get("XDG_RUNTIME_DIR") or os.path.expanduser("~/.ssh")
     if not os.access(directory, os.W_OK) or len(directory) > DIRECTORY_MAX:
         return []

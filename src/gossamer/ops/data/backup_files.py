@@ -1,4 +1,7 @@
-"""Detects that snapshot files named on the command line are only a part of their backup's data."""
+"""Detects that snapshot files named on the command line are only a part of their backup's data.
+
+A backup of `gossamer backup` is a folder with one snapshot for each shard, and a manifest that lists them.
+"""
 
 from __future__ import annotations
 

@@ -59,7 +59,7 @@ class Suspect:
 
     source: Digest | None
     target: Digest | None
-    part: int = 0  # the index of the source part
+    part: int = 0  # the index of the source's part (shard or file) that has the key
     is_changing: bool = False
 
     def record(self) -> tuple[Any, ...]:
@@ -127,8 +127,8 @@ def raise_failure(readers: Sequence[SideReader]) -> None:
 class Comparison:
     """A comparison of two data sets: call `scan`, `recheck`, then `differences`. Database numbers are the target's.
 
-    `ttl` is "keep" (equal expiry times), "ignore", or "shift": all keys of a stored part may expire later by
-    the same amount, up to its age, as they do after a restore.
+    `ttl` is "keep" (equal expiry times), "ignore", or "shift". With "shift", all keys of a stored snapshot may expire
+    later in the target by the same amount, up to the snapshot's age, as they do after a restore.
     """
 
     def __init__(self, source: Side, target: Side, scope: Scope, ttl: str, progress: Progress) -> None:
@@ -157,8 +157,9 @@ class Comparison:
     def scan(self) -> None:
         """Read the sides that are not read yet, and find the suspects.
 
-        Live sides are read in threads, so that their servers work at the same time. A stored side is read here: it
-        needs only this process's CPU, and a replay must handle signals.
+        Live sides are read in threads, so that their servers work at the same time. A stored side (files or a
+        backup) is read in the calling thread: it needs only this process's CPU, and replaying a backup's recorded
+        writes must handle signals.
         """
         passes = [(self.source, self.source_pass), (self.target, self.target_pass)]
         live = [each for side, each in passes if side.is_live()]
@@ -325,7 +326,8 @@ class Comparison:
         if with_opaque:
             for module in sorted({module for module, _ in ours.opaque() ^ theirs.opaque()}):
                 found.add(OTHER_MODULE_DATA, module)
-            for omitted in sorted((ours.omitted | theirs.omitted) - {RULES}):  # those are never compared
+            # The compaction rules of time series are never compared.
+            for omitted in sorted((ours.omitted | theirs.omitted) - {RULES}):
                 found.add("items that could not be compared", omitted)
         return found
 

@@ -1,7 +1,7 @@
 """Finds out which keys exist in a target, and whether they already have the values that a job would write.
 
-Reading or decoding a value takes twice its size. So a huge value waits in a temporary file while its
-counterpart is in memory.
+Reading or decoding a value takes twice its size. So a huge value from the source waits in a temporary file while
+the target's value of that key is in memory.
 """
 
 from __future__ import annotations

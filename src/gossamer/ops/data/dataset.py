@@ -55,8 +55,8 @@ class Part:
     importing: set[int] = field(default_factory=set)  # slots whose keys may be incomplete copies here
     keys: dict[int, int] | None = None  # the keys it must have in each database, if that is known
     databases: set[int] | None = None  # the databases known to have keys before the part is read
-    missing: str = ""  # the evidence that a replay has fewer keys than its source had
-    surplus: str = ""  # the evidence that a replay has more keys, e.g. from a writable replica
+    missing: str = ""  # for a part rebuilt from a backup's recorded writes: the evidence that it lacks keys
+    surplus: str = ""  # likewise, the evidence that it has extra keys, e.g. from a writable replica
     has_repeats: bool = False  # SCAN may have returned a key twice
     key_estimate: int = -1  # for the progress of a part whose size is unknown; opening may set it
     progress: Progress | None = None  # set by the reader, for an opener that takes long
@@ -81,7 +81,7 @@ class Scope:
     def selection(self) -> KeySelection:
         from gossamer.rdb.entry_batches import (
             KeySelection,
-        )  # here, so that the join agent loads no value types
+        )  # imported late, so that `gossamer cluster join` loads no value types
 
         patterns = [] if b"*" in self.patterns else list(self.patterns)  # KEYS * also lists the empty name
         return KeySelection(patterns, self.db, MARKER, PARTIAL_PREFIX)
@@ -116,7 +116,7 @@ class KeyTally:
     """Counts a job's keys by outcome (written, expired, rejected ...), and collects its losses and notes."""
 
     def __init__(self) -> None:
-        from gossamer.rdb.conversion import Losses  # here, so that the join agent loads no value types
+        from gossamer.rdb.conversion import Losses  # late, so that `cluster join` loads no value types
 
         self.read = 0
         self.filtered = 0
@@ -127,7 +127,7 @@ class KeyTally:
         self.existing = 0  # the target has another value, which was kept
         self.rejected = 0  # the target cannot hold them
         self.held = -1  # all keys of the target afterwards; -1 if not counted
-        self.losses = Losses()  # these fail the job
+        self.losses = Losses()  # what did not reach the target; unlike notes, these fail the job
         self.notes = Losses()
 
     def outcomes(self) -> dict[str, int]:

@@ -172,7 +172,7 @@ class Destination:
         if info_snapshot.evictions_since(self.before):
             self.reconcile()
         needed: Counter[Address] = Counter()
-        if self.before.key_count() > 1:  # one key is the job's marker
+        if self.before.key_count() > 1:  # one key is the marker of an unfinished restore (dataset.MARKER)
             for address, group in self.router.entries_by_owner(entries).items():
                 needed[address] = memory_needed(group)
         for address, fields in info_snapshot.nodes.items():

@@ -42,7 +42,7 @@ class DigestTable:
         return map(self.file.read, extents[::2], extents[1::2])
 
     def joins(self, target: DigestTable) -> Generator[Join]:
-        """Each partition of this table, joined with the same one of the target."""
+        """Each partition of this table, joined by key with the same partition of `target`."""
         tables = (self, target)
         for table in tables:
             table.partitioner.end()

@@ -66,7 +66,7 @@ class Extras:
     def __init__(self) -> None:
         self.libraries: dict[bytes, bytes] = {}  # name -> code
         self.modules: dict[tuple[bytes, bool], ModuleRecord] = {}
-        self.omitted: set[bytes] = set()
+        self.omitted: set[bytes] = set()  # descriptions of what SCAN could not read
         self.continued: set[bytes] = set()  # the names of files in which more data follows the snapshot
         self.conflicts: set[bytes] = set()
 

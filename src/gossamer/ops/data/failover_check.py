@@ -1,10 +1,10 @@
 """Finds out whether a failover is replacing, or has replaced, the primaries that a tool writes to.
 
 A replaced primary goes on acknowledging writes until it is demoted, and then discards them. With redis-sentinel that
-takes about ten seconds, and only the leader of the failover knows of it at first. So every Sentinel is asked, also
+takes about ten seconds, and only the leader of the failover knows of it at first. So every Sentinel is asked, even
 if the user named a server. Without a Sentinel that answers, the known replicas and the target's other seeds are
 asked whether one was promoted. A cluster's nodes report their own failovers, so discovery is enough there.
-A primary that has just crashed is still named by all of them, so it must also answer after the writes.
+A primary that has just crashed is still named as the primary everywhere, so it must also answer after the writes.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from gossamer.ops.data.shards import with_nodes
 FAILOVER_WAIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
 POLL_S: Final = 0.2
 DETACHED_S: Final = 60.0  # a replica that left longer ago than this was detached, not promoted
-RETRY_S: Final = 60.0  # after a refusal
+RETRY_S: Final = 60.0  # a node that refused a request is asked again after this time
 RESUBSCRIBE_S: Final = 0.3  # at the end of a failover, a Sentinel reconnects to all servers within 0.1 s
 BACKOFF_FACTOR: Final = 20  # a node that timed out is skipped for this multiple of the time that it took
 
@@ -52,7 +52,7 @@ class FailoverInProgress(DataError):
 
 
 def last_promotion(fields: Mapping[str, str]) -> str:
-    """The replication ID that a server's last promotion ended, from its INFO; empty if there was none."""
+    """The replication ID that a server had before its last promotion, from its INFO; empty if there was none."""
     return fields.get("master_replid2", "").replace(NO_HISTORY, "")
 
 
@@ -108,7 +108,7 @@ class FailoverCheck:
         self.replicas: dict[Address, float] = {}  # until when the promotion of each counts as a failover
         self.skipped: dict[Address, float] = {}  # until when each is not asked
         self.listen_s = 0.0  # when to look for Sentinels again
-        self.awaits_sentinel = True  # only once: most such primaries have none
+        self.awaits_sentinel = True  # wait only once for a Sentinel to reconnect: most primaries have none
         self.observe(system)
 
     def observe(self, system: System) -> None:
@@ -133,7 +133,7 @@ class FailoverCheck:
             started_s = time.monotonic()
             self.replicas = {address: each for address, each in self.replicas.items() if each > started_s}
             while True:
-                with suppress(Unreachable, Refused):  # the tool's own requests report that
+                with suppress(Unreachable, Refused):  # the tool's own requests will report the failure
                     self.observe(self.find(with_nodes(self.target, self.system)))
                 if self.system.kind == "cluster":
                     return {shard.primary.address: {} for shard in self.system.shards if shard.primary.slots}

@@ -31,7 +31,7 @@ def carry_indexes(router: Router, extras: Extras, scope: Scope, replaces: bool, 
 def warn_of_shards(router: Router, extras: Extras, scope: Scope, print_line: Callable[[str], None]) -> None:
     """Warn that a Gossamer target with several shards cannot hold the search indexes.
 
-    It can be called before the first key is written, because a snapshot lists its indexes before its keys.
+    This can be called before the first key is written, because a snapshot lists its indexes before its keys.
     """
     names = sorted(extras.index_names()) if len(router.addresses) > 1 and scope.covers_db(0) else []
     if names and any(

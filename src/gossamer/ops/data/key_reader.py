@@ -42,7 +42,7 @@ def make_entry(
 
 
 def entry_of_payload(name: Name, payload: bytes, expire_at_ms: int = -1) -> Entry:
-    """Build an entry from a DUMP payload. Raises DataError for a damaged hash template."""
+    """Build an entry from a DUMP payload. Raises DataError for a damaged hash in the template encoding."""
     is_valkey = int.from_bytes(payload[-10:-8], "little") >= VERSION_VALKEY
     value_type, value = type_of_byte(payload[0], is_valkey), payload[1:-PAYLOAD_FOOTER_BYTES]
     if is_templated(value_type) and not is_valkey:
@@ -80,7 +80,7 @@ class KeyReader:
         return self.expiry_command == "PEXPIRETIME"
 
     def entry_of(self, name: Name, payload: object, expiry: object, base_ms: int) -> Entry | None:
-        """The entry for the replies to DUMP and the expiry command; None if they are not those of an existing key."""
+        """Build an entry from the replies to DUMP and to `expiry_command`; None unless both show an existing key."""
         if not (isinstance(payload, bytes) and isinstance(expiry, int)):
             return None
         if len(payload) <= PAYLOAD_FOOTER_BYTES or expiry == NO_KEY:

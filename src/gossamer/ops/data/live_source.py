@@ -51,7 +51,7 @@ def is_without_quorum(error: Exception) -> bool:
 
 
 class LiveSource:
-    """A live system as a data set. Replication is used if it is allowed, else SCAN."""
+    """Reads all keys of a live server, group or cluster: by replication if that is allowed, else by SCAN."""
 
     def __init__(self, target: Target, connect: Connect, print_line: PrintLine, scans: bool = False) -> None:
         self.access = target.access
@@ -89,7 +89,7 @@ class LiveSource:
         raise next((each for each in problems[::-1] if is_without_quorum(each)), problems[-1])
 
     def read_retrying(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
-        """Read a node, and retry if it dropped us for exceeding `repl-timeout`, as can happen with a slow store."""
+        """Read a node, and retry if it dropped us for exceeding `repl-timeout`, as when a backup store is slow."""
         for _ in range(ATTEMPTS - 1):
             try:
                 return self.read_node(node, consume)
@@ -108,7 +108,7 @@ class LiveSource:
             connection = self.connect(connection.address, self.access)
         with ExitStack() as on_failure:
             on_failure.enter_context(connection)
-            info_of(connection)  # other commands work
+            info_of(connection)  # raises unless the server answers other commands
             try:
                 snapshot = ReplicaSnapshot(connection)
             except ClosedOnRequest:

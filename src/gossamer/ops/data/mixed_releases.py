@@ -1,4 +1,4 @@
-"""Finds pairs of real servers that crash on each other's values; see datatypes/back_lengths.py."""
+"""Finds pairs of Redis or Valkey servers that crash on each other's values; see datatypes/back_lengths.py."""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ def partial_name(key: bytes) -> bytes:
 
 
 class PieceWriter(ElementVisitor):
-    """One attempt to write one key. `lost` describes what the target has no command for."""
+    """One attempt to write one key. `lost` lists what was dropped because the target lacks a command for it."""
 
     def __init__(self, router: Router, entry: Entry) -> None:
         self.router = router

@@ -141,7 +141,7 @@ class PartReader:
         if not part.is_live and (unread_data := describe_trailing_data(reader.reader.source)):
             raise DataError(f"{part.name}: {unread_data}")
         while self.read(BATCH_BYTES):
-            pass  # stores and live sources make their own checks at the end
+            pass  # read to the end, where backup stores and live sources make their own checks
         if part.keys is not None and self.counts != Counter(part.keys):
             listed = sum(part.keys.values())
             raise DataError(f"{part.name}: has {self.counts.total():,} keys, its manifest lists {listed:,}")
@@ -154,8 +154,9 @@ class PartReader:
 class DataReader:
     """One pass over a data set. Each entry has the database number that it will have in the target.
 
-    `index` identifies the part that the current batch came from. `extras` is complete when the pass has ended.
-    Up to `width` parts are read in alternation, where that changes nothing but the order of the keys.
+    `index` identifies the part that the current batch came from. `extras` (function libraries and module data)
+    is complete when the pass has ended.
+    Up to `width` parts are read in alternation, if that changes nothing but the order of the keys.
     """
 
     def __init__(

@@ -30,7 +30,7 @@ from gossamer.ops.data.server_info import info_of, may_mix_databases
 from gossamer.ops.data.shards import best_first, has_other_history, info_if_reachable, refuse_unconfirmed
 
 ACKNOWLEDGE_S: Final = 1.0
-EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgement of the snapshot
+EAGER_S: Final = 0.1  # between acknowledgements while catching up: the server awaits one to start the stream
 SILENCE_S: Final = 30.0  # a primary sends something every 10 s by default
 PAUSE_S: Final = 0.5  # between two attempts to connect
 READ_BYTES: Final = 1 << 18
@@ -72,9 +72,9 @@ class ReplicaFeed:
         self.target_offset = -1  # the offset at which we have caught up; -1 while unknown
         self.stored_offset: int | None = None
         self.acknowledged = -1
-        self.acknowledgement: list[str] = []  # the request to the current node, without the offset
+        self.acknowledgement: list[str] = []  # the REPLCONF ACK for the current node, without the offset
         self.is_login_refused = False  # the last login was refused, and a warning was printed
-        # Do not acknowledge or reconnect, so that min-replicas-to-write does not count us.
+        # If set, we neither acknowledge nor reconnect, so that min-replicas-to-write does not count us.
         self.is_silent = False
 
     def begin(self) -> ReplicaSnapshot:
@@ -240,8 +240,8 @@ class ReplicaFeed:
 def acknowledgement_for(info: dict[str, str]) -> list[str]:
     """The REPLCONF ACK command for a server, without the offset.
 
-    For a Valkey cluster it also announces UNAWAITED_VERSION; the higher version matters only for the snapshot. Both
-    go in one command, because REPLCONF ACK gets no reply.
+    For a Valkey cluster it also announces UNAWAITED_VERSION: KNOWN_VERSION, which was announced before, matters only
+    for the snapshot. The version and the ACK go in one command, because REPLCONF ACK gets no reply.
     """
     major = info.get("valkey_version", "0").partition(".")[0]
     waits = info.get("cluster_enabled") == "1" and "gossamer_version" not in info and int(major) >= 8

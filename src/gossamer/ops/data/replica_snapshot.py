@@ -26,7 +26,7 @@ LINE_MAX_BYTES: Final = 1024
 PREPARING_TIMEOUT_S: Final = 120.0  # a server sends an empty line each second while it prepares
 PAUSE_S: Final = 1.0  # the smallest repl-timeout: a longer pause in reading may end the transfer
 READ_BYTES: Final = 1 << 18
-KNOWN_VERSION: Final = "9.1.0"  # Valkey sends no features that are newer than this version
+KNOWN_VERSION: Final = "9.1.0"  # we announce this version, and Valkey sends no features that are newer
 
 
 class SnapshotRefused(Exception):
@@ -45,7 +45,7 @@ class ClosedOnRequest(Unreachable):
 
 
 class ReadTooSlowly(Unreachable):
-    """The server ended the transfer after we had paused, for example while a store was unavailable."""
+    """The server ended the transfer after we had paused, for example while a backup store was unavailable."""
 
 
 class ReplicaSnapshot:

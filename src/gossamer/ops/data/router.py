@@ -116,7 +116,8 @@ class RouterLink:
         except Unreachable:
             pass
         finally:
-            # After an interrupt, the remaining replies must not answer other requests. A new connection logs in again.
+            # Close after an interrupt, or the unread replies would be taken for those of other requests.
+            # Also close after an expired login: a new connection logs in again.
             if pipeline.replies is None or any(map(is_expired_login, pipeline.replies[-1:])):
                 self.close()
 
@@ -167,7 +168,7 @@ class NoDatabase(DataError):
 
 
 class Router:
-    """Sends everything to one node. With `asks`, that includes keys of slots which the node is importing."""
+    """Sends everything to one node. With `asks`, ASKING precedes each command, to reach slots that it is importing."""
 
     wait_limit_s = 5.0
 

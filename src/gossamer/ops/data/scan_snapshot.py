@@ -2,7 +2,7 @@
 
 Returns the bytes of an RDB file, as `ReplicaSnapshot` does. It is not a point in time: keys written meanwhile
 may or may not be included. Every other key is there exactly once, or reading fails. What exists outside keys
-and cannot be read is named in AUX_OMITTED fields.
+and cannot be read, such as search indexes, is named in RDB aux fields (AUX_OMITTED).
 """
 
 from __future__ import annotations
@@ -66,8 +66,8 @@ class ScanSnapshot:
 
     `read(size)` returns up to `size` bytes, none at the end.
 
-    With `may_use_mget`, strings are read by MGET where most keys are small strings. That spares the server their
-    compression and checksum, but the file has them uncompressed.
+    With `may_use_mget`, strings are read by MGET where most keys are small strings. That spares the server the
+    compression and checksum of DUMP, but the file then has these strings uncompressed.
     """
 
     def __init__(
@@ -152,7 +152,7 @@ class ScanSnapshot:
             replies = None
             if not self.router.asks:
                 pipeline = self.request(db_index, dumped, strings, scan)
-                if reader.is_exact():  # a relative time must be received at once
+                if reader.is_exact():  # otherwise the replies to PTTL would age while we yield
                     yield True  # the server works while the caller consumes the previous keys
                 replies = pipeline.wait()
                 del pipeline
@@ -161,7 +161,7 @@ class ScanSnapshot:
                 unread, dumped = self.write_replies(db_index, dumped, strings, replies)
             else:
                 unread, dumped = dumped + strings, []
-                if strings:  # their reply may have been too large
+                if strings:  # the reply to MGET may have been too large
                     self.uses_mget = False
             del replies
             for _, entry in reader.read([(db_index, key) for key in unread]):
@@ -221,7 +221,7 @@ class ScanSnapshot:
             reader.adapt(len(strings or dumped), size_bytes)
         if self.may_use_mget and self.version and SAMPLE_KEYS <= len(dumped) <= 2 * count_strings(replies):
             self.may_use_mget, self.uses_mget = False, True  # only once, so that a refusal is final
-            reader.batch_keys = FIRST_BATCH_KEYS  # uncompressed, they may be much larger
+            reader.batch_keys = FIRST_BATCH_KEYS  # uncompressed values may be much larger
         return unread, others
 
     def write_dumps(

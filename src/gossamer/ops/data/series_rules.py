@@ -35,7 +35,7 @@ def linked_keys(entry: Entry) -> set[Name]:
 class SplitRules:
     """Finds compaction rules whose keys are in different slots, and so stop working in a cluster.
 
-    A rule is in force only if both of its keys name each other.
+    A rule is in force only if its source and its destination series name each other.
     """
 
     def __init__(self) -> None:

@@ -48,7 +48,7 @@ def check_coverage(system: System) -> None:
 
 
 def data_shards(system: System) -> list[Shard]:
-    """The shards that may hold keys. That includes primaries without slots: they may be importing their first."""
+    """The shards that may hold keys. That includes primaries without slots: they may be importing one."""
 
     def is_member(node: DiscoveredNode) -> bool:
         return node.role == "primary" and not node.is_failing() and not node.flags & {"handshake", "noaddr"}
@@ -87,7 +87,8 @@ def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect
 def refuse_unconfirmed(connection: Connection, scans: bool = False) -> None:
     """Raise SnapshotRefused if a node with `durability quorum` has writes that may still be undone.
 
-    It would withhold its snapshot until they are committed. A replica's keys can include such writes at any time.
+    The node would withhold its snapshot until those writes are committed. A replica's keys can include uncommitted
+    writes at any time, so with `scans` a replica is always refused.
     """
     deadline_s = time.monotonic() + COMMIT_WAIT_S
     first = status = quorum_in(info_of(connection, "replication"))
@@ -145,7 +146,7 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, co
 
 
 class Layout:
-    """The shards of a system at one moment. Only a node itself knows its open slots, so each is asked."""
+    """The shards of a system at one moment. Each primary is asked: only it knows its migrating and importing slots."""
 
     def __init__(self, target: Target, connect: Connect) -> None:
         self.target = target
@@ -178,7 +179,7 @@ class Layout:
     def epochs(self) -> dict[str, int]:
         """The config epochs, which reveal a slot that moved away and back.
 
-        Equal ones are left out: they are about to change.
+        Epochs that several primaries share are left out: the cluster is about to change them.
         """
         nodes = [shard.primary for shard in self.shards]
         counts = Counter(node.config_epoch for node in nodes)

@@ -24,7 +24,7 @@ from gossamer.ops.data.server_info import libraries_of, search_data_of
 
 @dataclass
 class Side:
-    """One side of a comparison: the parts of its data set."""
+    """One side of a comparison: the parts of its data set, one for each shard or file."""
 
     parts: Sequence[Part]
     router: Router | None = None  # for reading single keys again, if the side is live

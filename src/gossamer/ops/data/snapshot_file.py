@@ -86,7 +86,7 @@ class SnapshotFile:
             self.writer.function(code)
 
     def report(self, extras: Extras, losses: Losses, keeps_modules: bool = True) -> None:
-        """List the extras that the file does not hold."""
+        """Add to `losses` the function libraries and module data that the file does not hold."""
         extras.report(losses, keeps_modules)
         for name in extras.libraries if self.version < VERSION_WITH_LISTPACKS else ():
             losses.add(LOST_FUNCTIONS, name)

@@ -206,7 +206,7 @@ def sources_of(
     sources: list[Source] = []
     for word in words:
         found = list(sources_of_word(word, access, connect))
-        if not (is_object_url(word) and is_signed(word)):  # such an address gives access to nothing else
+        if not (is_object_url(word) and is_signed(word)):  # a signed URL opens no other object
             is_whole_folder = word.endswith("/") or os.path.isdir(word)
             unread_by_path = unread_data_by_path(
                 [each.name for each in found if not each.is_live], is_whole_folder
@@ -289,7 +289,7 @@ def objects(url: str) -> Iterator[Source]:
     if glob.has_magic(pattern) or not pattern:
         wanted = [pattern] if pattern else list(FOLDER_PATTERNS)
         listed = list_objects(store, folder, retries)
-        if folder and not pattern:  # as in a directory: the backups below a store are not one data set
+        if folder and not pattern:  # skip subfolders, as for a directory: they hold separate backups
             listed = [entry for entry in listed if entry["path"].rpartition("/")[0] == folder]
         paths = {
             entry["path"]: entry["size"]

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 def first_database(aux: dict[bytes, bytes]) -> int:
-    """The database in which the stream after a snapshot begins: a replica passes it on without a SELECT."""
+    """The database in which the stream after a snapshot begins: a replica forwards its stream without a SELECT."""
     text = aux.get(b"repl-stream-db", b"")
     return int(text) if text.isdigit() else 0
 

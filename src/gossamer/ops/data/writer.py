@@ -3,8 +3,8 @@
 Owns the encoding that each node gets, and what an error reply to RESTORE means. Nothing is assumed from a
 server's name: a value goes in its own encoding first, and is converted only for a node that rejects it.
 
-A batch is encoded at once (`rdb/write_requests.py`) and sent while the nodes still work on the one before. A key
-that does not get +OK there is written again by `write_batch`, which follows redirections and examines each error.
+A whole batch is encoded (`rdb/write_requests.py`) and sent while the nodes still work on the previous one. A key
+that does not get +OK is written again by `write_batch`, which follows redirections and examines each error.
 
 Invariant: every entry is counted under exactly one outcome in the `KeyTally`, or DataError is raised.
 """
@@ -118,7 +118,7 @@ def is_ambiguous(entry: Entry) -> bool:
 
 
 def unambiguous(entry: Entry, form: int) -> Entry:
-    """An ambiguous entry in an encoding that all releases read, or, if it is a stream, in the given form."""
+    """Re-encode an entry that `is_ambiguous` so that all releases read it; a stream gets the back-length `form`."""
     try:
         if is_stream(entry.value_type):
             output = Output(compressor=Compressor())
@@ -256,7 +256,8 @@ class KeyWriter:
                 else:
                     failed.append(entry)
                     if entry.value_type == TYPE_STRING and code in (b"ERR", b"NOPERM"):
-                        self.encoders[sent.pipeline.link.address].uses_set = False  # such as PXAT before 6.2
+                        # The node refuses our SET, as Redis before 6.2 does with PXAT. Use RESTORE from now on.
+                        self.encoders[sent.pipeline.link.address].uses_set = False
         self.tally.written += len(written)
         for entry in written if sent.lost else ():
             if what := sent.lost.get(entry):
@@ -320,7 +321,7 @@ class KeyWriter:
         """An ambiguous entry as the key's node can read it; None if it must be written by commands."""
         if not is_stream(entry.value_type):
             return unambiguous(entry, UNKNOWN) if len(entry.value) <= CONVERTED_MAX_BYTES else None
-        # The node would accept either form, so see which one it writes.
+        # The node would accept either back-length form, so DUMP a probe stream to see which one it writes.
         name = partial_name(entry.key)
         commands: list[list[Word]] = [["XADD", name, "*", "f", bytes(16378)], ["DUMP", name], ["DEL", name]]
         request = Request(entry.db_index, entry.key, commands)

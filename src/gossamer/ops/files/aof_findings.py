@@ -11,6 +11,9 @@ An item is a command or an annotation; a unit is a single command or a whole tra
     damage under a checksum        after the last correct checksum line: any byte from there on may be wrong
     other damage                   after the last complete unit before the damage
 
+A checksum line is a #CRC64 annotation over the bytes before it. A #QUORUM annotation begins an atomic batch of
+commands in the log of a server with `durability quorum`.
+
 Invariants: `keep_bytes` never ends inside an item, a unit or a #QUORUM batch. Bytes that a checksum proves
 wrong are not kept.
 """
@@ -278,7 +281,8 @@ class AofScan:
                 fault.reason = "The file ends inside a quorum batch"
                 findings.batches += 1
                 if not any(matches(self.file, complete_item_end + 1, _BATCH_LINE, _ITEM_BYTES)):
-                    # Its commands were never acknowledged. With another batch after it, its length is damaged.
+                    # No batch follows, so this one is torn and its commands were never acknowledged.
+                    # If another batch followed, the length of this one would be damaged instead.
                     fault.lost_commands += find_commands(
                         self.file, complete_item_end + 1, findings.size_bytes
                     ).commands

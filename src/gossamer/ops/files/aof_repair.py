@@ -27,7 +27,7 @@ _BACKUPS_MAX: Final = 1000
 
 @dataclass
 class CutRequest:
-    """Keep `keep_bytes` of a file that has `size_bytes`. `careful`: more than a torn end would be lost."""
+    """Keep `keep_bytes` of a file that has `size_bytes`. `careful`: more than an incomplete last write is lost."""
 
     path: str
     size_bytes: int
@@ -37,7 +37,7 @@ class CutRequest:
 
 
 def quorum_state_file(path: str) -> str:
-    """Where a quorum member with this AOF file keeps its identity: see replication/quorum/state_file.py."""
+    """Where a server with `durability quorum` and this AOF keeps its member ID (replication/quorum/state_file.py)."""
     names = []
     for spelling in (os.path.abspath(path), os.path.realpath(path)):
         directory, name = os.path.split(spelling)
@@ -70,7 +70,7 @@ def servers_excluded(path: str) -> Iterator[None]:
     with ExitStack() as held:
         for lock in locks:
             try:
-                # A shared lock excludes the server's, and on NFS it needs no write permission.
+                # A shared lock blocks the server's exclusive one, and on NFS it needs no write permission.
                 fcntl.flock(held.enter_context(open(lock, "rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
                 raise CheckError(f"{path} is in use by a running server: stop it first") from None

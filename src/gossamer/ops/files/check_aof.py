@@ -3,6 +3,8 @@
 Owns resolving a path (a file, a manifest, a directory), what the manifest requires, the texts, and the exit
 status. `aof_findings.py` examines a single file, and `aof_repair.py` changes it.
 
+A data set is a single AOF, or all files of a manifest. A torn end is an incomplete last write.
+
 Invariant: only the last file of a data set is ever cut. Files after a cut would apply to the wrong data.
 """
 
@@ -413,7 +415,7 @@ def state_file_to_retire(
 ) -> str:
     """The quorum state file to remove if the cut may drop acknowledged writes; else empty.
 
-    A torn end contains no acknowledged writes.
+    That file holds the member ID of a server with `durability quorum`. A torn end contains no acknowledged writes.
     """
     name = quorum_state_file(member.path)
     if not request.careful and options.until_s < 0:

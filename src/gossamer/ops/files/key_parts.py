@@ -1,6 +1,7 @@
-"""Stores records of all keys of snapshots on disk, in parts that are small enough for memory.
+"""Stores a record of every key of some snapshots on disk, split by key into parts that fit into memory.
 
-Owns the temporary files. Must not know what the records are for.
+A record has a key's type, size, expiry time and content hash (`rdb/key_records.py`). Owns the temporary files. Must
+not know what the records are for.
 """
 
 from __future__ import annotations

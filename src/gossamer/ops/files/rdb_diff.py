@@ -1,4 +1,4 @@
-"""Compares two snapshots: by prefix, and key by key.
+"""Compares two snapshots: by key prefix, and key by key.
 
 Owns the comparison and its texts. Both sides are read once, partitioned by key, and compared one
 partition at a time, so files may have any size.
@@ -21,7 +21,7 @@ from gossamer.rdb.key_records import Record
 from gossamer.rdb.measure import KINDS
 from gossamer.rdb.summary import character_classes, prefix_above, prefix_of
 
-KIND, MEMORY, EXPIRY, ELEMENTS, CONTENT = range(5)  # the fields of a record
+KIND, MEMORY, EXPIRY, ELEMENTS, CONTENT = range(5)  # the fields of a key's Record (rdb/key_records.py)
 PREFIXES_MAX: Final = 20000
 EXPIRY_TOLERANCE_MS: Final = 1
 CSV_HEADER: Final = "change,database,type,key,size_before,size_after,expiry_before,expiry_after"

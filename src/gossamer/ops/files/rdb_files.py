@@ -42,7 +42,7 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.writer import Writer
 
-# The RDB version for each server: the newest one that all releases of this line can read.
+# The RDB version for each server: the newest one that all releases with that version number can read.
 TARGETS: Final = {
     "redis-6.2": 9,
     "redis-7.0": 10,
@@ -60,7 +60,7 @@ TARGETS: Final = {
 }
 KEPT_AUX: Final = ("redis-ver", "valkey-ver", "redis-bits", "ctime")
 BOOKKEEPING: Final = "streams without"  # prefix of the losses that affect only a stream's counters and times
-# Scripts rely on convert and merge to list these losses and succeed.
+# `convert` and `merge` only list these losses and still succeed: scripts rely on that.
 DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE, LOST_PROTECTION)
 ANY_LOSS: Final = ("",)
 DUPLICATES: Final = ("refuse", "first", "last")
@@ -170,7 +170,8 @@ def version_like(source: Source) -> int:
         raise ToolError(f"{source.name}: not an RDB file")
     if head.startswith(b"VALKEY"):
         return min(max(int(digits), VERSION_VALKEY), VERSION_VALKEY_LAST_READ)
-    return min(max(int(digits), VERSION_OLDEST_WRITTEN), VERSION_LAST_READ)  # reading reports a newer one
+    # A version above VERSION_LAST_READ is reported later, when the snapshot is read.
+    return min(max(int(digits), VERSION_OLDEST_WRITTEN), VERSION_LAST_READ)
 
 
 def known_version(sources: Sequence[Source], target: str) -> int:

@@ -1,4 +1,4 @@
-"""Writes the report as a single HTML file, which loads nothing from outside and sends nothing.
+"""Writes the memory report of `rdb_report.py` as one HTML file, which loads nothing from outside and sends nothing.
 
 Owns which parts of the report the page gets. The template is `rdb_page.html`. Names of keys are embedded as
 data that cannot break out of its element, and are shown only as text. The page allows no script except its
@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from gossamer.ops.files.rdb_report import MEMORY, PrefixNode, Report, report_object, row_object, time_text
 
-NODES_BELOW_MAX: Final = 199  # with the remainder, as many tiles as the page draws
+NODES_BELOW_MAX: Final = 199  # the page draws a tile for each of these prefixes, and one for the other keys
 DEEPEST: Final = 12
 SLOT_BARS: Final = 128
 SLOTS_A_BAR: Final = 16384 // SLOT_BARS

@@ -24,7 +24,7 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KeyFilter, KeyStatsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes, RawValueHandler, Reader, Visitor
 
-# Whose memory layout to estimate; auto: that of the server that wrote the file.
+# The server whose memory use is estimated; "auto" is the one that wrote the file.
 SERVERS: Final = ("auto", "redis", "valkey")
 
 
@@ -140,7 +140,7 @@ def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progre
                 ):
                     print_error(f"warning: {source.name}: {unread_data}")
                     head.extras.continued.add(os.fsencode(source.name))
-                read(1)  # live and compressed sources make their own checks at the end
+                read(1)  # reach the end, where live and compressed sources make their own checks
             except UnsupportedError as error:
                 raise ToolError(f"{source.name}: {error.describe()}") from None
             except CorruptError as error:

@@ -76,7 +76,7 @@ class Report:
         self.largest: list[LargeKey] = []
 
     def add(self, name: str, export: dict[str, object]) -> None:
-        """Add what a Summary exported for one snapshot, or for a part of it."""
+        """Add the totals that a `Summary` (rdb/summary.py) exported for one snapshot, or for some of its keys."""
         sums = cast(dict[str, Any], export)
         if name not in self.sources:
             self.sources.append(name)

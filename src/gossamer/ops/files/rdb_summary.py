@@ -38,7 +38,7 @@ class ReportRequest:
 
 @dataclass(frozen=True)
 class Unit:
-    """The share of a file that one process handles."""
+    """The work of one process: a file's keys are divided into `shares` parts, and it handles number `share`."""
 
     path: str
     share: int

@@ -24,7 +24,7 @@ def text_format(command: str, write: Write, escape: str, expires: bool, later_s:
 def spelled_cell(key: bytes, escape: str) -> bytes:
     """Encode a key for CSV: it cannot end its cell, control a terminal, or act as a formula in a spreadsheet.
 
-    Without an escape, all printable characters stay as they are.
+    `escape` is one of ESCAPES. If it is empty, all printable characters stay as they are.
     """
     if escape:
         text = spelled_key(key, escape)

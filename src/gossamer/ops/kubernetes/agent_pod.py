@@ -1,4 +1,4 @@
-"""The pod of a cluster's agent: `gossamer cluster join`, with the release's credentials, and scaling.
+"""The pod of a cluster's agent: runs `gossamer cluster join` with the Helm release's login, and scales the servers.
 
 Invariant: the StatefulSet shrinks only while every pod that it would remove answers, and has no role, slot or key.
 """

@@ -1,6 +1,6 @@
 """The few requests that pods send to the Kubernetes API, with the token of their service account.
 
-The official client would take more memory than the rest of the pod's main process.
+The official Kubernetes client library would take more memory than the rest of the pod's main process.
 """
 
 from __future__ import annotations

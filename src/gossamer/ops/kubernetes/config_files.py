@@ -59,7 +59,7 @@ def server_file(defaults: Sequence[Directive], template: str, own: Sequence[Dire
 
 
 def sentinel_state(previous: str, group: str) -> tuple[str, list[Directive]]:
-    """From a Sentinel's previous file: the primary, and the directives for its ID, epochs and known instances."""
+    """From a Sentinel's previous file: the primary, and the lines for the Sentinel's ID, epochs and known instances."""
     primary = ""
     state: list[Directive] = []
     for words in map(words_of, previous.splitlines()):

@@ -1,7 +1,8 @@
-"""The users of a running pod, kept equal to the Secret, and the password with which it logs in to its peers.
+"""Keeps a running pod's ACL users equal to the Secret, and chooses the password with which it logs in to its peers.
 
 A changed Secret reaches the pods at different times. So a pod accepts a new password at once, but uses it only when
-all peers that answer accept it too. Until then, and for a while after, the release's own user keeps the old one.
+all peers that answer accept it too. Until then, and for a while after, the old password stays valid for the
+release's own user: the ACL user with which the pods of one Helm release log in to each other.
 """
 
 from __future__ import annotations
@@ -121,9 +122,9 @@ class Credentials:
         return False
 
     def add_own_user(self, connection: Connection, password: str) -> None:
-        """Add the release's user to a pod of the 0.2.0 manifests, which has only the default user.
+        """Add the release's user to a pod from the manifests of Gossamer 0.2.0, which has only the default user.
 
-        A pod of another release is left unchanged.
+        A pod of another Helm release is left unchanged.
         """
         name = announced_name(connection, self.release)
         pods = self.release.sentinels if is_sentinel(connection, self.release) else self.release.servers

@@ -67,7 +67,10 @@ def why_not_primary(has_files: bool, peers: Peers, waited_s: float) -> str:
 
 
 def may_replace_primary(me: Peer, primary: Peer | None, others: Peers, is_overdue: bool) -> bool:
-    """Whether a replica that is not in sync may be promoted. `is_overdue`: the grace time has passed."""
+    """Whether a replica that is not in sync may be promoted.
+
+    `is_overdue`: the primary has not served for longer than the setting `primaryGraceSeconds`.
+    """
     has_lost_data = primary is not None and (
         primary.is_outdated or (primary.phase == WAITING and not primary.has_files)
     )

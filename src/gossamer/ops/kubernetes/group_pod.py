@@ -1,4 +1,4 @@
-"""The pod of a server under Sentinels. It applies `decisions.py`.
+"""The pod of a server under Sentinels. `decisions.py` says when it may start as the primary, or be promoted.
 
 A replica has replica-priority 0, so that it is not promoted, in three cases: before its first sync, while it lags
 behind a serving primary, and while it stops.
@@ -97,7 +97,9 @@ class GroupPod(ReplicatedPod):
             return "the safe start guard refuses writes"
         if me.role == "master":
             self.remove_members()
-        if not self.is_monitored:  # or a rolling update would stop the primary before it can be replaced
+        # Stay unready until the Sentinels reach this server. Otherwise a rolling update would stop the primary
+        # before it can be replaced.
+        if not self.is_monitored:
             if problem := self.quorum_problem():
                 return problem
             views = self.observer.sentinels()

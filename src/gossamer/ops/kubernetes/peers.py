@@ -1,4 +1,4 @@
-"""Asks the other pods of a release: their status over HTTP, their servers and Sentinels as a client."""
+"""Queries the other pods of a Helm release: their status over HTTP, and their servers and Sentinels over RESP."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ class Observer:
             if status["name"] != (address.hostname or address.host):
                 return None
             return Peer(status["name"], status["phase"], status["has_files"])
-        except ConnectionRefusedError:  # a pod of the 0.2.0 manifests has only its server
+        except ConnectionRefusedError:  # a pod from the manifests of Gossamer 0.2.0 has no status port
             return Peer("")
         except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):
             return None

@@ -73,7 +73,7 @@ class Release:
     """The options that all pods of a release share."""
 
     topology: str  # standalone, sentinel or cluster
-    user: str  # the ACL user; its name is unique, so the pods of another release refuse it
+    user: str  # the ACL user for logins between pods; its name is unique, so another release's pods refuse it
     servers: Pods
     sentinels: Pods
     config_directory: Path

@@ -1,6 +1,6 @@
 """Keeps a pod's label equal to its server's role. The Services for the primary and the replicas select by it.
 
-It runs in a thread of its own, so a slow API does not delay the pod's checks, and a slow peer does not delay the label.
+This runs in its own thread, so a slow API does not delay the pod's checks, and a slow peer does not delay the label.
 
 Invariant: a pod labels itself as the primary only if a majority of the Sentinels names it. It then removes that label
 from the other pods, since the old primary may be down or unable to reach the API.

@@ -1,4 +1,4 @@
-"""`gossamer pod test`: whether a release works for a client, with the Secret as it is now."""
+"""`gossamer pod test`: whether a Helm release works for a client, with the Secret as it is now."""
 
 from __future__ import annotations
 

@@ -109,7 +109,7 @@ class SentinelPod(Supervisor):
         return slot % count == self.pods.ordinal(self.pod.name) and into_s < SLOT_S / 3
 
     def prune(self) -> None:
-        """Forget the pods that a scale-down has removed: a known Sentinel counts towards the majority."""
+        """Forget the pods that a scale-down has removed: a Sentinel that stays known counts towards the majority."""
         view = self.view()
         wanted = {peer.host for peer in self.peers()}
         if view is None or not all(map(view.reaches, wanted)):

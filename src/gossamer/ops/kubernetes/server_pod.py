@@ -174,7 +174,7 @@ class ReplicatedPod(ServerPod):
 
 
 class ClusterPod(ReplicatedPod):
-    """A node of a cluster. The agent gives it its role."""
+    """A node of a cluster. The agent (`agent_pod.py`) gives it its role."""
 
     has_joined = False
 

@@ -36,7 +36,7 @@ class Status:
         if path == "/ready":
             reason = silence if silent_s > SILENT_S else self.unready
             return (503, reason) if reason else (200, "ready")
-        if path == "/live":  # a server answers while it loads, and a pod may wait for its peers for any time
+        if path == "/live":  # only silence counts: loading, and waiting for peers, may take any time
             return (503, silence) if silent_s > HUNG_S else (200, "alive")
         if path == "/status":
             return 200, json.dumps({"name": self.name, "phase": self.phase, "has_files": self.has_files})

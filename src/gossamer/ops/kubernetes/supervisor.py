@@ -1,6 +1,7 @@
 """The lifecycle of a server or Sentinel pod: wait until it is safe to start, start, monitor, and drain before a stop.
 
-Owns the child process, the connection to it, and its users. Subclasses make the decisions.
+To drain is to hand the pod's role over to its peers. Owns the child process (the server or Sentinel), the connection
+to it, and its ACL users. Subclasses make the decisions.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from gossamer.resp.reply_reader import ErrorReply
 
 TICK_S: Final = 1.0
 FILES_EVERY_S: Final = 3.0
-NEGOTIATE_EVERY_S: Final = 15.0  # while the pod is not ready; it connects to every peer
+NEGOTIATE_EVERY_S: Final = 15.0  # how often an unready pod tries its passwords on every peer
 LINGER_S: Final = 3.0  # pods that are deleted together get their signals within this time
 
 
@@ -67,7 +68,7 @@ class Supervisor:
         self.users: Users = {}  # the ACL users that the child has now
         self.password = ""  # the password with which the child logs in to its peers
         self.has_answered = False
-        self.defers_users = False  # the applications' users are added to the running child
+        self.defers_users = False  # if set, the applications' users are added only once the child runs
         self.certificate = b""
         self.files_read_s = 0.0
         self.negotiated_s = time.monotonic()

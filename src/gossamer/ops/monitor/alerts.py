@@ -3,6 +3,8 @@
 Owns the thresholds, and what has to be remembered from earlier samples: roles, lags, and lost links to
 primaries. Time is taken from the samples, so a recording gives the same alerts as the live system did. Must
 not know how alerts are shown.
+
+A sample (`samples.py`) holds the INFO of all servers at one moment; a row (`rows.py`) holds one server's statistics.
 """
 
 from __future__ import annotations
@@ -223,7 +225,7 @@ class AlertEvaluator:
 
 
 def kind_of(node: NodeSample, sample: Sample) -> str:
-    """The kind of a server's system. Servers that were only listed may be unrelated: they count as single."""
+    """The kind of a server's system. Servers that the user listed, without discovery, count as single."""
     return next((system.kind for system in sample.systems if system.name == node.system), "single")
 
 

@@ -1,4 +1,7 @@
-"""Which commands take the servers' time, from the commandstats and latencystats of two samples."""
+"""Which commands take the servers' time, from the commandstats and latencystats of two samples.
+
+A sample (`samples.py`) is a server's INFO at one moment.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """One stream of readings, from servers or a recording, for all outputs: lines, screen, browser, Prometheus.
 
+A sample is the servers' raw answers at one moment; a reading is the rates and alerts computed from it (`readings.py`).
+
 Owns the sampling interval, the last reading, and the history for charts. One thread makes the readings by running
 `readings()`; others wait for them with `after()`. Must not know the outputs.
 """

@@ -27,7 +27,7 @@ from gossamer.ops.common.discovery import (
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, SystemSample
 
-FORGET_S: Final = 600.0  # how long a server stays listed after any server last reported it
+FORGET_S: Final = 600.0  # a server is forgotten once no server has reported it for this long
 ABSENT: Final = frozenset(("noaddr", "handshake"))
 
 

@@ -1,9 +1,9 @@
 """Finds the biggest and the hottest keys, by scanning the keyspace slowly.
 
 Owns the scan and the findings. Sizes come from replicas (MEMORY USAGE), to keep load off the primaries; a
-primary is asked only if its shard has no replica. Only primaries know which keys are hot: with an LFU policy,
-by OBJECT FREQ; else the hottest slots are found by processor time, if the server counts it (CLUSTER
-SLOT-STATS). Must not know who uses the findings.
+primary is asked only if its shard has no replica. Only primaries know which keys are hot. With an LFU policy,
+they are asked by OBJECT FREQ. Otherwise the hottest slots are found by processor time, if the server counts it
+(CLUSTER SLOT-STATS). Must not know who uses the findings.
 
 Invariants: at most `keys_per_second` keys are examined in the whole system. Names are printable text. The
 sampler's own requests are counted, so that the rates of commands and hits leave them out.
@@ -37,7 +37,7 @@ SHOWN: Final = 20
 NAME_SHOWN: Final = 200
 SLOTS_SHOWN: Final = 10
 SLOTS_EVERY: Final = 10  # slot statistics are read on every tenth step
-BATCH_KEYS: Final = 100  # small enough for a server to read and run in one piece
+BATCH_KEYS: Final = 100  # so few that a server runs their pipeline without other clients in between
 COMMANDS: Final = "total_commands_processed"
 NOT_ASKED: Final = KeyRow("", "slot", 0.0, "", 0)
 
@@ -200,7 +200,7 @@ def call_counted(
 ) -> list[Reply]:
     """Send requests, and add their effect on the server's counters to `own`.
 
-    Servers differ in which commands count as a hit, so it is measured within the same pipeline.
+    Servers differ in which commands count as a hit, so the effect is measured by INFO in the same pipeline.
     """
     first, *replies, last = connection.call_each([("INFO", "stats"), *requests, ("INFO", "stats")])
     before, after = info_fields(text_of(first)), info_fields(text_of(last))

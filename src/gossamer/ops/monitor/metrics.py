@@ -1,4 +1,4 @@
-"""Writes a reading for Prometheus, with the metric names of redis_exporter, which dashboards use.
+"""Writes the monitor's statistics for Prometheus, with the metric names of redis_exporter, which dashboards use.
 
 Owns the names. Every server metric has the labels `instance` and `node` (the server's address), `system`, `shard`
 and `role`. Prometheus replaces our `instance` with its own, unless the job has `honor_labels: true`. Must not
@@ -121,7 +121,8 @@ def exposition(reading: Reading) -> str:
     """The complete answer to a scrape."""
     metrics = Exposition()
     assert reading.sample is not None
-    metrics.add("monitor_up", {}, 1)  # it gets the monitor's own `instance`, like Prometheus's `up`
+    # This one has no labels, so Prometheus sets its `instance` to the monitor's address, as for its own `up`.
+    metrics.add("monitor_up", {}, 1)
     for node, row in zip(reading.sample.nodes, reading.rows, strict=True):
         labels = {
             "instance": node.address, "node": node.address, "system": node.system, "shard": str(node.shard),
@@ -204,7 +205,7 @@ def add_server(metrics: Exposition, node: NodeSample, row: Row, labels: Labels) 
         for name in ("redis_version", "os", "maxmemory_policy", "tcp_port", "run_id")
     }
     mode = fields.get("redis_mode", fields.get("server_mode", ""))
-    info["role"] = fields.get("role", node.role)  # redis_exporter has the label only here, as master or slave
+    info["role"] = fields.get("role", node.role)  # master or slave, as in redis_exporter's only `role` label
     metrics.add("instance_info", {**labels, **info, "redis_mode": mode}, 1)
     if "latest_fork_usec" in fields:
         metrics.add("latest_fork_seconds", labels, node.number("latest_fork_usec") / 1e6)

@@ -1,6 +1,7 @@
 """Collects the monitor's data: polls every server of a system, and follows its changes.
 
-Owns the connections and the rounds. It sends INFO, CLUSTER INFO and, to one node only, CLUSTER NODES; never
+Owns the connections and the polling rounds, each of which gives one sample (`samples.py`).
+It sends INFO, CLUSTER INFO and, to one node only, CLUSTER NODES; never
 MONITOR. Must not know who uses the samples, nor what their numbers mean.
 
 Invariant: every round has a time limit. All servers are asked at the same time. A server that does not

@@ -1,4 +1,4 @@
-"""What a user of the monitor can ask for: a server's slow log, clients or shell, a failover, the doctor's advice.
+"""What a user of the monitor can ask for: a server's slow log, clients or shell, a failover, `gossamer doctor`.
 
 Owns the requests and the format of the answers. Everything that comes from clients (commands, names, keys) is
 turned into one printable line. Must not know who asks, nor whether a change is allowed: the screen and the

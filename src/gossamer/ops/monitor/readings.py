@@ -1,5 +1,7 @@
 """Computes readings from samples, for all outputs: rates, hit rates, lag, the columns of redis-stat.
 
+A sample is the servers' raw answers at one moment; a reading is everything that is shown about that moment.
+
 Owns every calculation of the monitor except the alerts (`alerts.py`). Samples may come from live servers or
 from a recording. Must not know where a reading is shown.
 

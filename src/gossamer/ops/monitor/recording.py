@@ -1,4 +1,4 @@
-"""Records samples in a file and reads them back, for `gossamer stat --record` and `--replay`.
+"""Records samples (the servers' INFO at one moment) and reads them back, for `gossamer stat --record` and `--replay`.
 
 Owns the format: one JSON document per line. The first line of a recording holds everything, the others only
 the fields that changed, so that 50 servers need only some kilobytes per second. If the name ends in .gz, the
@@ -26,7 +26,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
 
 READ_BYTES: Final = 1 << 16
-PACKED_READ_BYTES: Final = 1 << 10  # small, because a killed run's last read of this size may be lost
+PACKED_READ_BYTES: Final = 1 << 10  # small: the piece in which a killed run's gzip data ends may be lost
 PACKED_BEGIN: Final = b"\x1f\x8b\x08"
 
 

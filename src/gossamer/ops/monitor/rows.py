@@ -39,4 +39,5 @@ class Row:
     lag_s: Number = None  # since a replica last received data from its primary
     answer_ms: float = 0.0
     problem: str = ""
-    quorum: str = ""  # a primary's members, term and commit lag, or whether a replica is a member
+    # With `durability quorum`: a primary's members, term and commit lag, or whether a replica is a member.
+    quorum: str = ""

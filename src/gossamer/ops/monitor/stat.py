@@ -1,7 +1,7 @@
 """The line and CSV output of `gossamer stat`, in the format of redis-stat, and the startup shared by all outputs.
 
 Owns the format of the lines. Must not know how the numbers are computed (`readings.py`), nor the other
-outputs: the caller passes in everything else that uses the feed.
+outputs: the caller passes in everything else that uses the feed, the stream of statistics from `feed.py`.
 """
 
 from __future__ import annotations

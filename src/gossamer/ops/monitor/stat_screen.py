@@ -1,6 +1,6 @@
 """`gossamer stat` in a terminal: shows the whole system on one screen, with actions for the selected server.
 
-Owns the layout of the screen, and the keys that can be pressed. All numbers come from the feed, as for the
+Owns the layout of the screen, and the keys that can be pressed. All numbers come from `feed.py`, as for the
 other outputs; requests to a single server are in `node_actions.py`. Needs Textual, which the extra `ops`
 installs. Untrusted names and commands are shown as `Text`, never as markup.
 """
@@ -70,7 +70,7 @@ def memory(row: Row) -> str:
     return size(row.memory_bytes) + (f"/{size(row.max_memory_bytes)}" if row.max_memory_bytes else "")
 
 
-# title, text of a cell, and sort key; everything up to the keys fits into 80 columns
+# Title, text of a cell, and sort key. The columns up to "keys" fit into a terminal of 80 characters.
 COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...]] = (
     (
         "shard",
