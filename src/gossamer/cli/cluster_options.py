@@ -2,7 +2,8 @@
 
 An option sets the field of `ops.cluster.session.ClusterOptions` that its `dest` names; the defaults are
 there. redis-cli accepts every option with every subcommand. Here a subcommand that writes refuses the options
-of other subcommands, unless they are `harmless`: ignoring `--slots 10` would move more than the user expects.
+of other subcommands: ignoring `--slots 10` would move more than the user expects. An option marked `harmless`
+only causes a warning.
 """
 
 from __future__ import annotations

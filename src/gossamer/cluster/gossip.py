@@ -76,6 +76,7 @@ def heartbeat(core: Core, link: Link, kind: i64) -> Message:
     message.gossip = choose_entries(core)
     node = link.node
     message.extensions = extensions_for(core, node)
+    # A handover is the last step of an atomic slot migration, in which the slots change owner (migration/handover.py).
     if node is not None and node.supports_handover and core.group.exists():
         message.extensions.append(text_extension(EXT_QUORUM_GROUP, core.group.lineage()))
     if kind == PING and node is not None and node.supports_handover and core.state.myself.is_primary():
@@ -180,9 +181,9 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
 
     Every server since Redis 7.0 understands hostnames, and 7.0 sends its own even to unknown nodes. Shard ids
     and node names go only to nodes that have sent a shard id, because 7.0 logs a warning for each unknown
-    extension. Under that rule neither of two Gossamer nodes would send a shard id first. So they identify themselves by
-    a hostname with extra NUL padding, which no other server sends or rejects. Client addresses go only to Valkey: Redis
-    8 uses the same extension number for a secret.
+    extension. Two Gossamer nodes would then each wait for the other's shard id. So each pads its hostname with extra
+    NULs, which means that it understands shard ids. No other server sends or rejects this padding. Client addresses go
+    only to Valkey: Redis 8 uses the same extension number for a secret.
     """
     myself = core.state.myself
     found: list[Extension] = []
@@ -269,7 +270,7 @@ def record_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
 
 
 def read_group(message: Message, sender: Node) -> None:
-    """Record the sender's `durability quorum` group. Unlike a shard ID, a group ID is sent under every `compat`."""
+    """Record the sender's `durability quorum` group. Its ID is sent whichever release this server emulates."""
     if not sender.is_in_group:
         if sender.groups:
             sender.groups = []

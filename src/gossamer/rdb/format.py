@@ -49,7 +49,8 @@ HEADER_BYTES: Final = 9
 
 # Versions: Redis 6.2 writes 9, 7.0 writes 10, 7.2 and Valkey 8 write 11, Redis 7.4 and 8.0 write 12,
 # 8.6 writes 13 and 8.8 writes 14. Valkey 9 writes 80, which is 11 plus its own form of expiring fields.
-# Redis 8.10 writes 15, 8.12 writes 17 and Valkey 9.2 writes 81. The server reads these; only the tools write them.
+# Redis 8.10 writes 15, 8.12 writes 17 and Valkey 9.2 writes 81. Gossamer's server reads these three versions,
+# but only its tools write them.
 VERSION_FIRST: Final = 1
 VERSION_WITH_CHECKSUM: Final = 5
 VERSION_WITH_AUX: Final = 7  # no earlier version has any opcode below EXPIRE_TIME_MS
@@ -181,5 +182,5 @@ def at_least(version: int, needed: int) -> int:
 
 def common_version(versions: list[int]) -> int:
     """The oldest version that can hold the data of files of all these versions."""
-    beyond_valkey = [each for each in versions if VERSION_WITH_FIELD_EXPIRY < each < VERSION_VALKEY]
-    return max(beyond_valkey or versions)
+    redis_only = [each for each in versions if VERSION_WITH_FIELD_EXPIRY < each < VERSION_VALKEY]
+    return max(redis_only or versions)

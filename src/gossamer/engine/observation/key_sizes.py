@@ -63,7 +63,7 @@ class KeySizes:
             database = self.keyspace.databases[self.db_index]
             keys: list[bytes] = []
             self.cursor = database.scan(self.cursor, keys) if database.size() > 0 else 0
-            for key in database.shown(keys):
+            for key in database.shown(keys):  # without the keys of slots that are being imported
                 self.count(database, key)
             work += 1 + len(keys)
             if self.cursor == 0:

@@ -167,8 +167,8 @@ MEMORY_HELP: Final = (
     b"STATS",
     b"    Where memory goes, in figures.",
     b"USAGE <key> [SAMPLES <count>]",
-    b"    The bytes that a key and its value take. Of a large value so many elements are",
-    b"    looked at (5 by default, 0 for all).",
+    b"    The bytes that a key and its value take. SAMPLES is accepted for",
+    b"    compatibility, and has no effect.",
     b"HELP",
     b"    This text.",
 )

@@ -125,10 +125,9 @@ class Edit:
         for index, match in enumerate(self.matches):
             if kind == ANY_KIND or kind_of(match.node) == kind:
                 self.targets.append(index)
+                # Charge the command's work budget for the match's text, and for that of its ancestors.
                 self.selection.scan(match.node)
-                self.selection.spend(
-                    match.depth * match.depth >> 4
-                )  # a write scans the text of every ancestor
+                self.selection.spend(match.depth * match.depth >> 4)
                 nested = nested or match.depth != self.matches[0].depth
         if nested:
             self.targets.sort(key=self._height)
@@ -145,7 +144,7 @@ class Edit:
         for text in texts:
             size += len(text)
             if depth + (len(text) >> 1) > MAX_DEPTH:
-                scan_for_rewrites(text, depth)
+                scan_for_rewrites(text, depth)  # raises if the text is nested too deeply
         if self.limited:
             check_size(size_of(self.selection.root.node) + size * len(self.targets))
 

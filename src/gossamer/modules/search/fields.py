@@ -107,8 +107,8 @@ class FieldIndex:
             self.plugin.add(doc, prepared.content)
 
     def add_tags(self, index: InvertedIndex, doc: i64, tags: list[bytes]) -> None:
-        """Index tags. FT.TAGVALS lists tags in lower case. Where the indexed terms differ from that, marker terms
-        (_SHOWN, _HIDDEN) tell tag_values() what to add and what to leave out."""
+        """Index tags. FT.TAGVALS lists tags in lower case, but a non-ASCII tag may be indexed under other spellings.
+        Extra terms then mark the form that tag_values() lists (_SHOWN) and the spellings that it omits (_HIDDEN)."""
         writer = DocumentWriter(index, doc)
         shown: list[bytes] = []
         hidden: list[bytes] = []

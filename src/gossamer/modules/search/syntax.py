@@ -47,7 +47,7 @@ class QueryNode:
         ] = []  # RANGE: inclusive bounds; CIRCLE: centre and radius; VECTOR_RANGE: radius
         self.words: list[
             bytes
-        ] = []  # RANGE: bounds as given; CIRCLE: unit; else an operator or name, and the operand
+        ] = []  # RANGE: bounds as given; CIRCLE: unit; SHAPE: operator and shape; vectors: parameter and value
         self.count: i64 = 0  # FUZZY: distance; KNN: neighbours
         self.attributes: dict[bytes, bytes] = {}  # for the vector index
         self.alias: bytes = b""  # the name under which the vector distance is returned
@@ -116,6 +116,7 @@ def wrapped(kind: i64, child: QueryNode) -> QueryNode:
 
 
 def _bound(text: bytes, inward: float, error_message: bytes) -> float:
+    """Parse a bound. An exclusive one moves to the next float towards `inward` (+inf for a lower bound, else -inf)."""
     exclusive = text.startswith(b"(")
     value = number_or_nan(text[1:] if exclusive else text)
     if math.isnan(value):

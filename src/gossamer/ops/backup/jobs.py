@@ -52,7 +52,7 @@ def run_backup(source: Target, store: str, options: BackupOptions) -> int:
         if is_dry_run():
             return show_plan(source, open_location(store), options)
         create_backup(source, open_location(store), options, print_line)
-    except Collapsed as error:
+    except Collapsed as error:  # most keys have disappeared, so retention was skipped
         print_error(str(error))
         return UNHEALTHY
     return 0
@@ -69,6 +69,7 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
         keys = {name[2:]: key_count({name: text}) for name, text in fields.items()}
         slots = [list(each) for each in shard.primary.slots]
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
+    # Later backups are compared with the baseline to detect lost keys.
     manifest.system, manifest.is_baseline = options.system, options.allows_shrink
     backups = read_catalog(store).backups
     identify(manifest, backups, source, system, Connection)

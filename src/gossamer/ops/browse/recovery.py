@@ -231,7 +231,7 @@ class Restore(Job):
     has been created since, is kept.
     """
 
-    pauses_unwatched = False
+    pauses_unwatched = False  # it continues when no browser page polls it
 
     def __init__(
         self,

@@ -50,21 +50,21 @@ def already_held(router: Router, entries: Sequence[Entry]) -> Iterator[bool]:
             yield from holds_each(reader, batch)
 
 
-def have_same_expiry(one: Entry, other: Entry) -> bool:
+def both_or_neither_expire(one: Entry, other: Entry) -> bool:
     return (one.expire_at_ms < 0) == (other.expire_at_ms < 0)
 
 
 def holds_each(reader: KeyReader, entries: list[Entry]) -> Iterator[bool]:
     found = reader.read([(entry.db_index, entry.key) for entry in entries])
     for entry, (_, present) in zip(entries, found, strict=True):
-        yield present is not None and have_same_expiry(entry, present) and same_value(entry, present)
+        yield present is not None and both_or_neither_expire(entry, present) and same_value(entry, present)
 
 
 def holds_huge(reader: KeyReader, entry: Entry) -> bool:
     serialized = (entry.value_type, hash(entry.value))
     with value_on_disk(entry):
         [present] = reader.read_batch([(entry.db_index, entry.key)])
-        if present is None or not have_same_expiry(entry, present):
+        if present is None or not both_or_neither_expire(entry, present):
             return False
         if (present.value_type, hash(present.value)) == serialized:
             return True

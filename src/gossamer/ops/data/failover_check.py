@@ -39,7 +39,7 @@ from gossamer.ops.data.shards import with_nodes
 
 FAILOVER_WAIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
 POLL_S: Final = 0.2
-DETACHED_S: Final = 60.0  # a replica that left longer ago than this was detached, not promoted
+DETACHED_S: Final = 60.0  # a replica's promotion is no failover if it left the primary longer ago than this
 RETRY_S: Final = 60.0  # a node that refused a request is asked again after this time
 RESUBSCRIBE_S: Final = 0.3  # at the end of a failover, a Sentinel reconnects to all servers within 0.1 s
 BACKOFF_FACTOR: Final = 20  # a node that timed out is skipped for this multiple of the time that it took

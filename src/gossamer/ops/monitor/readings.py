@@ -125,6 +125,7 @@ class Readings:
         if before is None or not node.fields or before.fields.get("run_id") != node.fields.get("run_id"):
             return None
         elapsed_s = seconds_between(before, node)
+        # Subtract the monitor's own key-sampling requests.
         own = max(0.0, node.number(OWN + name) - before.number(OWN + name))
         return max(0.0, node.number(name) - before.number(name) - own) / elapsed_s if elapsed_s > 0 else None
 

@@ -58,7 +58,7 @@ from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
 
 NEEDS_AOF: Final = "durability quorum requires appendonly yes"
-UNCOMMITTED_MAX_BYTES: Final = 32 << 20  # commands wait while more of the stream is uncommitted
+UNCOMMITTED_MAX_BYTES: Final = 32 << 20  # commands wait while more bytes than this are uncommitted
 
 
 def never_left(member: Member) -> bool:
@@ -102,6 +102,7 @@ class QuorumService(QuorumHooks):
         self.is_congested: bool = False  # more than UNCOMMITTED_MAX_BYTES are uncommitted
         # In cluster mode, these callbacks are replaced.
         self.has_left: Callable[[Member], bool] = never_left
+        # Whether a primary without a group may take over the group and the data of the replica that sent a report.
         self.may_adopt_from: Callable[[Report], bool] = any_replica
         self.when_changed: Callable[[], None] = no_listener  # called when the state or `is_serving` changes
         # As a primary
@@ -377,6 +378,7 @@ class QuorumService(QuorumHooks):
     # -- clients ------------------------------------------------------------------------------------------
 
     def service_changed(self) -> None:
+        """Called when the machine's state or `is_serving` has changed."""
         machine = self.machine
         engine = self.engine
         hold = engine.reply_hold

@@ -97,7 +97,7 @@ class SyncInProcess(InProcess):
             super().connect()
 
     def can_read(self, *timeout: Any, **options: Any) -> bool:
-        """Whether there is data to read. A call without a timeout only checks for leftover data and runs no server."""
+        """Whether there is data to read. Without a timeout, an idle connection answers without running the server."""
         sock: ClientSocket | None = self._sock
         if timeout or options or sock is None or not sock.is_quiet():
             return bool(super().can_read(*timeout, **options))
