@@ -108,6 +108,9 @@ class PrimaryLink:
         self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
         self.has_data: bool = False  # this server has the primary's data, at least up to the loss of the link
+        self.is_wrong_node: bool = (
+            False  # this handshake has reached a server that is not our cluster primary
+        )
         self.requests_failover: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
         self.take_over_answered: Callable[[bool], None] = no_failover_handler
@@ -200,6 +203,7 @@ class PrimaryLink:
         self.enter(HANDSHAKE)
         self.buffer = b""
         self.asked = []
+        self.is_wrong_node = False
         self.send_request(ASKED_PING, [b"PING"])
 
     def lost(self, reason: str, by_peer: bool = True) -> None:
@@ -367,17 +371,16 @@ class PrimaryLink:
         return b"" if cluster is None else cluster.primary_id()
 
     def check_node_id(self, line: bytes) -> None:
-        """Handle the reply to CLUSTER MYID, and refuse a server that has only taken over the primary's address.
+        """Handle the reply to CLUSTER MYID, to detect a server that has only taken over the primary's address.
 
         The cluster bus notices that too, but a full sync could replace the shard's only copy first.
         """
-        expected = self.primary_node_id()
         if line.startswith(b"-") and b"cluster support disabled" not in line:
             self.log.notice(
                 f"(Non critical) Master does not reveal its node ID: {line.decode('utf-8', 'replace')}"
             )
-        elif expected and line != expected:
-            self.abort_link(f"the server at this address is not the cluster node {expected.decode()}")
+        else:
+            self.is_wrong_node = line != self.primary_node_id()
 
     def login_request(self) -> list[bytes]:
         config = self.engine.config
@@ -399,6 +402,11 @@ class PrimaryLink:
         stream = self.replicas.stream
         if not self.requests_failover and self.is_guarded() and self.guard.refuses_primary():
             self.abort_link("safe-start-guard refuses the primary's data set")
+            return
+        if self.is_wrong_node:
+            self.abort_link(
+                f"the server at this address is not the cluster node {self.primary_node_id().decode()}"
+            )
             return
         if not self.can_partial_resync:
             self.log.notice("Full resync requested: no replication history to resume")
