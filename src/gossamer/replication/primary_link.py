@@ -108,9 +108,7 @@ class PrimaryLink:
         self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
         self.has_data: bool = False  # this server has the primary's data, at least up to the loss of the link
-        self.is_wrong_node: bool = (
-            False  # this handshake has reached a server that is not our cluster primary
-        )
+        self.is_wrong_node: bool = False  # the handshake found another cluster node ID than expected
         self.requests_failover: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
         self.take_over_answered: Callable[[bool], None] = no_failover_handler
