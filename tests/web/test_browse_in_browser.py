@@ -321,6 +321,86 @@ def test_a_user_who_may_read_one_prefix(tab, system, rules):
         tab.browser.open("about:blank")
 
 
+@pytest.fixture(scope="module")
+def single(tmp_path_factory):
+    with ExitStack() as stack:
+        server = stack.enter_context(ServerProcess("redis-server-8.8", SETTINGS))
+        yield live_system(stack, tmp_path_factory, f"127.0.0.1:{server.port}", lambda _: server)
+
+
+def test_the_console_keeps_its_database_and_names_it(tab, single):
+    single.call("COPY", "user:5", "user:5", "DB", 5)
+    tab.open(single.page, "console")
+    tab.run("SELECT 5")
+    tab.click("#views a", "Keys")
+    tab.click("#views a", "Console")
+    tab.run("DEL user:5")
+    tab.wait(".is-number", "1")
+    assert single.call("GET", "user:5") == b"name 5" and b"db5" not in single.call("INFO", "keyspace")
+    tab.run("FLUSHDB")
+    tab.wait(".notice", f"database 5 of {single.target}")
+    tab.browser.messages[:] = [each for each in tab.browser.messages if "status of 428" not in each]
+
+
+def test_delete_matching_uses_the_text_just_typed_and_checks_the_filter_again(tab, single):
+    for name in ("job:1", "job:2", "lease"):
+        single.call("SET", name, 1, "EX", 5000)
+    tab.open(single.page, "keys", ttl="expiring")
+    tab.wait("[data-state=complete]")
+    tab.browser.read(
+        "document.querySelector('.search').value = 'job:*'; document.querySelector('form .danger').click()"
+    )
+    tab.wait("dialog [data-state=complete]")
+    single.call("PERSIST", "job:2")
+    tab.click("dialog button", "Delete")
+    tab.wait("dialog [data-state=complete]", "deleted")
+    assert single.call("MGET", "job:1", "job:2", "lease") == [None, b"1", b"1"]
+    assert f"all databases of {single.target}" in tab.text("dialog")
+
+
+def test_restoring_a_ttl_keeps_a_newer_value(tab, single):
+    single.call("PERSIST", BINARY)
+    single.call("EXPIRE", "user:1", 5000)
+    tab.open(single.page, "recovery", match="*")
+    tab.wait("[data-state=complete]")
+    single.call("HSET", BINARY, "newer", 1)
+    single.call("APPEND", "user:1", "!")
+    tab.click("button", "Restore…")
+    tab.click("dialog [value=ttl]")
+    tab.click("dialog button", "Restore")
+    tab.wait("dialog [data-state=complete]", "2 of 2 keys restored")
+    assert (single.call("HGET", BINARY, "newer"), single.call("GET", "user:1")) == (b"1", b"name 1!")
+    assert single.call("TTL", BINARY) > 0 and single.call("TTL", "user:1") == -1
+
+
+def test_a_list_element_that_has_moved_is_not_edited_or_removed(tab, single):
+    single.call("RPUSH", "queue", "job-A", "job-B")
+    tab.open(single.page, "keys", key="queue")
+    tab.wait("#value td", "job-B")
+    single.call("LPUSH", "queue", "job-0")
+    tab.click("#value button", "Edit 1")
+    tab.wait("dialog")
+    assert "Another element" in tab.text("dialog")
+    tab.click("dialog button", "Close")
+    tab.click("#value button", "Remove 1")
+    tab.wait("dialog", "job-B")
+    tab.click("dialog button", "Remove")
+    tab.wait("dialog [role=alert]", "changed or deleted")
+    assert single.call("LRANGE", "queue", 0, -1) == [b"job-0", b"job-A", b"job-B"]
+
+
+def test_a_filtered_member_with_a_fractional_score_can_be_removed(tab, single):
+    single.call("ZADD", "retries", *(each for n in range(300) for each in (f"{n}.3", f"m{n}.")))
+    tab.open(single.page, "keys", key="retries")
+    tab.type("#value [type=search]", "m13.")
+    tab.browser.press("Enter")
+    tab.wait("#value", "1 match")
+    tab.click("#value button", "Remove m13.")
+    tab.click("dialog button", "Remove")
+    tab.until("!document.querySelector('dialog') || !!document.querySelector('dialog [role=alert]')")
+    assert (single.call("ZSCORE", "retries", "m13."), single.call("ZCARD", "retries")) == (None, 299)
+
+
 def test_the_keyboard_is_enough(tab, cluster):
     tab.open(cluster.page, "keys", match="doc:*")
     tab.wait("[data-state=complete]")

@@ -7,17 +7,19 @@ lost connection the error says that the outcome is unknown.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal, InvalidOperation
+from itertools import groupby
 from typing import Any, Final
 
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.browse.decoding import parse_json
 from gossamer.ops.browse.jobs import Job
+from gossamer.ops.browse.key_index import KeyRow
 from gossamer.ops.browse.key_scan import KeyScan
 from gossamer.ops.browse.source import Key, SourceRouter, checked
 from gossamer.ops.browse.text import BrowseError, Document, escape
-from gossamer.ops.browse.values import JSON_TYPE, read_command, version_of
+from gossamer.ops.browse.values import JSON_TYPE, element_version, read_command
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
 from gossamer.ops.data.router import Request
 
@@ -67,7 +69,7 @@ def check_unchanged(connection: Connection, key: Key, kind: str, name: bytes, ve
         raise BrowseError(CHANGED)
     command, *arguments = read_command(kind, name)
     value = connection.call(command, key.name, *arguments)
-    if not isinstance(value, bytes) or version_of(value) != version:
+    if not isinstance(value, bytes) or element_version(kind, value) != version:
         raise BrowseError(CHANGED)
 
 
@@ -205,7 +207,7 @@ def delete(key: Key) -> None:
 
 
 class Deletion(Job):
-    """Deletes exactly the keys that a complete scan has shown; keys created since then stay."""
+    """Deletes the keys that a complete scan has shown, if they still pass its filter. Keys created since then stay."""
 
     pauses_unwatched = False
 
@@ -226,10 +228,11 @@ class Deletion(Job):
         try:
             with source.changing(), SourceRouter(source) as router:
                 for rows in self.preview.index.batches(DELETE_BATCH):
-                    rows.sort(key=lambda row: row.db)
-                    requests = [Request(row.db, row.key, [("UNLINK", row.key)]) for row in rows]
+                    requests = [
+                        Request(row.db, row.key, [("UNLINK", row.key)]) for row in self.matching(router, rows)
+                    ]
                     router.run(requests)
-                    self.done += len(requests)
+                    self.done += len(rows)
                     self.deleted += sum(request.replies[0] == 1 for request in requests)
                     for request in requests:
                         if error := request.error():
@@ -237,6 +240,15 @@ class Deletion(Job):
                     self.pause(source.scan_delay_s(4 * len(rows)))
         finally:
             self.on_end()
+
+    def matching(self, router: SourceRouter, rows: list[KeyRow]) -> Iterator[KeyRow]:
+        """The rows whose keys still have the type and TTL that the preview asked for, by database."""
+        wanted = self.preview.filter
+        for db_index, group in groupby(sorted(rows, key=lambda row: row.db), lambda row: row.db):
+            if wanted.type or wanted.ttl:
+                yield from self.preview.measure(router, None, db_index, [row.key for row in group])
+            else:
+                yield from group
 
     def status(self) -> Document:
         return {**super().status(), "total": self.total, "examined": self.done, "deleted": self.deleted}

@@ -17,7 +17,7 @@ from gossamer.ops.browse.elements import EXACT_MAX_ELEMENTS, LENGTH_COMMANDS
 from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.key_index import temporary_database
 from gossamer.ops.browse.key_scan import NAME_MAX_BYTES, PAGE_ROWS
-from gossamer.ops.browse.source import DataSource, Key, SourceRouter, info_if_allowed
+from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.walk import KeyWalk
 from gossamer.ops.common.client import Refused, Word, databases_in
@@ -227,8 +227,8 @@ def verdict_of(saved: Entry, present: Entry | None) -> str:
 class Restore(Job):
     """Copies keys from the backup, with their remaining TTL at backup time, and checks that they arrived.
 
-    Each batch has a flag that says whether it may replace keys. So a key that was missing during the comparison, and
-    has been created since, is kept.
+    Each batch has the verdict that the user saw, which limits the change. A key that was missing and has been created
+    since is kept, and one that differed only in its TTL keeps its value.
     """
 
     pauses_unwatched = False  # it continues when no browser page polls it
@@ -237,7 +237,7 @@ class Restore(Job):
         self,
         backup: DataSource,
         live: DataSource,
-        batches: Iterable[tuple[list[Name], bool]],
+        batches: Iterable[tuple[list[Name], str]],
         total: int,
         on_end: Callable[[], None],
     ) -> None:
@@ -254,8 +254,11 @@ class Restore(Job):
     def work(self) -> None:
         try:
             with self.live.changing(), SourceRouter(self.backup) as backup, SourceRouter(self.live) as live:
-                for names, replaces in self.batches:
-                    self.copy(backup, live, names, replaces)
+                for names, verdict in self.batches:
+                    if verdict == TTL:
+                        self.copy_ttls(backup, live, names)
+                    else:
+                        self.copy(backup, live, names, replaces=verdict not in (MISSING, EXPIRED))
                     self.done += len(names)
                     self.pause(self.live.scan_delay_s(4 * len(names)))
         finally:
@@ -264,6 +267,21 @@ class Restore(Job):
                 for line in (*loss_lines(self.tally.losses), *loss_lines(self.tally.notes))
             ]
             self.on_end()
+
+    def copy_ttls(self, backup: SourceRouter, live: SourceRouter, names: list[Name]) -> None:
+        saved = [Request(db_index, key, [("PTTL", key)]) for db_index, key in names]
+        backup.run(saved)
+        requests = []
+        for (db_index, key), request in zip(names, saved, strict=True):
+            (ttl_ms,) = checked(backup.owner_of(key), request.replies)
+            change = ("PERSIST", key) if ttl_ms < 0 else ("PEXPIRE", key, ttl_ms)
+            requests.append(Request(db_index, key, [("PTTL", key), change]))
+        live.run(requests)
+        for request in requests:
+            if checked(live.owner_of(request.key), request.replies)[0] == -2:
+                self.tally.losses.add("keys that are gone since the comparison; compare again", request.key)
+            else:
+                self.tally.written += 1
 
     def copy(self, backup: SourceRouter, live: SourceRouter, names: list[Name], replaces: bool) -> None:
         stored: dict[Name, int] = {}
@@ -299,6 +317,6 @@ class Restore(Job):
         }
 
 
-def chosen_batches(comparison: Comparison, verdicts: Sequence[str]) -> Iterator[tuple[list[Name], bool]]:
+def chosen_batches(comparison: Comparison, verdicts: Sequence[str]) -> Iterator[tuple[list[Name], str]]:
     for verdict in verdicts:
-        yield from ((names, verdict not in (MISSING, EXPIRED)) for names in comparison.names(verdict))
+        yield from ((names, verdict) for names in comparison.names(verdict))

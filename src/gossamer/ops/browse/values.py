@@ -68,6 +68,11 @@ def version_of(data: bytes) -> str:
     return (data.checksum if isinstance(data, Clipped) else hashlib.sha256(data).digest()).hex()
 
 
+def element_version(kind: str, value: bytes) -> str:
+    """The version of an element. A score counts as a number, which ZSCAN and ZSCORE may print differently."""
+    return version_of(repr(float(value)).encode() if kind == "zset" else value)
+
+
 def describe(key: Key, request: PageRequest) -> Document:
     """The key's type, TTL and size, and the requested page.
 
@@ -196,7 +201,7 @@ def editable(key: Key, kind: str, name: bytes) -> Document:
         raise too_large from None
     if isinstance(value, Clipped):
         raise too_large
-    version = version_of(value)
+    version = element_version(kind, value)
     if kind == JSON_TYPE:
         value = value[1:-1]  # the only match of the path
     return {"cell": cell(value, len(value)), "version": version}
@@ -214,7 +219,7 @@ def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Do
             "name": cell(name, CELL_BYTES),
             "values": [cell(each, CELL_BYTES) for each in values[: 2 * PAGE_ELEMENTS]],
             "omitted": max(len(values) // 2 - PAGE_ELEMENTS, 0),
-            "version": version_of(values[0]) if values else "",
+            "version": element_version(kind, values[0]) if values else "",
         }
         for name, values in elements
     ]

@@ -8,7 +8,15 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.ops.browse.differences import key_differences
-from gossamer.ops.browse.recovery import ADDED, RESTORABLE, Comparison, Restore, chosen_batches
+from gossamer.ops.browse.recovery import (
+    ADDED,
+    CHANGED,
+    MISSING,
+    RESTORABLE,
+    Comparison,
+    Restore,
+    chosen_batches,
+)
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.web.browse.parameters import Parameters, Route
 
@@ -51,7 +59,7 @@ def restore(given: Parameters) -> Document:
         total = sum(comparison.counts[each] for each in verdicts)
         job = Restore(backup, live, chosen_batches(comparison, verdicts), total, workspace.keys_changed)
     else:
-        batch = [(given.database(), given.name("key"))], given.flag("replaces")
+        batch = [(given.database(), given.name("key"))], CHANGED if given.flag("replaces") else MISSING
         job = Restore(backup, live, [batch], 1, workspace.keys_changed)
     return workspace.changes.start(job).status()
 

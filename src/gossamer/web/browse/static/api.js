@@ -11,6 +11,9 @@ export function database() {
   return /^\d+$/.test(given) ? Number(given) : null;
 }
 
+// Where a change goes, for its confirmation. `db` is null for all databases.
+export const destination = (db) => `${db === null ? "all databases" : `database ${db}`} of ${state.overview.main.name}`;
+
 // The address of a view, in the same source.
 export function link(view, values = {}) {
   const entries = Object.entries({ source: view === "recovery" ? null : parameter("source"), ...values });

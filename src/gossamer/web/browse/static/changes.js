@@ -1,5 +1,5 @@
 // The dialogs that change data.
-import { amended, api, go, poller } from "./api.js";
+import { amended, api, destination, go, poller } from "./api.js";
 import { button, dialog, fill, h, notice, select, table, toast } from "./dom.js";
 import { count, duration, keyText, parseDuration, plural, size, typeBadge, typeName } from "./format.js";
 import { deniedNotice, followChange, progressLine, scanSummary } from "./progress.js";
@@ -43,26 +43,27 @@ function editor(label, cell = { text: "", escaped: false }, rows = 10) {
   };
 }
 
-function change(title, content, action, route, values, done, danger = false) {
+function change(db, title, content, action, route, values, done, danger = false) {
   const submit = async () => {
     const given = values();
     await api(`change/${route}`, given);
     done(given);
   };
-  return dialog(title, content, { action, submit, danger });
+  return dialog(title, [hint(`In ${destination(db)}.`), content], { action, submit, danger });
 }
 
 function edit(target, type, name, cell, version, done) {
   const value = editor(PARTS[type]?.[1] ?? "Value", cell, type === "zset" ? 1 : 14);
   const title = `Edit ${keyText(target.key).slice(0, 100)}${name && type !== "set" ? ` › ${name.text.slice(0, 100)}` : ""}`;
-  change(title, [value.element, hint("The TTL is kept. Nothing is written if the value has changed meanwhile.")], "Save", "edit",
+  change(target.db, title, [value.element, hint("The TTL is kept. Nothing is written if the value has changed meanwhile.")], "Save", "edit",
     () => ({ ...target, type, name, version, value: value.cell() }), () => { toast("Saved."); done(); });
 }
 
-// Edits a value that is read again, whole, for the editor.
-export async function editElement(target, type, name, done) {
+// Edits a value that is read again, whole, for the editor. With `shownVersion`, it must still be the one that was shown.
+export async function editElement(target, type, name, done, shownVersion = undefined) {
   try {
     const { cell, version } = await api("value/editable", { ...target, type, name });
+    if (shownVersion && version !== shownVersion) throw new Error("Another element is at this index now. Reload the key.");
     edit(target, type, name, type === JSON_TYPE && !cell.escaped ? { text: indentJson(cell.text) } : cell, version, done);
   } catch (error) {
     dialog("Cannot edit", notice(error.message, "error"));
@@ -80,7 +81,7 @@ function elementFields(type) {
 
 export function addElement(target, type, done) {
   const fields = elementFields(type);
-  change(`Add to ${keyText(target.key).slice(0, 100)}`, fields.element, "Add", "add", () => ({ ...target, ...fields.values() }), done);
+  change(target.db, `Add to ${keyText(target.key).slice(0, 100)}`, fields.element, "Add", "add", () => ({ ...target, ...fields.values() }), done);
 }
 
 export function newKey(db, prefix, done) {
@@ -89,32 +90,32 @@ export function newKey(db, prefix, done) {
   const choose = (type) => { fields = elementFields(type); fill(place, fields.element); };
   choose("string");
   const types = select("Type", Object.keys(PARTS).map((type) => [type, typeName(type)]), "string", choose);
-  change(`New key in database ${db}`, [field("Name", name), field("Type", types), place, field("TTL", ttl)], "Create", "add",
+  change(db, "New key", [field("Name", name), field("Type", types), place, field("TTL", ttl)], "Create", "add",
     () => ({ db, key: name.value, creates: true, ttl_ms: parseDuration(ttl.value), ...fields.values() }),
     ({ key }) => { done(); go(amended({ key, keydb: db })); });
 }
 
-export const removeElement = (target, type, { name, version }, done) =>
-  change("Remove this element?", h("p.mono", {}, preview(name)), "Remove", "remove", () => ({ ...target, type, name, version }), done, true);
+export const removeElement = (target, type, { name, values, version }, done) =>
+  change(target.db, "Remove this element?", [name, ...values.slice(0, 2)].map((cell) => h("p.mono", {}, preview(cell))), "Remove", "remove", () => ({ ...target, type, name, version }), done, true);
 
 export function renameKey(target, done) {
   const name = input(target.key, { required: true });
-  change("Rename", [field("New name", name), hint("An existing key is never overwritten. Write \\xNN for a byte and \\\\ for a backslash.")],
+  change(target.db, "Rename", [field("New name", name), hint("An existing key is never overwritten. Write \\xNN for a byte and \\\\ for a backslash.")],
     "Rename", "rename", () => ({ ...target, to: name.value }), ({ to }) => done(to));
 }
 
 export function setTtl(target, ttlMs, done) {
   const ttl = input(ttlMs === null ? "" : duration(ttlMs, 4), { placeholder: "none" });
-  change("Set the TTL", [field("Expires in", ttl), hint("For example 90s, 30m, 12h or 7d. Leave it empty to remove the TTL.")],
+  change(target.db, "Set the TTL", [field("Expires in", ttl), hint("For example 90s, 30m, 12h or 7d. Leave it empty to remove the TTL.")],
     "Save", "ttl", () => ({ ...target, ttl_ms: parseDuration(ttl.value) }), done);
 }
 
 export const deleteKey = (target, done) =>
-  change("Delete this key?", h("p.mono", {}, keyText(target.key)), "Delete", "delete", () => target, () => { toast("Deleted."); done(); }, true);
+  change(target.db, "Delete this key?", h("p.mono", {}, keyText(target.key)), "Delete", "delete", () => target, () => { toast("Deleted."); done(); }, true);
 
 export function deleteMatching(filter, done) {
   const progress = progressLine(), keys = h("div");
-  const scope = [filter.db === null ? "all databases" : `database ${filter.db}`, filter.type && `type ${typeName(filter.type)}`, filter.ttl && `TTL: ${filter.ttl}`];
+  const scope = [destination(filter.db), filter.type && `type ${typeName(filter.type)}`, filter.ttl && `TTL: ${filter.ttl}`];
   const matchesAll = /^\**$/.test(filter.pattern) && !filter.type && !filter.ttl;
   let scan;
   const submit = async () => {

@@ -34,7 +34,8 @@ function cells({ target }, type, { name, values, omitted }) {
 
 function actions(view, type, row) {
   const label = (verb) => ({ "aria-label": `${verb} ${row.name.text.slice(0, 100)}` });
-  const edit = READ_ALONE.includes(type) ? () => editElement(view.target, type, row.name, view.changed) : () => editShown(view.target, type, row, view.changed);
+  const shownVersion = type === "hash" ? undefined : row.version; // a field has a name; an index only has its value
+  const edit = READ_ALONE.includes(type) ? () => editElement(view.target, type, row.name, view.changed, shownVersion) : () => editShown(view.target, type, row, view.changed);
   return [
     !["stream", "vectorset"].includes(type) && button("Edit", edit, ".small", label("Edit")),
     button("Remove", () => removeElement(view.target, type, row, view.changed), ".small.danger", label("Remove")),

@@ -5,7 +5,7 @@ import { count } from "./format.js";
 
 const EXCHANGES_MAX = 100, SUGGESTIONS_MAX = 8;
 // These last as long as the page, so they survive a visit to another view. Nothing is stored: commands may hold secrets.
-const lines = [], logs = new Map();
+const lines = [], logs = new Map(), databases = new Map();
 
 function replyView([kind, content]) {
   if (kind !== "array") return h(`pre.is-${kind}`, {}, kind === "string" && !content.includes("\n") ? `"${content}"` : content);
@@ -23,11 +23,13 @@ const helpView = (command) => [h("code", {}, h("strong", {}, command.name), ` ${
   h("p.quiet", {}, `${command.summary} ${command.complexity}`)];
 
 export function consoleView(main, signal) {
-  let commands = [], indexes = [], suggestions = [], chosen = -1, historyIndex = lines.length, db = database() ?? 0;
+  let commands = [], indexes = [], suggestions = [], chosen = -1, historyIndex = lines.length;
+  // The last SELECT in the log holds, also after Back has led to an address with another database.
+  let db = databases.get(source()) ?? database() ?? 0;
   if (!logs.has(source())) logs.set(source(), h("div.card.log.scroll", { role: "log", "aria-label": "Replies", tabindex: 0 }));
   const log = logs.get(source());
   const list = h("ul.card", { id: "suggestions", role: "listbox", "aria-label": "Completions", hidden: true });
-  const help = h("div", { id: "help" }), label = h("label.mono.quiet", { for: "command" }, `db ${db}`);
+  const help = h("div", { id: "help" }), label = h("label.mono.quiet", { for: "command" });
   const input = h("input.search.mono", {
     id: "command", role: "combobox", "aria-label": "Command", "aria-controls": "suggestions", "aria-expanded": "false",
     "aria-autocomplete": "list", "aria-describedby": "help", autocomplete: "off", autocapitalize: "off", spellcheck: "false",
@@ -94,12 +96,17 @@ export function consoleView(main, signal) {
     event.preventDefault();
   }
 
+  function useDatabase(number) {
+    db = number;
+    databases.set(source(), db);
+    label.textContent = `db ${db}`;
+    history.replaceState(null, "", amended({ db }));
+  }
+
   function localReply(line) {
     const [first, ...rest] = line.toUpperCase().split(/\s+/), topic = rest.join(" ");
     if (first === "SELECT" && /^\d{1,9}$/.test(topic)) {
-      db = Number(topic);
-      label.textContent = `db ${db}`;
-      history.replaceState(null, "", amended({ db }));
+      useDatabase(Number(topic));
       return h("pre.is-status", {}, `Commands now go to database ${db}.`);
     }
     if (first !== "HELP") return null;
@@ -116,7 +123,7 @@ export function consoleView(main, signal) {
       fill(result, answer.replies.map((each) => [each.node && h("p.quiet", {}, each.node), each.table ? resultTable(each.table) : replyView(each.reply)]));
     } catch (error) {
       const again = () => { input.focus(); run({ ...request, confirmed: true }, result, elapsed); };
-      fill(result, error.needsConfirmation ? notice(error.message, "warning", button("Run anyway", again, ".small")) : h("pre.is-error", {}, error.message));
+      fill(result, error.needsConfirmation ? notice(`${error.message} It is sent to database ${request.db} of ${source().name}.`, "warning", button("Run anyway", again, ".small")) : h("pre.is-error", {}, error.message));
     }
     result.parentNode.scrollIntoView({ block: "start" });
   }
@@ -136,6 +143,7 @@ export function consoleView(main, signal) {
     if (!local) run({ line, db, source: parameter("source") }, result, elapsed);
   }
 
+  useDatabase(db);
   if (!log.firstChild) welcome();
   log.scrollTop = log.scrollHeight;
   input.focus();

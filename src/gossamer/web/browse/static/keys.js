@@ -28,6 +28,7 @@ export function databaseSelect() {
 
 export function keysView(main, signal) {
   const filter = () => ({ pattern: patternOf(parameter("match") ?? ""), db: database(), type: parameter("type"), ttl: parameter("ttl") });
+  const folder = () => (parameter("match") ? "" : parameter("prefix") ?? "");
   const selected = () => (parameter("key") === null ? null : { key: parameter("key"), db: Number(parameter("keydb") ?? database() ?? 0) });
   const progress = progressLine();
   const tree = keyTree(() => refresh(false, true));
@@ -59,12 +60,15 @@ export function keysView(main, signal) {
   }, (error) => progress.fail(error));
 
   const changed = () => refresh(false, true);
-  const deletion = () => ({ ...filter(), pattern: parameter("prefix") ? `${globLiteral(parameter("prefix"))}*` : filter().pattern });
+  function deletion() {
+    applySearch(); // text that was just typed is not in the URL yet
+    return { ...filter(), pattern: folder() ? `${globLiteral(folder())}*` : filter().pattern };
+  }
   main.append(
     h("form.bar", { role: "search", onsubmit: (event) => { event.preventDefault(); applySearch(); } },
       scope, search, types, ttls, databases, layout,
       source().writable && [
-        button("New key", () => newKey(database() ?? 0, parameter("prefix") ?? "", changed)),
+        button("New key", () => newKey(database() ?? 0, folder(), changed)),
         button("Delete matching…", () => deleteMatching(deletion(), () => { shownKey = undefined; changed(); update(); }), ".danger"),
       ]),
     progress.element, h("div.panes", {}, tree.element, pane));
@@ -73,7 +77,7 @@ export function keysView(main, signal) {
   signal.addEventListener("abort", () => paneController?.abort());
 
   function update() {
-    const prefix = parameter("prefix") ?? "", key = selected(), chosenLayout = parameter("layout") ?? "";
+    const prefix = folder(), key = selected(), chosenLayout = parameter("layout") ?? "";
     const identity = JSON.stringify([filter(), prefix, chosenLayout]);
     if (identity !== shownFilter) {
       shownFilter = identity;

@@ -1,5 +1,5 @@
 // The Recovery view: the keys that differ between the backup and the live system, how they differ, and their restore.
-import { amended, api, database, go, link, parameter, poller, state } from "./api.js";
+import { amended, api, database, destination, go, link, parameter, poller, state } from "./api.js";
 import { button, dialog, empty, fill, h, notice, refill, segments, table } from "./dom.js";
 import { badge, count, duration, keyText, plural, size, time, typeName } from "./format.js";
 import { deniedNotice, followChange, progressLine, share } from "./progress.js";
@@ -8,14 +8,14 @@ import { deniedNotice, followChange, progressLine, share } from "./progress.js";
 const VERDICTS = {
   missing: ["Missing", 4, "missing from the live system"],
   changed: ["Changed", 35, "changed: their live values are overwritten"],
-  ttl: ["TTL differs", 275, "equal but for their TTL"],
+  ttl: ["TTL differs", 275, "equal but for their TTL: only the TTL is set"],
   expired: ["Expired", undefined, "expired since the backup"],
   unknown: ["Not compared", undefined, "too large to compare: their live values are overwritten"],
   added: ["Only live", 150],
 };
 
 // Shows a dialog that restores what `request()` names, and reports the result.
-function restoreDialog(title, content, request, done) {
+function restoreDialog(db, title, content, request, done) {
   const progress = progressLine();
   const submit = async () => {
     const started = await api("change/restore", request());
@@ -26,7 +26,7 @@ function restoreDialog(title, content, request, done) {
     done();
     return false;
   };
-  const note = h("p.quiet", {}, "Keys get the TTL that they had left in the backup. No other key is changed or deleted.");
+  const note = h("p.quiet", {}, `In ${destination(db)}. Keys get the TTL that they had left in the backup. No other key is changed or deleted.`);
   const modal = dialog(title, [content, note, progress.element], { action: "Restore", submit, danger: true });
 }
 
@@ -35,7 +35,7 @@ function restoreMany(scan, pattern, done) {
     const box = h("input", { type: "checkbox", value: verdict, checked: verdict === "missing" });
     return { box, label: h("label.bar.title", {}, box, `${plural(scan.counts[verdict], "key")} ${meaning}`) };
   });
-  restoreDialog(`Restore keys that match ${pattern}`, choices.map((choice) => choice.label), () => {
+  restoreDialog(database(), `Restore keys that match ${pattern}`, choices.map((choice) => choice.label), () => {
     const verdicts = choices.filter(({ box }) => box.checked).map(({ box }) => box.value);
     if (!verdicts.length) throw new Error("Choose which keys to restore.");
     return { id: scan.id, verdicts };
@@ -45,7 +45,7 @@ function restoreMany(scan, pattern, done) {
 function differenceView(target, { backup, live, differences, note }, done) {
   const sides = (text) => [backup, live].map((side) => (side ? text(side) : "–"));
   const value = (cell, classes) => (cell ? h(`span${classes}`, {}, cell.text || (cell.size ? "" : "(empty)"), cell.partial && ` … (${size(cell.size)})`) : h("span.quiet", {}, "absent"));
-  const restore = () => restoreDialog("Restore this key?", [h("p.mono", {}, keyText(target.key)), live && notice("Its live value is overwritten.", "warning")],
+  const restore = () => restoreDialog(target.db, "Restore this key?", [h("p.mono", {}, keyText(target.key)), live && notice("Its live value is overwritten.", "warning")],
     () => ({ ...target, replaces: Boolean(live) }), done);
   const open = (text, source) => h("a.button", { href: link("keys", { source, key: target.key, keydb: target.db }) }, text);
   return h("div.stack", {},
