@@ -31,7 +31,8 @@ from typing import Final
 
 from gossamer.base import build
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.targets import Access, Address
 from support import namespaces

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from gossamer.ops.common.client import info_fields
+from gossamer.base.info import info_fields
 from gossamer.ops.monitor.metrics import COUNTERS, GAUGES
 from gossamer.web.monitor import Page
 from gossamer.web.serving import PageError, PageOptions

@@ -22,7 +22,7 @@ from gossamer.cli.options import YES, Arguments, Option
 from gossamer.cli.restore import WRITE_COMMANDS
 from gossamer.cli.session import JSON, WAIT, Job, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.ops.cluster.session import Stop
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, target_of_text
 
 CHECKS: Final = f"{DISCOVERY} cluster|info time"

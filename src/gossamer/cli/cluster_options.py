@@ -1,6 +1,6 @@
 """The options of `gossamer cluster`, under the names of redis-cli, valkey-cli and redis-trib.rb.
 
-An option sets the field of `ops.cluster.session.ClusterOptions` that its `dest` names; the defaults are
+An option sets the field of `ops.common.session.SessionOptions` that its `dest` names; the defaults are
 there. redis-cli accepts every option with every subcommand. Here a subcommand that writes refuses the options
 of other subcommands: ignoring `--slots 10` would move more than the user expects. An option marked `harmless`
 only causes a warning.

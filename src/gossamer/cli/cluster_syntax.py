@@ -17,8 +17,8 @@ from gossamer.cli.options import Arguments, Option, UsageError
 from gossamer.cli.runner import ERROR, execute, overview
 from gossamer.cli.session import options_of
 from gossamer.cli.subcommand import Subcommand
-from gossamer.ops.cluster.session import Stop
 from gossamer.ops.common.console import print_error
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Address, access_from_environment, with_seed_name, without_passwords
 
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"

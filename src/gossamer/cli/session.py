@@ -1,6 +1,6 @@
 """Runs the subcommands of `cluster` and the administration tools, such as `doctor` and `failover`.
 
-Each is a `Job`: a function that prints and prompts through a `ClusterSession`, and returns the exit status.
+Each is a `Job`: a function that prints and prompts through a `Session`, and returns the exit status.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import Final
 from gossamer.cli.options import Arguments, Option, flag
 from gossamer.cli.values import duration_s
 from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
+from gossamer.ops.common.session import Session, SessionOptions, Stop
 
-Job = Callable[[ClusterSession], int]
+Job = Callable[[Session], int]
 
 JSON: Final = flag("--json", help="print one JSON document; other output goes to standard error")
 WAIT: Final = Option(
@@ -29,21 +29,21 @@ WAIT: Final = Option(
 )
 
 
-def options_of(arguments: Arguments) -> ClusterOptions:
-    """Build the `ClusterOptions`: each option sets the field that its `dest` names."""
+def options_of(arguments: Arguments) -> SessionOptions:
+    """Build the `SessionOptions`: each option sets the field that its `dest` names."""
     values = vars(arguments)
-    return ClusterOptions(
+    return SessionOptions(
         **{
             each.name: values[each.name]
-            for each in fields(ClusterOptions)
+            for each in fields(SessionOptions)
             if values.get(each.name) is not None
         }
     )
 
 
-def run_session(options: ClusterOptions, job: Job) -> int:
+def run_session(options: SessionOptions, job: Job) -> int:
     """Run the job and print its JSON document, however it ends. Returns the exit status."""
-    session = ClusterSession(options)
+    session = Session(options)
     try:
         return job(session)
     except Stop as stop:

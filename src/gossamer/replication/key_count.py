@@ -12,25 +12,17 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import ProtocolError
+from gossamer.base.info import info_fields, key_count
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.engine.engine import Engine
 from gossamer.replication.capabilities import PROBE_CONNECT_US, PROBE_POLL_MS, PROBE_REPLY_US
 from gossamer.replication.interfaces import ReplicationEnvironment
-from gossamer.replication.position import offset_of
 from gossamer.replication.probe import PROBE_REPLY_BYTES
 from gossamer.replication.replica import Replica
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
 from gossamer.resp.requests import request_bytes
 
 KEYS_MAX: Final = 1 << 40
-
-
-def add_keys(keys: i64, line: bytes) -> i64:
-    """Return `keys` plus the key count in this line of INFO, if the line describes a database."""
-    name, _, value = line.partition(b":")
-    if not name.startswith(b"db") or not value.startswith(b"keys="):
-        return keys
-    return min(keys + max(offset_of(value[5:].partition(b",")[0]), 0), KEYS_MAX)
 
 
 def logins_for(engine: Engine, replica: Replica) -> list[list[bytes]]:
@@ -114,11 +106,10 @@ class KeyCountRequest(OutgoingHandler):
             return
         self.is_over = True
         self.replica.key_count_error = ""
-        lines = reply.split(b"\r\n") if isinstance(reply, bytes) else []
-        if b"role:slave" in lines:  # otherwise another server answers at its address
+        fields = info_fields(reply.decode("latin-1") if isinstance(reply, bytes) else "")
+        if fields.get("role") == "slave":  # otherwise another server answers at its address
             self.replica.is_unreachable = False
-            for line in lines:
-                self.replica.keys = add_keys(self.replica.keys, line)
+            self.replica.keys = min(key_count(fields), KEYS_MAX)
 
     def on_lost(self, reason: str) -> None:
         self.is_over = True

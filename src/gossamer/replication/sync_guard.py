@@ -13,33 +13,33 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.copies import BEHIND, Copy, relation
+from gossamer.base.info import copy_in, info_fields, number_in
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
 from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_refusal
-from gossamer.replication.key_count import add_keys
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.safe_start import LATER, OUTDATED
 
 CONNECT_TIMEOUT_US: Final = 2_000_000  # a restarted primary waits only briefly, perhaps at a new address
-INFO_FIELDS_MAX: Final = 1024
+INFO_BYTES_MAX: Final = 8 << 20
 
 
-def copy_in_info(fields: dict[bytes, bytes], keys: i64) -> Copy | None:
+def copy_in_info(fields: dict[str, str]) -> Copy | None:
     """What the INFO of a server without the guard reveals about its data set."""
-    replication_id = fields.get(b"master_replid", b"")
-    offset: i64 = offset_of(fields.get(b"master_repl_offset", b""))
-    if not is_replication_id(replication_id) or offset == NO_OFFSET:
+    reported = copy_in(fields)
+    offset: i64 = offset_of(fields.get("master_repl_offset", "").encode())
+    if not is_replication_id(reported.replication_id.encode()) or offset == NO_OFFSET:
         return None
-    copy = Copy(keys, replication_id.decode(), offset)
-    was_never_replica = fields.get(b"role") == b"master" and fields.get(b"total_net_repl_input_bytes") == b"0"
-    previous_id = fields.get(b"master_replid2", b"")
-    fork: i64 = offset_of(fields.get(b"second_repl_offset", b""))
-    if is_replication_id(previous_id) and fork > 0:
-        backlog_start: i64 = offset_of(fields.get(b"repl_backlog_first_byte_offset", b""))
-        copy.add_ancestor(previous_id.decode(), fork - 1, was_never_replica and backlog_start >= fork)
+    copy = Copy(reported.keys, reported.replication_id, offset)
+    was_never_replica = fields.get("role") == "master" and fields.get("total_net_repl_input_bytes") == "0"
+    if is_replication_id(reported.previous_id.encode()):
+        has_new_backlog = number_in(fields, "repl_backlog_first_byte_offset") > reported.previous_offset
+        copy.add_ancestor(
+            reported.previous_id, reported.previous_offset, was_never_replica and has_new_backlog
+        )
     elif was_never_replica:
-        counters = [fields.get(name) for name in (b"rdb_last_load_keys_loaded", b"aof_enabled", b"sync_full")]
-        copy.started_empty = counters == [b"0", b"0", b"0"]
+        counters = [fields.get(name) for name in ("rdb_last_load_keys_loaded", "aof_enabled", "sync_full")]
+        copy.started_empty = counters == ["0", "0", "0"]
     return copy
 
 
@@ -50,8 +50,8 @@ class SyncGuard:
         self.history: History = history
         self.is_reassigned: bool = False  # a command changed the primary, and no sync has followed yet
         self.primary: Copy | None = None  # as of the current handshake
-        self.info: dict[bytes, bytes] = {}
-        self.info_keys: i64 = 0
+        self.info: list[bytes] = []
+        self.info_bytes: i64 = 0
         self.refusal: str = ""  # why the primary's data set was last refused
         self.refused_us: i64 = 0
         self.primary_is_outdated: bool = False  # another replica has more data than the primary
@@ -78,8 +78,8 @@ class SyncGuard:
     def begin_handshake(self) -> list[bytes]:
         """The request that reports this replica's copy; empty without the guard."""
         self.primary = None
-        self.info = {}
-        self.info_keys = 0
+        self.info = []
+        self.info_bytes = 0
         if not self.is_on():
             return []
         text = encode(self.protected()) + (REASSIGNED if self.is_reassigned else b"")
@@ -91,16 +91,15 @@ class SyncGuard:
         return self.primary is not None
 
     def read_info_line(self, line: bytes) -> None:
-        name, _, value = line.partition(b":")
-        self.info_keys = add_keys(self.info_keys, line)
-        if len(self.info) < INFO_FIELDS_MAX:
-            self.info[name] = value
+        self.info_bytes += len(line) + 1
+        if self.info_bytes <= INFO_BYTES_MAX:
+            self.info.append(line)
 
     def refuses_primary(self) -> bool:
         """Decide before PSYNC, if the primary's copy is known."""
         if self.primary is None:
-            self.primary = copy_in_info(self.info, self.info_keys)
-        self.info = {}
+            self.primary = copy_in_info(info_fields(b"\n".join(self.info).decode("latin-1")))
+        self.info = []
         primary = self.primary
         return primary is not None and self.refuses(primary)
 
@@ -161,16 +160,16 @@ class SyncGuard:
         self.reset()
         self.history.unchanged = None
 
-    def add_info_fields(self, info_fields: InfoFields, is_up: bool) -> None:
+    def add_info_fields(self, fields: InfoFields, is_up: bool) -> None:
         if is_up or not self.is_on():
             return
         if self.refusal:
-            info_fields[b"master_sync_refused"] = self.refusal.replace(", ", "; ").replace(",", "").encode()
+            fields[b"master_sync_refused"] = self.refusal.replace(", ", "; ").replace(",", "").encode()
             # Sentinels skip a replica whose link has long been down, assuming that the primary is far ahead of it.
-            info_fields[b"master_link_down_since_seconds"] = (
+            fields[b"master_link_down_since_seconds"] = (
                 self.engine.loop_state.now_us - self.refused_us
             ) // 1_000_000
         elif self.primary_is_outdated or (
             self.engine.keyspace.size() == 0 and self.history.held().offset == 0
         ):
-            info_fields[b"slave_priority"] = 0  # Sentinels compare offsets, even those of different histories
+            fields[b"slave_priority"] = 0  # Sentinels compare offsets, even those of different histories

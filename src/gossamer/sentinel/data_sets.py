@@ -9,23 +9,20 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.base.copies import has_collapsed
-from gossamer.base.numbers import leading_integer
+from gossamer.base.info import key_count, number_in
 from gossamer.sentinel.core import SentinelCore
 from gossamer.sentinel.instances import ROLE_PRIMARY, ROLE_REPLICA, Instance
 
 RESTARTED_WITHIN_S: Final = 300
 REFUSAL_VALID_MS: Final = 5000
-KEYS_MAX: Final = 1 << 60
 
 
-def read_info(instance: Instance, lines: list[bytes]) -> None:
-    fields = {name: value for name, _, value in (line.partition(b":") for line in lines)}
-    counts = [value[5:] for name, value in fields.items() if name[:2] == b"db" and value[:5] == b"keys="]
-    instance.keys = min(max(sum(leading_integer(count) for count in counts), 0), KEYS_MAX)
-    instance.refuses_primary = b"master_sync_refused" in fields
-    instance.has_quorum_log = b"quorum_group" in fields
-    uptime_s = leading_integer(fields.get(b"uptime_in_seconds", b"%d" % RESTARTED_WITHIN_S))
-    instance.is_unguarded_restart = uptime_s < RESTARTED_WITHIN_S and b"safe_start_state" not in fields
+def read_info(instance: Instance, fields: dict[str, str]) -> None:
+    instance.keys = key_count(fields)
+    instance.refuses_primary = "master_sync_refused" in fields
+    instance.has_quorum_log = "quorum_group" in fields
+    uptime_s = number_in(fields, "uptime_in_seconds", RESTARTED_WITHIN_S)
+    instance.is_unguarded_restart = uptime_s < RESTARTED_WITHIN_S and "safe_start_state" not in fields
 
 
 def refuses_primary(core: SentinelCore, replica: Instance) -> bool:

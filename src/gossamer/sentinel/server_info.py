@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.base.event_log import LOG_NOTICE, LOG_VERBOSE
+from gossamer.base.info import info_fields, is_numbered, number_in
 from gossamer.base.numbers import leading_integer
 from gossamer.sentinel import data_sets
 from gossamer.sentinel.adding import (
@@ -35,22 +36,17 @@ RUN_ID_BYTES: Final = 40
 def refresh(core: SentinelCore, instance: Instance, info: bytes) -> bytes:
     """Read an INFO; return the role that it reports, or the known role if it reports none."""
     instance.info = info
-    instance.primary_link_down_ms = 0
-    role = b""
-    lines = info.split(b"\r\n")
-    data_sets.read_info(instance, lines)
-    for line in lines:
-        field, _, value = line.partition(b":")
-        if field == b"role":
-            role = value
-        elif field == b"run_id":
-            apply_run_id(core, instance, value)
-        elif field == b"master_link_down_since_seconds":
-            instance.primary_link_down_ms = leading_integer(value) * 1000
-        elif role == ROLE_REPLICA:
-            apply_replica_field(core, instance, field, value)
-        elif field[:5] == b"slave" and field[5:].isdigit() and instance.flags & PRIMARY:
-            apply_replica_of_primary(core, instance, value)
+    fields = info_fields(info.decode("latin-1"))
+    role = word_in(fields, "role")
+    data_sets.read_info(instance, fields)
+    apply_run_id(core, instance, word_in(fields, "run_id"))
+    instance.primary_link_down_ms = leading_integer(word_in(fields, "master_link_down_since_seconds")) * 1000
+    if role == ROLE_REPLICA:
+        apply_replica_fields(core, instance, fields)
+    elif instance.flags & PRIMARY:
+        for name in fields:
+            if is_numbered(name, "slave"):
+                apply_replica_of_primary(core, instance, word_in(fields, name))
     instance.info_refreshed_ms = core.now_ms
     if role not in (ROLE_PRIMARY, ROLE_REPLICA):
         return instance.role_reported
@@ -58,6 +54,10 @@ def refresh(core: SentinelCore, instance: Instance, info: bytes) -> bytes:
         instance.is_deposed = False
     record_role(core, instance, role)
     return role
+
+
+def word_in(fields: dict[str, str], name: str) -> bytes:
+    return fields.get(name, "").encode("latin-1")
 
 
 def record_role(core: SentinelCore, instance: Instance, role: bytes) -> None:
@@ -84,25 +84,19 @@ def apply_run_id(core: SentinelCore, instance: Instance, run_id: bytes) -> None:
     instance.run_id = run_id
 
 
-def apply_replica_field(core: SentinelCore, instance: Instance, field: bytes, value: bytes) -> None:
-    """Apply an INFO field that follows role:slave."""
-    if field == b"master_host":
-        if value.lower() != instance.replica_primary_host.lower():
-            instance.replica_primary_host = value
-            instance.replica_configuration_changed_ms = core.now_ms
-    elif field == b"master_port":
-        port = leading_integer(value)
-        if port != instance.replica_primary_port:
-            instance.replica_primary_port = port
-            instance.replica_configuration_changed_ms = core.now_ms
-    elif field == b"master_link_status":
-        instance.replica_primary_link_up = value.lower() == b"up"
-    elif field == b"slave_priority":
-        instance.replica_priority = leading_integer(value)
-    elif field == b"slave_repl_offset":
-        instance.replica_offset = leading_integer(value)
-    elif field == b"replica_announced":
-        instance.replica_announced = leading_integer(value) != 0
+def apply_replica_fields(core: SentinelCore, instance: Instance, fields: dict[str, str]) -> None:
+    """Apply the fields that only a replica reports. A missing field keeps its last value."""
+    host = word_in(fields, "master_host") or instance.replica_primary_host
+    port = number_in(fields, "master_port", instance.replica_primary_port)
+    if host.lower() != instance.replica_primary_host.lower() or port != instance.replica_primary_port:
+        instance.replica_primary_host, instance.replica_primary_port = host, port
+        instance.replica_configuration_changed_ms = core.now_ms
+    if "master_link_status" in fields:
+        instance.replica_primary_link_up = fields["master_link_status"].lower() == "up"
+    instance.replica_priority = number_in(fields, "slave_priority", instance.replica_priority)
+    if "slave_repl_offset" in fields:
+        instance.replica_offset = number_in(fields, "slave_repl_offset", -1)
+    instance.replica_announced = number_in(fields, "replica_announced", instance.replica_announced) != 0
 
 
 def apply_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes) -> None:

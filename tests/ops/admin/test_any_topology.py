@@ -14,8 +14,8 @@ import pytest
 import redis
 import redis.sentinel
 
-from gossamer.ops.cluster.session import ClusterSession
 from gossamer.ops.common.client import Connection
+from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import Access, Address
 from support.clusters import ClusterOfProcesses
 from support.manager import run_tool
@@ -177,7 +177,7 @@ def test_a_stalled_server_is_not_promoted_and_blocks_changes(
     def impatient(address: Address, access: Access) -> Connection:
         return Connection(address, access, 1.0)
 
-    monkeypatch.setattr(ClusterSession.__init__, "__defaults__", (impatient, None))
+    monkeypatch.setattr(Session.__init__, "__defaults__", (impatient, None))
     first, second, third = group
     second.suspend()
     try:

@@ -3,9 +3,9 @@
 import pytest
 
 from gossamer.ops.cluster.epoch_guard import require_epoch_known
-from gossamer.ops.cluster.session import Stop
 from gossamer.ops.cluster.view import address_at, view_cluster
 from gossamer.ops.common.client import Connection
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access
 from support.bus_proxy import ProxiedCluster
 from support.cluster_load import tag_of

@@ -12,8 +12,9 @@ from contextlib import suppress
 
 import pytest
 
-from gossamer.ops.cluster.session import Stop
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.kubernetes.config_files import sentinel_file, sentinel_state
 from gossamer.ops.kubernetes.release import ReleaseError

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from gossamer.ops.common.client import info_fields
+from gossamer.base.info import info_fields
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Reading, Readings, seconds_between

@@ -16,10 +16,10 @@ from gossamer.base.quoting import quote
 from gossamer.ops.admin.durability import DurabilitySwitch
 from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, open_system
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import wait_for
 from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Target
+from gossamer.ops.common.waiting import wait_for
 
 SECRETS: Final = frozenset(
     ("requirepass", "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass")
@@ -63,7 +63,7 @@ def differences(settings: dict[str, Settings], with_own: bool = False) -> dict[s
     return found
 
 
-def run_get(session: ClusterSession, target: Target, patterns: Sequence[str]) -> int:
+def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
     with open_system(target, session.connect) as opened:
         report_absent(session, opened)
         settings: dict[str, Settings] = {}
@@ -89,7 +89,7 @@ def run_get(session: ClusterSession, target: Target, patterns: Sequence[str]) ->
         return 1 if opened.absent else 0
 
 
-def report_values(session: ClusterSession, name: str, values: dict[str, list[str]]) -> None:
+def report_values(session: Session, name: str, values: dict[str, list[str]]) -> None:
     session.print_line(f"{name}:")
     for value, servers in values.items():
         session.print_line(f"  {shown(name, value)}  {', '.join(servers)}")
@@ -102,12 +102,12 @@ def amount(text: str) -> int | str:
     return int(number) * factor if factor and number.isascii() and number.isdigit() else text
 
 
-def report_absent(session: ClusterSession, opened: OpenSystem) -> None:
+def report_absent(session: Session, opened: OpenSystem) -> None:
     for node, reason in opened.absent:
         session.print_error(f"{node.address} does not answer: {reason}")
 
 
-def run_diff(session: ClusterSession, targets: Sequence[Target], with_own: bool) -> int:
+def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int:
     """Print the differences between the servers of one or several systems."""
     settings: dict[str, Settings] = {}
     is_whole = True
@@ -131,7 +131,7 @@ def run_diff(session: ClusterSession, targets: Sequence[Target], with_own: bool)
 # -- a change -----------------------------------------------------------------------------------------------
 
 
-def run_set(session: ClusterSession, target: Target, wanted: Settings) -> int:
+def run_set(session: Session, target: Target, wanted: Settings) -> int:
     with open_system(target, session.connect) as opened:
         opened.refuse_absent()
         switch = DurabilitySwitch(session, opened, wanted) if "durability" in wanted else None
@@ -169,9 +169,7 @@ def run_set(session: ClusterSession, target: Target, wanted: Settings) -> int:
         return 1 if unsaved else 0
 
 
-def warn_of_stale_logins(
-    session: ClusterSession, opened: OpenSystem, target: Target, wanted: Settings
-) -> None:
+def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, wanted: Settings) -> None:
     settings = {str(server): settings_of(server) for server in opened.servers}
     warnings = [
         f"{stale} Run `gossamer config set TARGET masterauth ...`."
@@ -196,7 +194,7 @@ def current(server: InspectedServer, wanted: Settings) -> Settings:
 
 
 def report_change(
-    session: ClusterSession, server: InspectedServer, before: dict[str, Settings], wanted: Settings
+    session: Session, server: InspectedServer, before: dict[str, Settings], wanted: Settings
 ) -> bool:
     known = before[str(server)]
     parts = [
@@ -210,7 +208,7 @@ def report_change(
 
 
 def change_all(
-    session: ClusterSession, steps: Sequence[tuple[InspectedServer, Settings]], before: dict[str, Settings]
+    session: Session, steps: Sequence[tuple[InspectedServer, Settings]], before: dict[str, Settings]
 ) -> None:
     """Change all servers. If one refuses, undo the change on the others."""
     touched: list[InspectedServer] = []
@@ -242,7 +240,7 @@ def set_together(server: InspectedServer, settings: Settings) -> None:
             server.call("CONFIG", "SET", name, value)
 
 
-def undo(session: ClusterSession, server: InspectedServer, before: Settings) -> bool:
+def undo(session: Session, server: InspectedServer, before: Settings) -> bool:
     try:
         if current(server, before) != before:
             set_together(server, before)
@@ -252,7 +250,7 @@ def undo(session: ClusterSession, server: InspectedServer, before: Settings) -> 
     return True
 
 
-def write_file(session: ClusterSession, server: InspectedServer, wanted: Settings) -> int:
+def write_file(session: Session, server: InspectedServer, wanted: Settings) -> int:
     """Write the change to the configuration file, for the next start. Returns 1 if that fails, else 0."""
     if wanted.get("appendonly", "").lower() == "yes":
         wait_for_append_only_file(session, server)
@@ -266,7 +264,7 @@ def write_file(session: ClusterSession, server: InspectedServer, wanted: Setting
     return 0
 
 
-def wait_for_append_only_file(session: ClusterSession, server: InspectedServer) -> None:
+def wait_for_append_only_file(session: Session, server: InspectedServer) -> None:
     """Wait until the AOF holds all keys. Raises Stop if it is not written, because the server would restart empty."""
     fields = server.info("persistence")
 

@@ -15,11 +15,11 @@ from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.finding import Finding
 from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, parse_nodes
 from gossamer.ops.common.refusals import lacks_quorum
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
@@ -74,7 +74,7 @@ class Evidence:
 
 
 def run_doctor(
-    session: ClusterSession, targets: list[Target], ignored: Iterable[str] = (), quiet: bool = False
+    session: Session, targets: list[Target], ignored: Iterable[str] = (), quiet: bool = False
 ) -> int:
     try:
         evidence = gather(targets, session.connect)

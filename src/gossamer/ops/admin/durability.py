@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_members
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN
+from gossamer.ops.common.session import Session, Stop
 
 
 class DurabilitySwitch:
@@ -22,7 +22,7 @@ class DurabilitySwitch:
     writes.
     """
 
-    def __init__(self, session: ClusterSession, opened: OpenSystem, wanted: dict[str, str]) -> None:
+    def __init__(self, session: Session, opened: OpenSystem, wanted: dict[str, str]) -> None:
         self.session = session
         self.is_on = wanted["durability"].lower() == "quorum"
         self.servers = [server for server in opened.servers if supports_durability(server)]

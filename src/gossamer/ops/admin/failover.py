@@ -20,6 +20,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
+from gossamer.base.info import info_fields
 from gossamer.ops.admin.quorum_group import QuorumGroup, groups_in
 from gossamer.ops.admin.system_nodes import (
     InspectedServer,
@@ -30,10 +31,9 @@ from gossamer.ops.admin.system_nodes import (
 )
 from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, rejected_writes
-from gossamer.ops.cluster.view import Member, wait_for
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
+from gossamer.ops.cluster.view import Member, settled_view
+from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     DiscoveredNode,
@@ -45,7 +45,9 @@ from gossamer.ops.common.discovery import (
     replicas_in,
 )
 from gossamer.ops.common.quorum import MEMBERS_MIN
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.common.waiting import wait_for
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
@@ -68,7 +70,7 @@ class FailoverRequest:
     force: bool = False  # continue although the old primary does not answer
 
 
-def run_failover(session: ClusterSession, target: Target, request: FailoverRequest) -> int:
+def run_failover(session: Session, target: Target, request: FailoverRequest) -> int:
     if request.steps_down and is_replica(session, target):
         session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
         return 0
@@ -109,19 +111,19 @@ def run_failover(session: ClusterSession, target: Target, request: FailoverReque
         return direct_failover(session, opened, primary, successor)
 
 
-def is_replica(session: ClusterSession, target: Target) -> bool:
+def is_replica(session: Session, target: Target) -> bool:
     with session.connect(target.seeds[0], target.access) as connection:
         return info_fields(text_of(connection.call("INFO", "replication"))).get("role") == "slave"
 
 
-def agreed(session: ClusterSession, plan: str) -> bool:
+def agreed(session: Session, plan: str) -> bool:
     """Show the plan. Returns whether the user agrees; always False in a dry run."""
     session.print_line(f">>> {plan}")
     session.document["plan"] = plan
     return not session.options.dry_run and session.agreed("Proceed? (type 'yes' to accept): ")
 
 
-def declined(session: ClusterSession) -> int:
+def declined(session: Session) -> int:
     return 0 if session.options.dry_run else 1
 
 
@@ -146,9 +148,7 @@ def intact(replica: Replica) -> Replica:
     return replica
 
 
-def check_rejections(
-    session: ClusterSession, successor: InspectedServer | Member, request: FailoverRequest
-) -> None:
+def check_rejections(session: Session, successor: InspectedServer | Member, request: FailoverRequest) -> None:
     """Raise Stop if the successor has rejected writes of its primary; with --force or --step-down, only warn.
 
     A primary that steps down is about to stop, and the same replica would then be promoted anyway, with missing
@@ -183,9 +183,7 @@ def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Repl
     return [replica for replica in replicas if quorum_of(replica).is_member]
 
 
-def chosen(
-    session: ClusterSession, opened: OpenSystem, shard: Shard, request: FailoverRequest
-) -> InspectedServer:
+def chosen(session: Session, opened: OpenSystem, shard: Shard, request: FailoverRequest) -> InspectedServer:
     """The named replica; else the most up-to-date of those that may become a primary."""
     if request.to is not None:
         found = opened.find(request.to)
@@ -207,7 +205,7 @@ def chosen(
 
 
 def direct_failover(
-    session: ClusterSession, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
+    session: Session, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
 ) -> int:
     """Send FAILOVER: the primary waits until the successor has all data, and then hands over."""
     at = str(primary.node.address)  # replicas of replicas keep their primary
@@ -248,7 +246,7 @@ def direct_failover(
     return 0
 
 
-def follow(session: ClusterSession, successor: InspectedServer, others: list[InspectedServer]) -> None:
+def follow(session: Session, successor: InspectedServer, others: list[InspectedServer]) -> None:
     """Make all others replicas of the new primary. Each server then writes its role to its file."""
     address = successor.node.address
     for other in others:
@@ -266,7 +264,7 @@ def follow(session: ClusterSession, successor: InspectedServer, others: list[Ins
         session.print_line(f"[OK] {', '.join(map(str, others))} follow{'s' if len(others) == 1 else ''} it.")
 
 
-def save_role(session: ClusterSession, server: InspectedServer) -> None:
+def save_role(session: Session, server: InspectedServer) -> None:
     """Write the new role to the configuration file, if there is one, so that it survives a restart."""
     try:
         server.call("CONFIG", "REWRITE")
@@ -276,7 +274,7 @@ def save_role(session: ClusterSession, server: InspectedServer) -> None:
         )
 
 
-def by_election(session: ClusterSession, target: Target, group: QuorumGroup, request: FailoverRequest) -> int:
+def by_election(session: Session, target: Target, group: QuorumGroup, request: FailoverRequest) -> int:
     """Promote a member of a quorum group that has no serving primary. Nothing is lost, so it needs no --force."""
     members = group.members()
     status = group.best().status
@@ -319,9 +317,7 @@ def by_election(session: ClusterSession, target: Target, group: QuorumGroup, req
     return 0
 
 
-def without_primary(
-    session: ClusterSession, target: Target, opened: OpenSystem, request: FailoverRequest
-) -> int:
+def without_primary(session: Session, target: Target, opened: OpenSystem, request: FailoverRequest) -> int:
     """Promote a replica without the old primary. Writes that the old one had not sent are lost."""
     name = primary_of(opened.servers[0])
     if not request.force:
@@ -362,7 +358,7 @@ def primary_of(replica: InspectedServer) -> str:
 # -- Sentinels ----------------------------------------------------------------------------------------------
 
 
-def sentinel_of(session: ClusterSession, target: Target, primary: InspectedServer) -> Target | None:
+def sentinel_of(session: Session, target: Target, primary: InspectedServer) -> Target | None:
     """A Sentinel that watches the primary, found by its hello messages; None if none is connected."""
     try:
         if " name=sentinel-" not in text_of(primary.call("CLIENT", "LIST")):
@@ -380,7 +376,7 @@ def sentinel_of(session: ClusterSession, target: Target, primary: InspectedServe
     return replace(target, seeds=(hello.sentinel,), sentinel_name=hello.name)
 
 
-def misses_replicas(session: ClusterSession, target: Target, address: Address) -> bool:
+def misses_replicas(session: Session, target: Target, address: Address) -> bool:
     """Whether the Sentinel knows none of the primary's replicas yet: it asks for them only every ten seconds."""
     with open_system(target, session.connect) as opened:
         primary = opened.find(address)
@@ -389,7 +385,7 @@ def misses_replicas(session: ClusterSession, target: Target, address: Address) -
         return bool(list(replicas_in(primary.info("replication"))))
 
 
-def chosen_in_sync(session: ClusterSession, opened: OpenSystem, request: FailoverRequest) -> InspectedServer:
+def chosen_in_sync(session: Session, opened: OpenSystem, request: FailoverRequest) -> InspectedServer:
     """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
     shard = opened.system.shards[0]
     replica = chosen(session, opened, shard, request)
@@ -400,7 +396,7 @@ def chosen_in_sync(session: ClusterSession, opened: OpenSystem, request: Failove
     return replica
 
 
-def by_sentinels(session: ClusterSession, target: Target, request: FailoverRequest) -> int:
+def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> int:
     name = target.sentinel_name
     with session.connect(target.seeds[0], target.access) as sentinel:
         before = primary_by(sentinel, name)
@@ -455,7 +451,7 @@ def by_sentinels(session: ClusterSession, target: Target, request: FailoverReque
         return 0
 
 
-def confirm_serving(session: ClusterSession, target: Target, address: Address) -> None:
+def confirm_serving(session: Session, target: Target, address: Address) -> None:
     """Run `wait_until_serving` on a new connection. Retries if that is lost: a Sentinel may close all connections."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
@@ -469,7 +465,7 @@ def confirm_serving(session: ClusterSession, target: Target, address: Address) -
 
 @contextmanager
 def preferred(
-    session: ClusterSession,
+    session: Session,
     target: Target,
     sentinel: Connection,
     priorities: dict[Address, int],
@@ -511,7 +507,7 @@ def preferred(
         yield
 
 
-def switch(session: ClusterSession, target: Target, sentinel: Connection, before: Address) -> Address:
+def switch(session: Session, target: Target, sentinel: Connection, before: Address) -> Address:
     """Let the Sentinels do the failover while writes are paused. Returns the new primary."""
     name = target.sentinel_name
     end_s = time.monotonic() + session.options.wait_s
@@ -539,7 +535,7 @@ def switch(session: ClusterSession, target: Target, sentinel: Connection, before
 
 
 @contextmanager
-def writes_held(session: ClusterSession, target: Target, address: Address) -> Iterator[None]:
+def writes_held(session: Session, target: Target, address: Address) -> Iterator[None]:
     """Pause writes, and wait until the replicas that are in sync have all data: Sentinels do not do this."""
     with open_system(target, session.connect) as opened:
         primary = opened.find(address)
@@ -563,7 +559,7 @@ def writes_held(session: ClusterSession, target: Target, address: Address) -> It
             send_with_retry(session, target, address, "CLIENT", "UNPAUSE")
 
 
-def send_with_retry(session: ClusterSession, target: Target, address: Address, *words: str | int) -> None:
+def send_with_retry(session: Session, target: Target, address: Address, *words: str | int) -> None:
     """Send a command on a new connection. Retries if that is lost: a Sentinel may close all connections at any time."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
@@ -585,10 +581,10 @@ def primary_by(sentinel: Connection, name: str) -> Address:
 # -- a cluster ----------------------------------------------------------------------------------------------
 
 
-def in_cluster(session: ClusterSession, target: Target, request: FailoverRequest) -> int:
+def in_cluster(session: Session, target: Target, request: FailoverRequest) -> int:
     """Fail over one shard of a cluster: the shard of the --to server, or else the shard of the target."""
     session.options.seeds, session.options.access = target.seeds, target.access
-    with session.settled_view() as view:
+    with settled_view(session) as view:
         named = next((m for m in view.members if request.to in (m.address, m.me.address)), None)
         if request.to is not None and named is None:
             raise Stop(f"[ERR] {request.to} is not a reachable node of this cluster.")

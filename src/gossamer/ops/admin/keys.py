@@ -13,9 +13,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from gossamer.base.info import databases_in
 from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, find_system, open_system
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.common.client import Refused, Reply, databases_in
+from gossamer.ops.common.client import Refused, Reply
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.shell.key_sampling import key_text, scan
@@ -47,7 +48,7 @@ class Found:
     examples: list[str] = field(default_factory=list)
 
 
-def watch_primaries(session: ClusterSession, target: Target) -> Callable[[], str]:
+def watch_primaries(session: Session, target: Target) -> Callable[[], str]:
     """Wait until no failover is in progress. Returns a function that describes any failover since; "" if none."""
     check = FailoverCheck(target, find_system(target, session.connect), session.connect)
     try:
@@ -56,7 +57,7 @@ def watch_primaries(session: ClusterSession, target: Target) -> Callable[[], str
         raise Stop(f"[ERR] Nothing was changed, because {error}.") from None
 
 
-def run_keys(session: ClusterSession, target: Target, job: KeysJob) -> int:
+def run_keys(session: Session, target: Target, job: KeysJob) -> int:
     writes = job.verb != "count" and not session.options.dry_run
     failover = watch_primaries(session, target) if writes else lambda: ""
     with open_system(target, session.connect, only_primaries=True) as opened:
@@ -82,9 +83,7 @@ def run_keys(session: ClusterSession, target: Target, job: KeysJob) -> int:
         return change(session, opened, job, databases, failover)
 
 
-def report_others(
-    session: ClusterSession, opened: OpenSystem, job: KeysJob, databases: Sequence[int]
-) -> None:
+def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> None:
     """Report matches in the databases that the job leaves out."""
     others = {}
     for database in databases:
@@ -131,7 +130,7 @@ def count(opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> Found:
     return found
 
 
-def report(session: ClusterSession, found: Found, job: KeysJob) -> None:
+def report(session: Session, found: Found, job: KeysJob) -> None:
     pattern = key_text(job.pattern)
     for server, keys in found.by_server.items():
         session.print_line(f"{server}: {keys} keys")
@@ -163,7 +162,7 @@ def apply(server: InspectedServer, job: KeysJob, keys: list[bytes]) -> list[Repl
 
 
 def change(
-    session: ClusterSession,
+    session: Session,
     opened: OpenSystem,
     job: KeysJob,
     databases: Sequence[int],

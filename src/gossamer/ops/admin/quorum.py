@@ -13,23 +13,23 @@ from gossamer.ops.admin.failover import agreed, declined, save_role
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
 from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_status
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import wait_for
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumMember, QuorumStatus
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Target, TargetError, parse_address
+from gossamer.ops.common.waiting import wait_for
 
 UNHEALTHY: Final = 3
 
 
-def find_groups(session: ClusterSession, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
+def find_groups(session: Session, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
     groups = groups_in(session, target, opened)
     if not groups:
         raise Stop(f"[ERR] No reachable server of {target} has durability quorum.")
     return groups
 
 
-def run_status(session: ClusterSession, target: Target) -> int:
+def run_status(session: Session, target: Target) -> int:
     with open_system(target, session.connect) as opened:
         groups = find_groups(session, target, opened)
         shards = [report_group(session, group) for group in groups]
@@ -43,7 +43,7 @@ def run_status(session: ClusterSession, target: Target) -> int:
         return 0 if all(shard["healthy"] for shard in shards) else UNHEALTHY
 
 
-def report_group(session: ClusterSession, group: QuorumGroup) -> dict[str, object]:
+def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
     primaries = [each for each in group.participants if each.status.state not in ("", "follower")]
     best = max(primaries, key=lambda each: each.status.is_serving, default=group.best())
     status = best.status
@@ -100,7 +100,7 @@ def is_named(member: QuorumMember, name: str) -> bool:
         return False
 
 
-def run_remove(session: ClusterSession, target: Target, name: str) -> int:
+def run_remove(session: Session, target: Target, name: str) -> int:
     with open_system(target, session.connect) as opened:
         primaries = [group.best() for group in find_groups(session, target, opened)]
         named = [(each, m) for each in primaries for m in each.status.members if is_named(m, name)]
@@ -135,7 +135,7 @@ def run_remove(session: ClusterSession, target: Target, name: str) -> int:
 # -- force --------------------------------------------------------------------------------------------------
 
 
-def run_force(session: ClusterSession, target: Target) -> int:
+def run_force(session: Session, target: Target) -> int:
     with open_system(target, session.connect) as opened:
         groups = [
             group
@@ -164,7 +164,7 @@ def choose_survivor(group: QuorumGroup) -> Participant:
     return max(primaries, key=lambda each: (each.server.is_primary, each.status.position), default=best)
 
 
-def force_group(session: ClusterSession, group: QuorumGroup, is_cluster: bool) -> int:
+def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
     longest = group.best().status
     survivor = choose_survivor(group).server
     missing = [member.address for member in group.missing()]
@@ -204,7 +204,7 @@ def force_group(session: ClusterSession, group: QuorumGroup, is_cluster: bool) -
     return 0
 
 
-def send_force(session: ClusterSession, survivor: InspectedServer) -> str:
+def send_force(session: Session, survivor: InspectedServer) -> str:
     """Send REPLCONF QUORUM FORCE. It is repeated only after an error reply, which means that it did not run."""
     replies: list[str] = []
 

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 
 from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, address_named
 from gossamer.ops.cluster.quorum_checks import quorum_of
-from gossamer.ops.cluster.session import ClusterSession
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
+from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import Address, Target
 
 
@@ -69,7 +69,7 @@ class QuorumGroup:
         return others
 
 
-def groups_in(session: ClusterSession, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
+def groups_in(session: Session, target: Target, opened: OpenSystem) -> list[QuorumGroup]:
     """The shards in which a server has `durability quorum`. Further connections are added to `opened`."""
     groups = []
     for shard in opened.system.shards:
@@ -82,7 +82,7 @@ def groups_in(session: ClusterSession, target: Target, opened: OpenSystem) -> li
     return groups
 
 
-def add_unlisted(session: ClusterSession, target: Target, opened: OpenSystem, group: QuorumGroup) -> None:
+def add_unlisted(session: Session, target: Target, opened: OpenSystem, group: QuorumGroup) -> None:
     """Add servers that discovery missed: without their primary, replicas know each other only from the member list."""
     name = group.best().status.group
     tried = [node.address for node, _ in opened.absent]

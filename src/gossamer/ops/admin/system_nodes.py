@@ -11,17 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from types import TracebackType
 
-from gossamer.ops.cluster.session import Stop
-from gossamer.ops.common.client import (
-    Connection,
-    LoginRefused,
-    Refused,
-    Reply,
-    Unreachable,
-    Word,
-    info_fields,
-    text_of,
-)
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     Connect,
@@ -33,6 +24,7 @@ from gossamer.ops.common.discovery import (
     is_unrelated,
     read_cluster,
 )
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Address, Target
 
 

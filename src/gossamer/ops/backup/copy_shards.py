@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.copies import Copy
+from gossamer.base.info import copy_in
 from gossamer.ops.backup.applier import Applier, Origin
 from gossamer.ops.backup.primaries import ShardNodes
 from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, ranges_of, record_of
@@ -35,7 +36,7 @@ from gossamer.ops.data.reader import DataReader, slot_ranks
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink, SystemRouter
-from gossamer.ops.data.server_info import copy_in, databases_of, info_of
+from gossamer.ops.data.server_info import databases_of, info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entry_batches import split_by_slots

@@ -19,6 +19,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from gossamer.base.errors import CorruptError, NewerVersionError
+from gossamer.base.info import info_fields
 from gossamer.ops.backup.records import (
     Manifest,
     ShardRecord,
@@ -30,7 +31,7 @@ from gossamer.ops.backup.records import (
 from gossamer.ops.backup.retention import apply_retention, remove_backup
 from gossamer.ops.backup.states import State, collapse_at, in_order, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.targets import Target

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.info import info_fields, key_count
 from gossamer.ops.backup.create import (
     BackupError,
     BackupOptions,
@@ -26,7 +27,7 @@ from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_
 from gossamer.ops.backup.retention import Collapsed, apply_retention, read_back, removable
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.backup.systems import identify
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, key_count, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.discovery import SeveralPrimaries, discover
 from gossamer.ops.common.guard import is_dry_run

@@ -12,8 +12,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from gossamer.base.info import info_fields
 from gossamer.ops.backup.create import BackupError, shards_to_save
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import (
     Connect,
     DiscoveredNode,

@@ -13,12 +13,12 @@ from contextlib import closing
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
+from gossamer.base.info import number_in
 from gossamer.ops.backup.states import State, loss, snapshot_state
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import MISSING, OTHER_EXPIRY, OTHER_TYPE, OTHER_VALUE, Comparison
 from gossamer.ops.data.dataset import Part, Scope, label
-from gossamer.ops.data.server_info import number_in
 from gossamer.ops.data.sides import Side
 from gossamer.rdb.conversion import Losses
 

@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.base.compat import compat_for
-from gossamer.ops.common.client import Connection, Unreachable, info_fields, text_of
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, Unreachable, text_of
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot

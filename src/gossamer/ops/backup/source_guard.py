@@ -19,13 +19,14 @@ from typing import Final
 
 from gossamer.base.copies import CONTINUES, UNRELATED, Copy, objection, relation
 from gossamer.base.crc16 import key_slot
+from gossamer.base.info import copy_in
 from gossamer.ops.backup.live_comparison import LiveComparer
 from gossamer.ops.common.discovery import SLOTS, Shard, System, as_list
 from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
 from gossamer.ops.data.dataset import DataError, Scope, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import RouterLink, SystemRouter
-from gossamer.ops.data.server_info import copy_in, databases_of
+from gossamer.ops.data.server_info import databases_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.rdb.conversion import Losses
 

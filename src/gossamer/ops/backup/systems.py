@@ -13,8 +13,9 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
+from gossamer.base.info import info_fields
 from gossamer.ops.backup.records import Manifest, matching_backup, unused_name
-from gossamer.ops.common.client import Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, System, replication_fields
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_target
 

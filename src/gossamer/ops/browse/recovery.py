@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from gossamer.base.info import databases_in
 from gossamer.ops.browse.connections import STRING_MAX_BYTES
 from gossamer.ops.browse.differences import NotComparable, differences
 from gossamer.ops.browse.elements import EXACT_MAX_ELEMENTS, LENGTH_COMMANDS
@@ -20,7 +21,7 @@ from gossamer.ops.browse.key_scan import NAME_MAX_BYTES, PAGE_ROWS
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.walk import KeyWalk
-from gossamer.ops.common.client import Refused, Word, databases_in
+from gossamer.ops.common.client import Refused, Word
 from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, loss_lines, now_ms
 from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.key_reader import KeyReader

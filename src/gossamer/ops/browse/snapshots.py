@@ -21,10 +21,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from gossamer.base.info import key_count
 from gossamer.ops.backup.jobs import FAILURES
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.browse.source import DataSource
-from gossamer.ops.common.client import Connection, Refused, Unreachable, key_count
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError, KeyTally, Part, Scope, loss_lines, now_ms

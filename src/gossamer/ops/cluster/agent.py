@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from gossamer.base.info import copy_in
 from gossamer.ops.cluster.create import unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, next_step
@@ -26,7 +27,6 @@ from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.search_warnings import warn_before_assigning
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.steps import (
     Assign,
@@ -44,11 +44,12 @@ from gossamer.ops.cluster.steps import (
     Wait,
 )
 from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.server_info import copy_in
+from gossamer.ops.common.waiting import wait_for
 
 ANSWER_S: Final = 2.0  # a node that needs longer counts as absent for now
 STEP_S: Final = 30.0
@@ -76,7 +77,7 @@ class JoinOptions:
 class Agent:
     """Runs the rounds, and holds the state that is kept between them."""
 
-    def __init__(self, session: ClusterSession, joining: JoinOptions) -> None:
+    def __init__(self, session: Session, joining: JoinOptions) -> None:
         self.session = session
         self.joining = joining
         self.token = secrets.token_hex(8)
@@ -357,7 +358,7 @@ def is_foreign_with_keys(member: Member) -> bool:
     return len(member.known) == 1 and not member.me.slots and bool(member.databases())
 
 
-def run_join(session: ClusterSession, joining: JoinOptions) -> int:
+def run_join(session: Session, joining: JoinOptions) -> int:
     """Run rounds until everything is as wanted, or for ever."""
     agent = Agent(session, joining)
     end_s = time.monotonic() + session.options.wait_s

@@ -9,10 +9,10 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.session import Session, Stop
 
 POLL_S: Final = 0.02
 REPORT_S: Final = 5.0
@@ -22,7 +22,7 @@ TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree")
 HANDOVER: Final = "slot handover"
 
 
-def uses_atomic(session: ClusterSession, view: ClusterView, source: Member, target: Member) -> bool:
+def uses_atomic(session: Session, view: ClusterView, source: Member, target: Member) -> bool:
     """Whether to use atomic slot migration between these nodes.
 
     By default it is used only if every node of both shards fences migrating slots, that is, refuses writes to them
@@ -66,7 +66,7 @@ def has_migrateslots(member: Member) -> bool:
     return isinstance(member.connection.call_each([["CLUSTER", "GETSLOTMIGRATIONS"]])[0], list)
 
 
-def move_atomically(session: ClusterSession, slots: Sequence[int], source: Member, target: Member) -> None:
+def move_atomically(session: Session, slots: Sequence[int], source: Member, target: Member) -> None:
     """Move slots with CLUSTER MIGRATESLOTS, retrying transient failures. Raises Stop unless it succeeds."""
     bounds = [bound for pair in ranges_of(slots) for bound in pair]
     for attempt in range(1, ATTEMPTS + 1):
@@ -93,7 +93,7 @@ def activity(member: Member) -> str:
     return HANDOVER if member.fenced_slots() else ", ".join(sorted(running))
 
 
-def wait_until_idle(session: ClusterSession, *members: Member) -> None:
+def wait_until_idle(session: Session, *members: Member) -> None:
     """Wait until the nodes have no migration running.
 
     The servers end a stalled transfer after repl-timeout. A handover has no timeout, so --timeout limits the wait.

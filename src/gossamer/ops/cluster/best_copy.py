@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from gossamer.ops.cluster.session import Stop
+from gossamer.base.info import key_count
 from gossamer.ops.cluster.view import ClusterView, Member
-from gossamer.ops.common.client import Refused, key_count
+from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.session import Stop
 from gossamer.ops.data.server_info import ServerInfo, info_of, would_lose
 
 

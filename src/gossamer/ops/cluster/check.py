@@ -12,10 +12,17 @@ from typing import Final
 
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of
 from gossamer.ops.cluster.search_warnings import warn_of_unusable_indexes
-from gossamer.ops.cluster.session import ClusterSession
-from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, slots_of
+from gossamer.ops.cluster.view import (
+    ClusterView,
+    Member,
+    open_view,
+    ranges_of,
+    ranges_text,
+    slots_of,
+)
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
+from gossamer.ops.common.session import Session
 
 SKEW_S: Final = 1.0  # a larger difference between clocks is reported
 
@@ -31,8 +38,8 @@ class Findings:
         return not self.errors
 
 
-def run_check(session: ClusterSession) -> int:
-    with session.view() as view:
+def run_check(session: Session) -> int:
+    with open_view(session) as view:
         report_keys(session, view)
         findings = check(session, view)
         report_quorums(session, view, findings)
@@ -48,14 +55,14 @@ def run_check(session: ClusterSession) -> int:
         return 0 if findings.is_healthy() else 1
 
 
-def run_info(session: ClusterSession) -> int:
-    with session.view() as view:
+def run_info(session: Session) -> int:
+    with open_view(session) as view:
         session.document["keys"] = report_keys(session, view)
         session.document["nodes"] = [node_json(view, member) for member in view.members]
         return 0
 
 
-def report_keys(session: ClusterSession, view: ClusterView) -> int:
+def report_keys(session: Session, view: ClusterView) -> int:
     """Print a line for each primary, and the sum. Returns the number of keys."""
     for member in view.members:
         if not member.is_primary and all(member.me.primary != other.node_id for other in view.members):
@@ -105,7 +112,7 @@ def node_json(view: ClusterView, member: Member) -> dict[str, object]:
     }
 
 
-def check(session: ClusterSession, view: ClusterView, quiet: bool = False) -> Findings:
+def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
     """Run the whole check. `quiet` omits the list of nodes."""
     findings = Findings()
     session.print_line(f">>> Performing Cluster Check (using node {view.members[0]})")
@@ -132,12 +139,12 @@ def check(session: ClusterSession, view: ClusterView, quiet: bool = False) -> Fi
     return findings
 
 
-def error(session: ClusterSession, findings: Findings, text: str) -> None:
+def error(session: Session, findings: Findings, text: str) -> None:
     findings.errors.append(text)
     session.print_line(f"[ERR] {text}")
 
 
-def report_open_slots(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
+def report_open_slots(session: Session, view: ClusterView, findings: Findings) -> None:
     for member in view.members:
         for state, slots in (("migrating", member.me.migrating), ("importing", member.me.importing)):
             if slots:
@@ -154,7 +161,7 @@ def report_open_slots(session: ClusterSession, view: ClusterView, findings: Find
         session.print_line(f"[WARNING] {text}")
 
 
-def report_quorums(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
+def report_quorums(session: Session, view: ClusterView, findings: Findings) -> None:
     """Report the quorum of each shard.
 
     This is not part of `check`: `add-node` runs only if `check` passes, and is needed to repair a broken quorum.
@@ -191,7 +198,7 @@ def report_quorums(session: ClusterSession, view: ClusterView, findings: Finding
             session.print_line(f"[WARNING] {warning}")
 
 
-def report_multiple_owners(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
+def report_multiple_owners(session: Session, view: ClusterView, findings: Findings) -> None:
     session.print_line(">>> Check for multiple slot owners...")
     several = {slot: owners for slot, owners in view.owners().items() if len(owners) > 1}
     for slot, owners in several.items():

@@ -13,11 +13,12 @@ from typing import Final
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, refusal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, format_address, join_member, wait_for
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, format_address, join_member
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.quorum import MEMBERS_MIN
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import wait_for
 
 PRIMARIES_MIN: Final = 3
 MEET_AGAIN_S: Final = 1
@@ -39,7 +40,7 @@ class RolePlan:
         self.primary_of: dict[str, str] = {}  # the primary's id, by the replica's id
 
 
-def run_create(session: ClusterSession) -> int:
+def run_create(session: Session) -> int:
     options = session.options
     journal = Journal("create", [*map(str, options.seeds), str(options.replicas)], options.journal)
     with ClusterView([], options.access, session.connect) as view:
@@ -79,7 +80,7 @@ def run_create(session: ClusterSession) -> int:
         return 0 if check(session, view).is_healthy() else 1
 
 
-def connect_node(session: ClusterSession, view: ClusterView, address_text: str, index: int) -> Member:
+def connect_node(session: Session, view: ClusterView, address_text: str, index: int) -> Member:
     """Connect to one of the nodes on the command line, and add it to the view."""
     address = session.options.seeds[index]
     try:
@@ -95,7 +96,7 @@ def connect_node(session: ClusterSession, view: ClusterView, address_text: str, 
     return member
 
 
-def check_durability(session: ClusterSession, view: ClusterView) -> bool:
+def check_durability(session: Session, view: ClusterView) -> bool:
     """Whether all shards will have `durability quorum`. Raises Stop if a shard could not form a quorum."""
     wanted = session.options.durability
     for member in view.members if wanted else ():
@@ -117,7 +118,7 @@ def refuse_few_replicas(replicas: int) -> None:
         raise Stop("[ERR] durability quorum needs two replicas for each primary: pass --replicas 2.")
 
 
-def set_durability(session: ClusterSession, member: Member) -> None:
+def set_durability(session: Session, member: Member) -> None:
     wanted = session.options.durability
     if bool(quorum_of(member).state) == (wanted == "quorum"):
         return
@@ -152,7 +153,7 @@ def role_plan_of(journaled: dict[str, object], view: ClusterView) -> RolePlan | 
 # -- the role plan ------------------------------------------------------------------------------------------
 
 
-def plan_roles(session: ClusterSession, view: ClusterView) -> RolePlan:
+def plan_roles(session: Session, view: ClusterView) -> RolePlan:
     """Choose primaries on as many hosts as possible, and replicas on other hosts than their primaries."""
     replicas = session.options.replicas
     count = len(view.members) // (replicas + 1)
@@ -191,7 +192,7 @@ def interleave_hosts(members: Sequence[Member]) -> list[Member]:
     return [nodes[i] for i in range(rounds) for nodes in hosts.values() if i < len(nodes)]
 
 
-def zone_of(session: ClusterSession, member: Member) -> str:
+def zone_of(session: Session, member: Member) -> str:
     """The zone of a node, from --zones, or from a Valkey server's own configuration."""
     zones = session.options.zones
     return (
@@ -235,7 +236,7 @@ def spread(
     return assignments
 
 
-def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Member]]) -> None:
+def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
     if not attached:
         return
     on_same_machine = sum(replica.machine == primary.machine for replica, primary in attached)
@@ -253,7 +254,7 @@ def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Memb
         )
 
 
-def report_role_plan(session: ClusterSession, view: ClusterView, role_plan: RolePlan) -> None:
+def report_role_plan(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
     plan = []
     for member in view.members:
         node_id = member.node_id
@@ -272,7 +273,7 @@ def report_role_plan(session: ClusterSession, view: ClusterView, role_plan: Role
 # -- building the cluster -----------------------------------------------------------------------------------
 
 
-def build(session: ClusterSession, view: ClusterView, role_plan: RolePlan) -> None:
+def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
     """Carry out the role plan. An earlier run may already have taken any of the steps."""
     try:
         for node_id, (first, last) in role_plan.slots.items():
@@ -309,7 +310,7 @@ def replicas_known(member: Member) -> int:
 
 
 def introduce(
-    session: ClusterSession, first: Member, others: Sequence[Member], all_members: Sequence[Member]
+    session: Session, first: Member, others: Sequence[Member], all_members: Sequence[Member]
 ) -> None:
     """Introduce the other nodes to the first one, and wait. Raises Stop with the pairs that cannot meet."""
     session.print_line(">>> Sending CLUSTER MEET messages to join the cluster")
@@ -321,7 +322,7 @@ def introduce(
 
 
 def wait_to_join(
-    session: ClusterSession,
+    session: Session,
     newcomers: Sequence[Member],
     all_nodes: Sequence[Member],
     put: Callable[[str], None] | None = None,
@@ -384,7 +385,7 @@ def unreachable_pairs(members: Sequence[Member]) -> list[str]:
     return lines
 
 
-def replicate(session: ClusterSession, replica: Member, primary_id: str) -> None:
+def replicate(session: Session, replica: Member, primary_id: str) -> None:
     """Make a node the replica of another one, as soon as it knows that one."""
     problem: list[Refused] = []
 

@@ -13,9 +13,9 @@ from pathlib import Path
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, format_address
+from gossamer.ops.cluster.view import ClusterView, Member, format_address, open_view
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.resp.reply_reader import ErrorReply
@@ -27,9 +27,9 @@ READ_BYTES = 1 << 18
 # -- call and set-timeout -----------------------------------------------------------------------------------
 
 
-def run_call(session: ClusterSession, words: Sequence[str]) -> int:
+def run_call(session: Session, words: Sequence[str]) -> int:
     """Run a command on all nodes. An error counts as an answer too."""
-    with session.view() as view:
+    with open_view(session) as view:
         session.print_line(f">>> Calling {' '.join(words)}")
         report_skipped(session, view)
         answers: dict[str, object] = {}
@@ -49,7 +49,7 @@ def run_call(session: ClusterSession, words: Sequence[str]) -> int:
         return 0
 
 
-def report_skipped(session: ClusterSession, view: ClusterView) -> None:
+def report_skipped(session: Session, view: ClusterView) -> None:
     for node in view.absent:
         session.print_error(f"warning: {format_address(node.address)} is unreachable and was skipped")
 
@@ -76,14 +76,14 @@ def refusal_text(reply: ErrorReply) -> str:
     return reply.message.decode("utf-8", "replace")
 
 
-def run_set_timeout(session: ClusterSession, timeout_ms: int) -> int:
+def run_set_timeout(session: Session, timeout_ms: int) -> int:
     """Set cluster-node-timeout on all nodes, and in their configuration files."""
     if timeout_ms < NODE_TIMEOUT_MIN_MS:
         raise Stop(
             f"Setting a node timeout of less than {NODE_TIMEOUT_MIN_MS} milliseconds is a bad idea.",
             to_stderr=True,
         )
-    with session.view() as view:
+    with open_view(session) as view:
         session.print_line(">>> Reconfiguring node timeout in every cluster node...")
         report_skipped(session, view)
         done = 0
@@ -105,12 +105,12 @@ def run_set_timeout(session: ClusterSession, timeout_ms: int) -> int:
 # -- backup -------------------------------------------------------------------------------------------------
 
 
-def run_backup(session: ClusterSession, directory: Path) -> int:
+def run_backup(session: Session, directory: Path) -> int:
     """Save a snapshot of each primary, and the description of the cluster.
 
     If some slots have no owner, it saves the rest and then fails.
     """
-    with session.view() as view:
+    with open_view(session) as view:
         findings = check(session, view)
         if session.options.dry_run:
             return 0
@@ -143,7 +143,7 @@ def run_backup(session: ClusterSession, directory: Path) -> int:
         return 0
 
 
-def save_snapshot(session: ClusterSession, member: Member, path: Path) -> None:
+def save_snapshot(session: Session, member: Member, path: Path) -> None:
     """Save a snapshot atomically: it has a temporary name until it is synced to disk."""
     try:
         snapshot = ReplicaSnapshot(session.connect(member.address, session.options.access))
@@ -184,9 +184,9 @@ def nodes_document(view: ClusterView) -> str:
 # -- where --------------------------------------------------------------------------------------------------
 
 
-def run_where(session: ClusterSession, keys: Sequence[str]) -> int:
+def run_where(session: Session, keys: Sequence[str]) -> int:
     """Print the slot of each key, its primary and its replicas."""
-    with session.view() as view:
+    with open_view(session) as view:
         owners = view.owners()
         found = []
         for key in keys:

@@ -10,10 +10,11 @@ from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.cluster.move_checks import product_of
-from gossamer.ops.cluster.session import Stop
-from gossamer.ops.cluster.view import ClusterView, Member, wait_for
+from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Unreachable, text_of
 from gossamer.ops.common.discovery import parse_nodes
+from gossamer.ops.common.session import Stop
+from gossamer.ops.common.waiting import wait_for
 
 CONTACT_TIMEOUT_S: Final = 15.0
 PONGS: Final = "cluster_stats_messages_pong_received"

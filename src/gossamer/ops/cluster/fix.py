@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from gossamer.base.info import number_in
 from gossamer.ops.cluster.check import check, report_keys
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
@@ -17,20 +18,28 @@ from gossamer.ops.cluster.plan import Move, refusal
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.rolling import best_replica
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover, demand
 from gossamer.ops.cluster.takeover import refuse_diverged
-from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, ranges_text, slots_of, wait_for
+from gossamer.ops.cluster.view import (
+    ClusterView,
+    Member,
+    counts,
+    ranges_of,
+    ranges_text,
+    settled_view,
+    slots_of,
+)
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.server_info import number_in
 
 HEAL_TIMEOUT_S = 15.0
 
 
-def run_fix(session: ClusterSession) -> int:
-    with session.settled_view() as view:
+def run_fix(session: Session) -> int:
+    with settled_view(session) as view:
         report_keys(session, view)
         check(session, view)
         fixer = Fixer(session, view)
@@ -62,7 +71,7 @@ def run_fix(session: ClusterSession) -> int:
 class Fixer:
     """Makes the decisions, prints them and carries them out."""
 
-    def __init__(self, session: ClusterSession, view: ClusterView) -> None:
+    def __init__(self, session: Session, view: ClusterView) -> None:
         self.session = session
         self.view = view
         self.actions: list[str] = []

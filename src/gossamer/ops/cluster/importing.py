@@ -16,11 +16,11 @@ from typing import Final
 
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.search_warnings import warn
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import format_address
+from gossamer.ops.cluster.view import format_address, open_view
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, SeveralPrimaries, discover
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address, Target, Tls
 from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import Destination, load_libraries
@@ -39,13 +39,13 @@ BATCH_KEYS: Final = 100
 ATTEMPTS: Final = 20
 
 
-def run_import(session: ClusterSession, source: Target) -> int:
+def run_import(session: Session, source: Target) -> int:
     """Run the import. Keys that an earlier run has copied do not count as conflicts."""
     options, address = session.options, source.seeds[0]
     session.print_line(
         f">>> Importing data from {format_address(address)} to cluster {format_address(options.seeds[0])}"
     )
-    with session.view() as view:
+    with open_view(session) as view:
         if not check(session, view).is_healthy():
             return 1
     if source.read_only and not options.copy:
@@ -68,7 +68,7 @@ def run_import(session: ClusterSession, source: Target) -> int:
     return 0
 
 
-def watch_source(session: ClusterSession, source: Target) -> tuple[Address, Callable[[], str]]:
+def watch_source(session: Session, source: Target) -> tuple[Address, Callable[[], str]]:
     """The server to read, and a function that describes any failover of the source from now on.
 
     A failover may undo the deletions in the source.
@@ -83,7 +83,7 @@ def watch_source(session: ClusterSession, source: Target) -> tuple[Address, Call
     return address, partial(failover_check.failover_since, primaries)
 
 
-def with_transport(session: ClusterSession, source: Target) -> Target:
+def with_transport(session: Session, source: Target) -> Target:
     """The source has its own login, but shares the cluster's tunnel and TLS options unless it has its own."""
     own, cluster = source.access, session.options.access
     tls = (cluster.tls or own.tls) if own.tls in (None, Tls()) else own.tls
@@ -98,7 +98,7 @@ def with_transport(session: ClusterSession, source: Target) -> Target:
 
 class Import:
     def __init__(
-        self, session: ClusterSession, reading: Router, writing: Router, scope: Scope, copied: KeyTable
+        self, session: Session, reading: Router, writing: Router, scope: Scope, copied: KeyTable
     ) -> None:
         self.session = session
         self.reading = reading

@@ -16,12 +16,12 @@ from typing import Final
 
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
 from gossamer.ops.cluster.plan import journal_directory, refusal, slot_groups
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.passwords import current, renewed
 from gossamer.ops.common.refusals import is_login_error
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.resp.reply_reader import ErrorReply
@@ -67,7 +67,7 @@ class KeyMover:
     Methods raise Refused, Unreachable and Stop, and DataError for a key that the target cannot load.
     """
 
-    def __init__(self, session: ClusterSession, source: Member, target: Member) -> None:
+    def __init__(self, session: Session, source: Member, target: Member) -> None:
         self.session = session
         self.source = source
         self.target = target
@@ -299,7 +299,7 @@ def migrate_words(
     return words
 
 
-def keep(session: ClusterSession, slot: int, member: Member, key: bytes, payload: bytes) -> None:
+def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes) -> None:
     """Append a key's DUMP payload to the kept-keys file before the key is replaced.
 
     Raises Stop if that fails, so that no value is lost.

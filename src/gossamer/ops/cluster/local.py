@@ -16,11 +16,12 @@ from typing import Final
 
 from gossamer.ops.cluster.create import refuse_few_replicas, run_create
 from gossamer.ops.cluster.quorum_checks import quorum_of
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import join_member, wait_for
+from gossamer.ops.cluster.view import join_member, open_view
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import PORT_MAX, Address
+from gossamer.ops.common.waiting import wait_for
 
 HOST: Final = "127.0.0.1"
 BUS_OFFSET: Final = 10000
@@ -31,7 +32,7 @@ TRIES: Final = 3
 QUORUM_MARKER: Final = "durability-quorum"
 
 
-def run_up(session: ClusterSession, directory: Path, shards: int, first_port: int, server: str) -> int:
+def run_up(session: Session, directory: Path, shards: int, first_port: int, server: str) -> int:
     """Start `shards` primaries with replicas on consecutive ports, and join them if that is not yet done."""
     options = session.options
     ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
@@ -60,7 +61,7 @@ def run_up(session: ClusterSession, directory: Path, shards: int, first_port: in
     return status
 
 
-def durability_directives(session: ClusterSession, directory: Path, is_new: bool, server: str) -> list[str]:
+def durability_directives(session: Session, directory: Path, is_new: bool, server: str) -> list[str]:
     """The server arguments for the durability that the cluster was created with. A marker file records `quorum`."""
     marker, wanted = directory / QUORUM_MARKER, session.options.durability
     if is_new and wanted == "quorum":
@@ -117,17 +118,17 @@ def pid_in(directory: Path) -> str:
         return ""
 
 
-def is_lone(session: ClusterSession, address: Address) -> bool:
+def is_lone(session: Session, address: Address) -> bool:
     member = join_member(address, session.options.access, session.connect)
     member.connection.close()
     return len(member.known) == 1
 
 
-def wait_until_ok(session: ClusterSession) -> int:
+def wait_until_ok(session: Session) -> int:
     """Wait until restarted nodes have found each other: they do so by themselves."""
 
     def is_whole() -> bool:
-        with session.view() as view:
+        with open_view(session) as view:
             has_quorum = not any(quorum_of(each).is_unavailable for each in view.primaries() if each.me.slots)
             return not view.absent and view.agrees() and view.serves() and has_quorum
 
@@ -144,7 +145,7 @@ def ask_to_end(address: Address) -> None:
         return  # the connection ended: SHUTDOWN succeeded
 
 
-def run_down(session: ClusterSession, directory: Path) -> int:
+def run_down(session: Session, directory: Path) -> int:
     """Stop the nodes of a directory. They save their data first."""
     ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
     stopped = 0

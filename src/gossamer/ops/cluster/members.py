@@ -23,10 +23,18 @@ from gossamer.ops.cluster.quorum_checks import (
     wait_for_status,
 )
 from gossamer.ops.cluster.search_warnings import warn_before_new_shard
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, format_address, join_member
+from gossamer.ops.cluster.view import (
+    ClusterView,
+    Member,
+    NoCluster,
+    address_at,
+    format_address,
+    join_member,
+    settled_view,
+)
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.data.server_info import libraries_of
@@ -39,13 +47,13 @@ WATCH_POLL_S: Final = 0.2
 # -- add-node -----------------------------------------------------------------------------------------------
 
 
-def run_add_node(session: ClusterSession) -> int:
+def run_add_node(session: Session) -> int:
     options = session.options
     new, existing = options.seeds
     journal = Journal("add-node", [str(new), str(existing), options.primary_id], options.journal)
     session.print_line(f">>> Adding node {format_address(new)} to cluster {format_address(existing)}")
     options.seeds = [existing]
-    with session.settled_view() as view:
+    with settled_view(session) as view:
         journaled = journal.read()
         if not check(session, view).is_healthy() and not journaled:
             return 1
@@ -79,7 +87,7 @@ def run_add_node(session: ClusterSession) -> int:
 
 
 def chosen_primary(
-    session: ClusterSession, view: ClusterView, others: list[Member], journaled: str
+    session: Session, view: ClusterView, others: list[Member], journaled: str
 ) -> Member | None:
     """The primary for a new replica: the one that was named, or the one with the fewest replicas; or None."""
     options = session.options
@@ -96,7 +104,7 @@ def chosen_primary(
     return chosen
 
 
-def connect_new(session: ClusterSession, view: ClusterView, new: Address) -> Member:
+def connect_new(session: Session, view: ClusterView, new: Address) -> Member:
     try:
         return join_member(new, view.access, view.connect)
     except Unreachable as error:
@@ -106,7 +114,7 @@ def connect_new(session: ClusterSession, view: ClusterView, new: Address) -> Mem
         raise Stop(f"[ERR] Node {format_address(new)} is not configured as a cluster node.") from None
 
 
-def admit_node(session: ClusterSession, others: list[Member], new: Member, primary: Member | None) -> None:
+def admit_node(session: Session, others: list[Member], new: Member, primary: Member | None) -> None:
     """Introduce a node to the cluster. If a primary is given, the node becomes its replica."""
     if primary is None:
         copy_functions_to_new_primary(session, others[0], new)
@@ -123,9 +131,7 @@ def admit_node(session: ClusterSession, others: list[Member], new: Member, prima
     replicate(session, new, primary.node_id)
 
 
-def report_membership(
-    session: ClusterSession, view: ClusterView, new: Member, primary: Member | None
-) -> None:
+def report_membership(session: Session, view: ClusterView, new: Member, primary: Member | None) -> None:
     """In a cluster with `durability quorum`, wait until a new replica can vote, or print why it cannot."""
     if not quorum_of(new).state:
         if any(quorum_of(each).state for each in ([primary] if primary else view.primaries())):
@@ -145,7 +151,7 @@ def report_membership(
             session.print_line(f"*** {new} is no member yet: it joins once it has caught up with {primary}.")
 
 
-def copy_functions_to_new_primary(session: ClusterSession, member: Member, new: Member) -> None:
+def copy_functions_to_new_primary(session: Session, member: Member, new: Member) -> None:
     """Copy the functions to a new primary: all primaries need the same ones. Older servers have none."""
     if "number_of_libraries" not in member.info("memory"):
         return
@@ -162,11 +168,11 @@ def copy_functions_to_new_primary(session: ClusterSession, member: Member, new: 
 # -- del-node -----------------------------------------------------------------------------------------------
 
 
-def run_del_node(session: ClusterSession, node_id: str) -> int:
+def run_del_node(session: Session, node_id: str) -> int:
     options = session.options
     session.print_line(f">>> Removing node {node_id} from cluster {format_address(options.seeds[0])}")
     journal = Journal("del-node", [node_id], options.journal)
-    with session.settled_view() as view:
+    with settled_view(session) as view:
         journaled = journal.read()
         member = view.find(node_id)
         absent = next((node for node in view.absent if node.node_id == node_id), None)
@@ -208,7 +214,7 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
         return 0
 
 
-def move_replicas(session: ClusterSession, view: ClusterView, node_id: str) -> None:
+def move_replicas(session: Session, view: ClusterView, node_id: str) -> None:
     """Attach the replicas of a leaving node to the primaries with the fewest replicas."""
     for replica in view.replicas_of(node_id):
         others = [member for member in view.primaries() if member.node_id != node_id]
@@ -230,7 +236,7 @@ def forget_everywhere(view: ClusterView, node_id: str) -> None:
 
 
 def reset_removed(
-    session: ClusterSession,
+    session: Session,
     view: ClusterView,
     node_id: str,
     member: Member | None,
@@ -255,10 +261,10 @@ def reset_removed(
 # -- forget -------------------------------------------------------------------------------------------------
 
 
-def run_forget(session: ClusterSession, node_ids: list[str]) -> int:
+def run_forget(session: Session, node_ids: list[str]) -> int:
     """Make all nodes forget the given nodes, or all dead ones, and watch that gossip brings none back."""
     options = session.options
-    with session.settled_view() as view:
+    with settled_view(session) as view:
         to_forget = dead_nodes(view) if options.dead else [known_node(view, node_id) for node_id in node_ids]
         for node in to_forget:
             refuse_needed(session, view, node)
@@ -304,7 +310,7 @@ def dead_nodes(view: ClusterView) -> list[DiscoveredNode]:
     return dead
 
 
-def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNode) -> None:
+def refuse_needed(session: Session, view: ClusterView, node: DiscoveredNode) -> None:
     """Refuse to forget a node that is still needed: it has slots, or running replicas."""
     if node.slots:
         raise Stop(
@@ -316,7 +322,7 @@ def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNo
         raise Stop(f"[ERR] Node {format_address(node.address)} is still the {session.primary} of {replicas}")
 
 
-def confirm_forgotten(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
+def confirm_forgotten(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
     """Watch until gossip cannot bring the nodes back.
 
     That takes QUIET_S if all nodes have run CLUSTER FORGET. Otherwise it takes until the 60-second ban that

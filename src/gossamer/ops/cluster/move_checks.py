@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from gossamer.base.info import number_in, subfields
 from gossamer.ops.cluster.key_mover import call_on_local_key
 from gossamer.ops.cluster.plan import Move, cost_of
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, ranges_text
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.data.dataset import library_name
-from gossamer.ops.data.server_info import libraries_of, number_in, subfields
+from gossamer.ops.data.server_info import libraries_of
 
 MEMORY_MARGIN: Final = 1.25  # sizes are estimates, and an eviction cannot be undone
 BUFFER_BYTES: Final = 1 << 20
@@ -38,7 +39,7 @@ def product_of(member: Member) -> tuple[str, str, int]:
     return product, version, known or max(TARGETS[name] for name in TARGETS if name.startswith(product))
 
 
-def copy_functions(session: ClusterSession, source: Member, target: Member) -> None:
+def copy_functions(session: Session, source: Member, target: Member) -> None:
     """Load the libraries that the target lacks. They go as source code, which every version reads."""
     target_libraries = {library_name(code): code for code in libraries_of(target)}
     for code in libraries_of(source):
@@ -51,7 +52,7 @@ def copy_functions(session: ClusterSession, source: Member, target: Member) -> N
             )
 
 
-def check_memory(session: ClusterSession, view: ClusterView, moves: Sequence[Move], target: Member) -> None:
+def check_memory(session: Session, view: ClusterView, moves: Sequence[Move], target: Member) -> None:
     """Raise Stop if the keys do not fit under the target's maxmemory."""
     fields = target.info("memory")
     limit = number_in(fields, "maxmemory")
@@ -127,7 +128,7 @@ class KeyCountsBefore:
                     calls += number_in(subfields(text), "calls")
         return expired + number_in(source, "evicted_keys"), number_in(target, "evicted_keys"), calls
 
-    def check(self, session: ClusterSession, duplicates: int) -> None:
+    def check(self, session: Session, duplicates: int) -> None:
         """Raise Stop if the target evicted keys, or lacks some that neither expired nor were deleted by clients."""
         found = sum(counts(self.target, self.slots).values())
         expired, evicted, calls = (

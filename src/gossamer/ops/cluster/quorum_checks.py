@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, wait_for
+from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumStatus, quorum_in
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.server_info import ServerInfo, info_of
 
 
@@ -20,9 +21,7 @@ def quorum_of(server: ServerInfo) -> QuorumStatus:
     return quorum_in(info_of(server, "replication"))
 
 
-def wait_for_status(
-    session: ClusterSession, server: ServerInfo, condition: Callable[[QuorumStatus], bool]
-) -> bool:
+def wait_for_status(session: Session, server: ServerInfo, condition: Callable[[QuorumStatus], bool]) -> bool:
     return wait_for(
         lambda: condition(quorum_of(server)), 0 if session.options.dry_run else session.options.wait_s
     )
@@ -38,12 +37,12 @@ def describe_quorum(primary: ServerInfo) -> str:
     return "; ".join(filter(None, parts))
 
 
-def wait_until_serving(session: ClusterSession, primary: ServerInfo) -> None:
+def wait_until_serving(session: Session, primary: ServerInfo) -> None:
     if not wait_for_status(session, primary, lambda status: not status.is_unavailable):
         raise Stop(f"[ERR] {primary} is the primary, but has no quorum: {describe_quorum(primary)}.")
 
 
-def wait_for_members(session: ClusterSession, primary: ServerInfo, count: int) -> None:
+def wait_for_members(session: Session, primary: ServerInfo, count: int) -> None:
     """Wait until the primary serves, and this many members confirm its writes."""
     if not wait_for_status(session, primary, lambda status: status.is_serving and status.online >= count):
         raise Stop(
@@ -68,7 +67,7 @@ def primary_of(view: ClusterView, member: Member) -> Member | None:
     return member if member.is_primary else view.find(member.me.primary)
 
 
-def wait_for_spare_member(session: ClusterSession, view: ClusterView, member: Member) -> None:
+def wait_for_spare_member(session: Session, view: ClusterView, member: Member) -> None:
     """Wait until the shard can serve without this node. Raises Stop."""
     primary = primary_of(view, member)
     own = quorum_of(member)
@@ -85,7 +84,7 @@ def wait_for_spare_member(session: ClusterSession, view: ClusterView, member: Me
         )
 
 
-def refuse_needed_member(session: ClusterSession, view: ClusterView, member: Member) -> None:
+def refuse_needed_member(session: Session, view: ClusterView, member: Member) -> None:
     """Raise Stop unless this running node can be removed from the shard's quorum permanently."""
     primary = primary_of(view, member)
     if primary is None or not primary.me.slots or not quorum_of(member).is_member:
@@ -97,7 +96,7 @@ def refuse_needed_member(session: ClusterSession, view: ClusterView, member: Mem
     wait_for_spare_member(session, view, member)
 
 
-def wait_for_removal(session: ClusterSession, view: ClusterView, member_id: str) -> None:
+def wait_for_removal(session: Session, view: ClusterView, member_id: str) -> None:
     """Wait until no primary counts the member with this ID, which the cluster has forgotten."""
 
     def is_removed(status: QuorumStatus) -> bool:

@@ -14,11 +14,11 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, Move, cost_of, key_sizes, moves_json, moves_to_journal
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_cost
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database
+from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database, settled_view
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.common.session import Session, Stop
 from gossamer.resp.reply_reader import ErrorReply
 
 MEASURES: Final = ("slots", "keys", "bytes", "cpu")
@@ -38,11 +38,11 @@ class Share:
         return self.has - self.wanted
 
 
-def run_rebalance(session: ClusterSession) -> int:
+def run_rebalance(session: Session) -> int:
     options = session.options
     weights = [f"{name}={weight}" for name, weight in sorted(options.weights.items())]
     journal = Journal("rebalance", [*map(str, options.seeds), *weights, options.by], options.journal)
-    with session.settled_view() as view:
+    with settled_view(session) as view:
         left = moves_left(session, view, journal)
         if left is not None:
             status = carry_out(session, view, left, journal, "marks")
@@ -65,9 +65,7 @@ def run_rebalance(session: ClusterSession) -> int:
         return move_batches(session, view, batches, journal)
 
 
-def move_batches(
-    session: ClusterSession, view: ClusterView, batches: list[list[Move]], journal: Journal
-) -> int:
+def move_batches(session: Session, view: ClusterView, batches: list[list[Move]], journal: Journal) -> int:
     """Print the plan and carry it out, one pair of nodes after the other."""
     moves = [move for batch in batches for move in batch]
     report_cost(session, cost_of(view, moves))
@@ -91,7 +89,7 @@ def move_batches(
     return 0
 
 
-def weights_of(session: ClusterSession, view: ClusterView) -> dict[str, float]:
+def weights_of(session: Session, view: ClusterView) -> dict[str, float]:
     """The weight of each primary that takes part in the rebalancing."""
     given: dict[str, float] = {}
     for name, weight in session.options.weights.items():
@@ -185,7 +183,7 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
 # -- the load of a slot -------------------------------------------------------------------------------------
 
 
-def measure(session: ClusterSession, view: ClusterView) -> dict[int, float]:
+def measure(session: Session, view: ClusterView) -> dict[int, float]:
     """The load of each slot, by the chosen measure."""
     by = session.options.by
     loads: dict[int, float] = {}

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
+from gossamer.base.info import number_in
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import (
@@ -30,14 +31,22 @@ from gossamer.ops.cluster.members import confirm_forgotten, connect_new, forget_
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
-from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, format_address, join_member
+from gossamer.ops.cluster.view import (
+    ClusterView,
+    Member,
+    NoCluster,
+    format_address,
+    join_member,
+    settled_view,
+)
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.quorum import MEMBERS_MIN
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.server_info import expiring_hashes, number_in
+from gossamer.ops.common.waiting import POLL_S
+from gossamer.ops.data.server_info import expiring_hashes
 
 COMMON_RDB_VERSION: Final = 11  # the RDB version that Valkey sends to older replicas and to Redis
 SYNC_ATTEMPTS: Final = 5
@@ -53,13 +62,13 @@ class Shard:
     replicas: list[str]
 
 
-def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
+def run_move(session: Session, addresses: Sequence[Address]) -> int:
     options = session.options
     journal = Journal("move", sorted(map(str, addresses)), options.journal)
     journaled = journal.read()
     if journaled:
         options.seeds = [live_seed(session, [*options.seeds, *addresses])]
-    with session.settled_view() as view:
+    with settled_view(session) as view:
         if not journaled and not check(session, view, quiet=True).is_healthy():
             session.print_line("*** Please fix your cluster problems before moving it")
             return 1
@@ -92,7 +101,7 @@ def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
         return 0
 
 
-def live_seed(session: ClusterSession, seeds: Sequence[Address]) -> Address:
+def live_seed(session: Session, seeds: Sequence[Address]) -> Address:
     """An address whose node belongs to the cluster: old nodes may have left, and new ones not yet joined."""
     for seed in seeds:
         try:
@@ -119,7 +128,7 @@ def shards_from(journaled: dict[str, object]) -> list[Shard]:
 # -- the plan -----------------------------------------------------------------------------------------------
 
 
-def plan(session: ClusterSession, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
+def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
     """Decide which new node replaces which old one. Raises Stop if that is impossible."""
     primaries = [member for member in view.primaries() if member.me.slots]
     for member in new:
@@ -184,7 +193,7 @@ def cannot_load(old: Member, new: Member) -> str:
 
 
 def carry_out(
-    session: ClusterSession,
+    session: Session,
     view: ClusterView,
     new: Sequence[Member],
     shards: Sequence[Shard],
@@ -220,7 +229,7 @@ def carry_out(
     retire(session, view, journaled, {member.node_id for member in new})
 
 
-def replace_primary(session: ClusterSession, view: ClusterView, old: Member, heir: Member) -> None:
+def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
     """Wait until the new primary has all data, then fail over to it. The old primary serves until then."""
     wait_for_data(session, heir, old)
     wait_for_membership(session, heir, old)
@@ -232,12 +241,12 @@ def replace_primary(session: ClusterSession, view: ClusterView, old: Member, hei
     session.print_line(f">>> {heir} has taken over from {old}, in {time.monotonic() - started_s:.1f} s")
 
 
-def wait_for_membership(session: ClusterSession, replica: Member, primary: Member) -> None:
+def wait_for_membership(session: Session, replica: Member, primary: Member) -> None:
     if quorum_of(primary).group and not wait_for_status(session, replica, lambda status: status.is_member):
         raise Stop(f"[ERR] {replica} has not joined the quorum of {primary}: {describe_quorum(primary)}.")
 
 
-def wait_for_data(session: ClusterSession, replica: Member, primary: Member) -> None:
+def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
     """Wait until a replica is in sync. Raises Stop if no data arrives for --wait, or its full syncs keep failing."""
     primary.read()
     syncs = number_in(primary.info("stats"), "sync_full")
@@ -264,9 +273,7 @@ def wait_for_data(session: ClusterSession, replica: Member, primary: Member) -> 
     refuse_diverged(replica)
 
 
-def retire(
-    session: ClusterSession, view: ClusterView, journaled: dict[str, object], new_ids: set[str]
-) -> None:
+def retire(session: Session, view: ClusterView, journaled: dict[str, object], new_ids: set[str]) -> None:
     """Remove all old nodes at once: any one that stayed would bring the others back by gossip.
 
     They get new ids, so that they could join again at once: nodes refuse a forgotten id for a minute.

@@ -21,20 +21,20 @@ from gossamer.ops.cluster.plan import (
     moves_to_journal,
 )
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import ClusterView, Member, settled_view
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.session import Session, Stop
 
 TRIES: Final = 10  # how often a question is repeated after an invalid answer
 
 
-def run_reshard(session: ClusterSession) -> int:
+def run_reshard(session: Session) -> int:
     options = session.options
     words = [*map(str, options.seeds), *options.sources, options.to, str(options.slots)]
     journal = Journal("reshard", words, options.journal)
-    with session.settled_view() as view:
+    with settled_view(session) as view:
         left = moves_left(session, view, journal)
         if left is not None:
             return carry_out(session, view, left, journal, "lines")
@@ -53,7 +53,7 @@ def run_reshard(session: ClusterSession) -> int:
         return carry_out(session, view, moves, journal, "lines")
 
 
-def moves_left(session: ClusterSession, view: ClusterView, journal: Journal) -> list[Move] | None:
+def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Move] | None:
     """The remaining moves of an earlier run of the same command.
 
     None if there was no such run, or if its plan no longer fits the cluster.
@@ -90,7 +90,7 @@ def after_failovers(view: ClusterView, owners: dict[int, list[Member]], move: Mo
 
 
 def carry_out(
-    session: ClusterSession, view: ClusterView, moves: Sequence[Move], journal: Journal, style: str
+    session: Session, view: ClusterView, moves: Sequence[Move], journal: Journal, style: str
 ) -> int:
     """Make the moves, and keep them in the journal meanwhile."""
     problem = "" if journal.read() else journal.write({"moves": moves_to_journal(moves)})
@@ -105,7 +105,7 @@ def carry_out(
 # -- what to move -------------------------------------------------------------------------------------------
 
 
-def ask_count(session: ClusterSession) -> int:
+def ask_count(session: Session) -> int:
     count = session.options.slots
     for _ in range(TRIES):
         if 0 < count <= SLOTS:
@@ -117,7 +117,7 @@ def ask_count(session: ClusterSession) -> int:
     raise Stop("\n[ERR] The number of slots is missing (--cluster-slots).")
 
 
-def primary_named(session: ClusterSession, view: ClusterView, name: str) -> Member | None:
+def primary_named(session: Session, view: ClusterView, name: str) -> Member | None:
     """The primary with that id. If there is none, prints a line and returns None."""
     member = view.find(name)
     if member is None or not member.is_primary:
@@ -128,7 +128,7 @@ def primary_named(session: ClusterSession, view: ClusterView, name: str) -> Memb
     return member
 
 
-def ask_target(session: ClusterSession, view: ClusterView) -> Member:
+def ask_target(session: Session, view: ClusterView) -> Member:
     if session.options.to:
         member = primary_named(session, view, session.options.to)
         if member is None:
@@ -144,7 +144,7 @@ def ask_target(session: ClusterSession, view: ClusterView) -> Member:
     raise Stop("\n[ERR] The receiving node is missing (--cluster-to).")
 
 
-def ask_sources(session: ClusterSession, view: ClusterView, target: Member) -> list[Member]:
+def ask_sources(session: Session, view: ClusterView, target: Member) -> list[Member]:
     """Ask which nodes give slots: the named ones, or all others."""
     names = session.options.sources
     sources: list[Member] = []
@@ -190,7 +190,7 @@ def choose_slots(sources: Sequence[Member], target: Member, count: int) -> list[
 
 
 def report_plan(
-    session: ClusterSession,
+    session: Session,
     view: ClusterView,
     sources: Sequence[Member],
     target: Member,
@@ -211,7 +211,7 @@ def report_plan(
     session.document["plan"] = moves_json(moves)
 
 
-def report_cost(session: ClusterSession, cost: Cost) -> None:
+def report_cost(session: Session, cost: Cost) -> None:
     """Print how much data has to be moved, and which keys will block their server."""
     session.print_line(f"  Cost: {cost.text()}")
     for name, size_bytes in cost.huge[:10]:

@@ -12,6 +12,7 @@ import subprocess
 from collections.abc import Callable
 
 from gossamer.base.copies import has_collapsed
+from gossamer.base.info import key_count
 from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
@@ -22,19 +23,20 @@ from gossamer.ops.cluster.quorum_checks import (
     wait_for_spare_member,
     wait_for_status,
 )
-from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
-from gossamer.ops.common.client import Refused, Unreachable, key_count
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, open_view
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.quorum import QuorumStatus, quorum_in
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import wait_for
 
 
-def run_rolling(session: ClusterSession) -> int:
+def run_rolling(session: Session) -> int:
     options = session.options
     journal = Journal("rolling", [*map(str, options.seeds), options.restart_command], options.journal)
-    with session.view() as view:
+    with open_view(session) as view:
         if view.absent:
             absent = ", ".join(str(node.address) for node in view.absent)
             raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
@@ -87,7 +89,7 @@ def refuse_unsaved(member: Member) -> None:
         raise Stop(f"[ERR] {member} would restart without durability quorum: run CONFIG REWRITE on it first.")
 
 
-def wait_to_rejoin(session: ClusterSession, view: ClusterView, member: Member) -> None:
+def wait_to_rejoin(session: Session, view: ClusterView, member: Member) -> None:
     """Wait until a restarted member of a shard with `durability quorum` confirms writes again."""
     primary = primary_of(view, member)
     if not quorum_of(member).state:
@@ -102,7 +104,7 @@ def wait_to_rejoin(session: ClusterSession, view: ClusterView, member: Member) -
         raise Stop(f"[ERR] {member} is back, but confirms no writes: {describe_quorum(primary)}.")
 
 
-def report_order(session: ClusterSession, view: ClusterView, order: list[Member], done: int) -> None:
+def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
     if done:
         session.print_line(f">>> Resuming: {done} nodes are restarted already.")
     for number, member in enumerate(order, 1):
@@ -136,7 +138,7 @@ def best_replica(view: ClusterView, primary_id: str) -> Member | None:
     return max(replicas, key=rank, default=None)
 
 
-def step_down(session: ClusterSession, view: ClusterView, member: Member) -> None:
+def step_down(session: Session, view: ClusterView, member: Member) -> None:
     """Let the best replica take over from a primary, without losing a write."""
     view.reread()
     successor = best_replica(view, member.node_id)
@@ -148,7 +150,7 @@ def step_down(session: ClusterSession, view: ClusterView, member: Member) -> Non
     hand_over(session, view, member, successor)
 
 
-def restart(session: ClusterSession, view: ClusterView, member: Member) -> None:
+def restart(session: Session, view: ClusterView, member: Member) -> None:
     """Run the user's command, and wait until the node is back with all its data."""
     before = member.info("server").get("run_id")
     words = {"host": member.address.host, "port": str(member.address.port), "id": member.node_id}

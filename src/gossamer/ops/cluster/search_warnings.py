@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from gossamer.base.info import number_in
 from gossamer.ops.cluster.plan import Move
-from gossamer.ops.cluster.session import ClusterSession
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import SLOTS
-from gossamer.ops.data.server_info import number_in, search_indexes_of
+from gossamer.ops.common.session import Session
+from gossamer.ops.data.server_info import search_indexes_of
 
 RULE = "search (FT.*) works only in a shard that serves all slots"
 
@@ -28,7 +29,7 @@ def indexes_of(member: Member) -> str:
         return f"{count} search indexes"
 
 
-def warn(session: ClusterSession, text: str) -> None:
+def warn(session: Session, text: str) -> None:
     """Print a warning once per run, and add it to the JSON document."""
     warnings = session.document.setdefault("warnings", [])
     assert isinstance(warnings, list)
@@ -37,7 +38,7 @@ def warn(session: ClusterSession, text: str) -> None:
         session.print_error(f"[WARNING] {text}")
 
 
-def warn_before_moves(session: ClusterSession, view: ClusterView, moves: Sequence[Move]) -> None:
+def warn_before_moves(session: Session, view: ClusterView, moves: Sequence[Move]) -> None:
     sources = {move.source for move in moves}
     for member in view.primaries():
         if member.node_id in sources and member.me.slot_count() == SLOTS and (indexes := indexes_of(member)):
@@ -47,18 +48,18 @@ def warn_before_moves(session: ClusterSession, view: ClusterView, moves: Sequenc
             )
 
 
-def warn_before_new_shard(session: ClusterSession, view: ClusterView) -> None:
+def warn_before_new_shard(session: Session, view: ClusterView) -> None:
     for member in view.primaries():
         if member.me.slot_count() == SLOTS and (indexes := indexes_of(member)):
             warn(session, f"{member} has {indexes}. Giving slots to the new node will turn them off: {RULE}.")
 
 
-def warn_before_assigning(session: ClusterSession, member: Member, slot_count: int) -> None:
+def warn_before_assigning(session: Session, member: Member, slot_count: int) -> None:
     """Warn if the member has search indexes and is about to own only `slot_count` of the slots."""
     if slot_count < SLOTS and (indexes := indexes_of(member)):
         warn(session, f"{member} has {indexes}, which cannot be queried: {RULE}.")
 
 
-def warn_of_unusable_indexes(session: ClusterSession, view: ClusterView) -> None:
+def warn_of_unusable_indexes(session: Session, view: ClusterView) -> None:
     for member in view.primaries():
         warn_before_assigning(session, member, member.me.slot_count() - len(member.me.migrating))

@@ -22,10 +22,11 @@ from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import KeyCountsBefore, check_memory, check_target, copy_functions
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, wait_for
+from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database
 from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.progress import duration_text
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -38,7 +39,7 @@ AGREE_TIMEOUT_S: Final = 15.0
 class Mover:
     """Carries out moves. `style` of the output: "lines" as for reshard, "marks" as for rebalance, or ""."""
 
-    def __init__(self, session: ClusterSession, view: ClusterView, style: str = "") -> None:
+    def __init__(self, session: Session, view: ClusterView, style: str = "") -> None:
         self.session = session
         self.view = view
         self.style = style

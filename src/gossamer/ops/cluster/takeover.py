@@ -12,14 +12,16 @@ import time
 from contextlib import suppress
 from typing import Final
 
+from gossamer.base.info import number_in
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
-from gossamer.ops.cluster.session import ClusterSession, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, wait_for
+from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import as_list, divergence_in
-from gossamer.ops.data.server_info import ServerInfo, info_of, number_in
+from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.data.server_info import ServerInfo, info_of
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5
@@ -103,7 +105,7 @@ def share_of_votes(view: ClusterView, successor: Member) -> float:
     return len(willing) / len(voters) if voters else 1.0
 
 
-def wait_for_voters(session: ClusterSession, view: ClusterView, successor: Member) -> None:
+def wait_for_voters(session: Session, view: ClusterView, successor: Member) -> None:
     """Wait until all primaries, or else a majority, would vote for the successor.
 
     A timeout is not an error: with `cluster-voters`, other nodes decide the election.
@@ -154,7 +156,7 @@ class Takeover:
     """
 
     def __init__(
-        self, session: ClusterSession, view: ClusterView, member: Member, successor: Member, is_forced: bool
+        self, session: Session, view: ClusterView, member: Member, successor: Member, is_forced: bool
     ) -> None:
         self.session = session
         self.view = view
@@ -234,7 +236,7 @@ class Takeover:
 
 
 def hand_over(
-    session: ClusterSession,
+    session: Session,
     view: ClusterView,
     member: Member,
     successor: Member,

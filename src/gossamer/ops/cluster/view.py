@@ -9,20 +9,22 @@ from __future__ import annotations
 
 import ipaddress
 import socket
-import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.base.info import info_fields, number_in
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, Connect, DiscoveredNode, parse_nodes
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data.server_info import databases_of, number_in
+from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.data.server_info import databases_of
 from gossamer.resp.reply_reader import ErrorReply
 
-POLL_S: Final = 0.05
+SETTLE_S: Final = 3.0
 REPLY_TIMEOUT_S: Final = 30.0  # before it replies about slots, a node writes to its disk, which may be slow
 ABSENT_FLAGS: Final = frozenset(("noaddr", "handshake", "fail"))
 
@@ -299,18 +301,27 @@ def view_cluster(seeds: Sequence[Address], access: Access, connect: Connect = Co
     raise problem
 
 
-def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[], None] | None = None) -> bool:
-    """Wait until the condition holds; returns False after the timeout. Calls `each` about once a second."""
-    started_s = reported_s = time.monotonic()
-    while not condition():
-        now_s = time.monotonic()
-        if now_s - started_s > timeout_s:
-            return False
-        if each is not None and now_s - reported_s >= 1:
-            reported_s = now_s
-            each()
-        time.sleep(POLL_S)
-    return True
+def open_view(session: Session) -> ClusterView:
+    """The cluster that the options name. Reports nodes that do not answer."""
+    try:
+        view = view_cluster(session.options.seeds, session.options.access, session.connect)
+    except Unreachable as error:
+        session.print_error_for(error)
+        raise Stop() from None
+    except NoCluster as error:
+        raise Stop(f"[ERR] Node {error} is not configured as a cluster node.") from None
+    except Refused as error:
+        raise Stop(f"[ERR] {error}") from None
+    for problem in view.problems:
+        session.print_error_for(problem)
+    return view
+
+
+def settled_view(session: Session) -> ClusterView:
+    """`open_view` for verbs that change the cluster: gives gossip of earlier changes a moment to arrive."""
+    view = open_view(session)
+    wait_for(view.settled, SETTLE_S)
+    return view
 
 
 def counts(member: Member, slots: Sequence[int]) -> dict[int, int]:

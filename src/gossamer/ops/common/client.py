@@ -9,7 +9,6 @@ and on a read-only target, no request that may change the server is sent (`guard
 from __future__ import annotations
 
 import os
-import re
 import select
 import shlex
 import socket
@@ -19,6 +18,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
 from gossamer.base.errors import ProtocolError
+from gossamer.base.info import info_fields
 from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted, renewed
 from gossamer.ops.common.read_commands import first_write
@@ -498,34 +498,3 @@ def pairs(reply: Reply) -> dict[str, Reply]:
 def mode_in(fields: dict[str, str]) -> str:
     """`standalone`, `cluster` or `sentinel`, from the fields of INFO."""
     return fields.get("redis_mode") or fields.get("server_mode", "standalone")
-
-
-def databases_in(fields: dict[str, str]) -> list[int]:
-    """The databases that hold keys, from the fields of INFO."""
-    return sorted(int(name[2:]) for name in fields if re.fullmatch("db[0-9]{1,9}", name))
-
-
-def key_count(fields: dict[str, str]) -> int:
-    """The number of keys in all databases, from the fields of INFO."""
-    count = 0
-    for name, text in fields.items():
-        keys = text.partition("keys=")[2].partition(",")[0]
-        if (
-            name.startswith("db")
-            and name[2:].isdigit()
-            and keys.isascii()
-            and keys.isdigit()
-            and len(keys) < 20
-        ):
-            count += int(keys)
-    return count
-
-
-def info_fields(text: str) -> dict[str, str]:
-    """The fields in a reply to INFO or CLUSTER INFO."""
-    fields: dict[str, str] = {}
-    for line in text.splitlines():
-        name, colon, value = line.partition(":")
-        if colon and not line.startswith("#"):
-            fields[name] = value
-    return fields

@@ -19,7 +19,8 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, mode_in, pairs, text_of
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, Refused, Unreachable, mode_in, pairs, text_of
 from gossamer.ops.common.quorum import number, quorum_in
 from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
 

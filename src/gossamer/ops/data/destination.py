@@ -12,7 +12,8 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Final
 
-from gossamer.ops.common.client import Refused, key_count, text_of
+from gossamer.base.info import key_count, number_in
+from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys
@@ -29,7 +30,7 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced, last_promotion
 from gossamer.ops.data.key_set import KeyLog
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
-from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of, number_in
+from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of
 from gossamer.ops.data.writer import KeyWriter, decoding
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry

@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar
 
+from gossamer.base.info import number_in
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
@@ -34,7 +35,7 @@ from gossamer.ops.common.discovery import (
 from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.server_info import info_of, number_in
+from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import with_nodes
 
 FAILOVER_WAIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel

@@ -21,7 +21,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, info_fields, text_of
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, divergence_in
 from gossamer.ops.common.targets import Access

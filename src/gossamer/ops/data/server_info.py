@@ -7,17 +7,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from gossamer.base.copies import Copy, has_collapsed, objection
-from gossamer.ops.common.client import (
-    Refused,
-    Reply,
-    Word,
-    databases_in,
-    info_fields,
-    key_count,
-    pairs,
-    text_of,
-)
+from gossamer.base.copies import has_collapsed, objection
+from gossamer.base.info import copy_in, databases_in, info_fields, key_count, number_in, subfields
+from gossamer.ops.common.client import Refused, Reply, Word, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.data.dataset import DataError
 
@@ -42,31 +34,9 @@ def info_text(server: ServerInfo, *section: str) -> str:
         return text_of(server.call("INFO"))
 
 
-def number_in(fields: dict[str, str], name: str, default: int = 0) -> int:
-    text = fields.get(name, "")
-    return int(text) if text.isascii() and text.isdigit() else default
-
-
-def subfields(text: str) -> dict[str, str]:
-    """The parts of an INFO value such as `keys=3,expires=0`."""
-    return dict(part.split("=", 1) for part in text.split(",") if "=" in part)
-
-
 def counts_by_database(fields: dict[str, str], what: str = "keys") -> dict[int, int]:
     """One count of INFO's keyspace section, for each database that has keys."""
     return {index: number_in(subfields(fields.get(f"db{index}", "")), what) for index in databases_in(fields)}
-
-
-def copy_in(fields: dict[str, str]) -> Copy:
-    """A server's key count and replication history, from its INFO."""
-    shared = number_in(fields, "second_repl_offset") - 1
-    return Copy(
-        key_count(fields),
-        fields.get("master_replid", ""),
-        number_in(fields, "master_repl_offset"),
-        fields.get("master_replid2", "") if shared >= 0 else "",
-        max(shared, 0),
-    )
 
 
 def would_lose(candidate: dict[str, str], existing: dict[str, str]) -> str:

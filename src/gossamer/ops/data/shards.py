@@ -9,7 +9,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Unreachable, key_count
+from gossamer.base.info import key_count, number_in, subfields
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     Connect,
@@ -25,7 +26,7 @@ from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
-from gossamer.ops.data.server_info import info_of, may_mix_databases, number_in, subfields, would_lose
+from gossamer.ops.data.server_info import info_of, may_mix_databases, would_lose
 
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0

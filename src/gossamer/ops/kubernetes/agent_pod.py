@@ -12,9 +12,9 @@ from typing import Final
 from gossamer.ops.cluster.agent import ROUND_S, Agent, JoinOptions
 from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.placement import ordinal
-from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.api import Api, ApiError
 from gossamer.ops.kubernetes.credentials import Credentials
@@ -57,8 +57,8 @@ class AgentPod:
     def __init__(self, release: Release, joining: JoinOptions, statefulset: str) -> None:
         self.release = release
         self.credentials = Credentials(release)
-        self.options = ClusterOptions(access=self.credentials.access(), yes=True)
-        self.agent = Agent(ClusterSession(self.options), joining)
+        self.options = SessionOptions(access=self.credentials.access(), yes=True)
+        self.agent = Agent(Session(self.options), joining)
         self.statefulset = statefulset
         self.api = Api()
         self.status = Status("agent")

@@ -12,8 +12,8 @@ import time
 from typing import Final
 
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
-from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.kubernetes.api import Api
 from gossamer.ops.kubernetes.config_files import Directive
@@ -151,7 +151,7 @@ class GroupPod(ReplicatedPod):
         output = io.StringIO()
         try:
             run_failover(
-                ClusterSession(ClusterOptions(yes=True, wait_s=HANDOVER_STEP_S), connect, output),
+                Session(SessionOptions(yes=True, wait_s=HANDOVER_STEP_S), connect, output),
                 target,
                 FailoverRequest(),
             )

@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
-from gossamer.ops.common.client import Refused, Reply, Unreachable, info_fields, key_count, pairs, text_of
+from gossamer.base.info import info_fields, key_count
+from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import as_list, divergence_in
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.credentials import THREADS, Credentials

@@ -9,9 +9,10 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.cluster.session import Stop
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import read_cluster
+from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.kubernetes.credentials import Credentials, rule_words
 from gossamer.ops.kubernetes.peers import durability_in, is_in_sync

@@ -8,10 +8,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.view import wait_for
-from gossamer.ops.common.client import Refused, Unreachable, info_fields, text_of
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.targets import Address
+from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.kubernetes.config_files import Directive, listening, server_file, user_directives
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, Peer
 from gossamer.ops.kubernetes.peers import in_parallel, with_info

@@ -15,7 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.base.info import info_fields
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.whole_file import WholeFile

@@ -17,16 +17,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.client import (
-    Connection,
-    Refused,
-    Reply,
-    Unreachable,
-    databases_in,
-    info_fields,
-    pairs,
-    text_of,
-)
+from gossamer.base.info import databases_in, info_fields
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, pairs, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.targets import Address
 from gossamer.ops.monitor.monitor import Monitor

@@ -19,6 +19,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.base.info import info_fields
 from gossamer.ops.common.client import (
     LOGIN_REFUSED,
     Connection,
@@ -27,7 +28,6 @@ from gossamer.ops.common.client import (
     Reply,
     Unreachable,
     Word,
-    info_fields,
     is_expired_login,
     text_of,
 )

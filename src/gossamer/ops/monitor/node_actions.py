@@ -15,13 +15,13 @@ from typing import Final
 
 from gossamer.ops.admin.doctor import examine, gather
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
-from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import SeveralPrimaries
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
+from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Address, LocationError
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample, number_of
@@ -89,7 +89,7 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     output = io.StringIO()
     try:
         run_failover(
-            ClusterSession(ClusterOptions(yes=True, dry_run=is_dry_run()), output=output),
+            Session(SessionOptions(yes=True, dry_run=is_dry_run()), output=output),
             target,
             FailoverRequest(node_address),
         )

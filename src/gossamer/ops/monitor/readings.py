@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.client import key_count
+from gossamer.base.info import key_count
 from gossamer.ops.common.quorum import QuorumStatus, quorum_in
 from gossamer.ops.monitor.alerts import Alert, AlertEvaluator
 from gossamer.ops.monitor.command_costs import CommandCost, costliest

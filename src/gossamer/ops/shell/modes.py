@@ -12,9 +12,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from gossamer.base.info import info_fields, key_count
 from gossamer.base.quoting import quote
 from gossamer.base.text_files import plain_text
-from gossamer.ops.common.client import Connection, info_fields, key_count, text_of
+from gossamer.ops.common.client import Connection, text_of
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.shell.key_sampling import scan

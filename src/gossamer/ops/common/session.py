@@ -1,4 +1,4 @@
-"""The common parts of all verbs (subcommands) of `gossamer cluster`: options, output and questions.
+"""One run of an administration tool or of a `cluster` subcommand: options, output and questions.
 
 Owns the wording: lines that users' scripts search for are the same as redis-cli's, or valkey-cli's if
 requested. With `--json`, the lines go to standard error, and one document to standard output.
@@ -13,14 +13,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final, TextIO
 
-from gossamer.ops.cluster.view import ClusterView, NoCluster, format_address, view_cluster, wait_for
-from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Access, Address
 
 COLOURS: Final = (("[OK]", "32"), ("[ERR]", "31"), ("[WARNING]", "33"), ("***", "33"), (">>>", "1"))
-SETTLE_S: Final = 3.0
 
 
 class Stop(Exception):
@@ -33,7 +31,7 @@ class Stop(Exception):
 
 
 @dataclass
-class ClusterOptions:
+class SessionOptions:
     """The options of all verbs; each verb uses only some of them. Names and defaults are redis-cli's."""
 
     seeds: Sequence[Address] = ()
@@ -79,11 +77,11 @@ class ClusterOptions:
     interval_s: float = 2.0
 
 
-class ClusterSession:
+class Session:
     """The options, output and prompts of one run of a subcommand."""
 
     def __init__(
-        self, options: ClusterOptions, connect: Connect = Connection, output: TextIO | None = None
+        self, options: SessionOptions, connect: Connect = Connection, output: TextIO | None = None
     ) -> None:
         self.options = options
         self.connect = connect
@@ -119,7 +117,7 @@ class ClusterSession:
 
     def print_error_for(self, error: Unreachable) -> None:
         self.print_error(
-            f"Could not connect to {self.product} at {format_address(error.address)}: {error.reason}"
+            f"Could not connect to {self.product} at {error.address.host}:{error.address.port}: {error.reason}"
         )
 
     def finish(self) -> None:
@@ -141,26 +139,3 @@ class ClusterSession:
             return True
         answer = self.ask(question)
         return answer is not None and answer.lower() == "yes"
-
-    # -- the cluster ----------------------------------------------------------------------------------------
-
-    def settled_view(self) -> ClusterView:
-        """`view` for verbs that change the cluster: gives gossip of earlier changes a moment to arrive."""
-        view = self.view()
-        wait_for(view.settled, SETTLE_S)
-        return view
-
-    def view(self) -> ClusterView:
-        """The cluster that the options name. Reports nodes that do not answer."""
-        try:
-            view = view_cluster(self.options.seeds, self.options.access, self.connect)
-        except Unreachable as error:
-            self.print_error_for(error)
-            raise Stop() from None
-        except NoCluster as error:
-            raise Stop(f"[ERR] Node {error} is not configured as a cluster node.") from None
-        except Refused as error:
-            raise Stop(f"[ERR] {error}") from None
-        for problem in view.problems:
-            self.print_error_for(problem)
-        return view

@@ -1,0 +1,30 @@
+"""Polling with a time limit, for all tools."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from typing import Final
+
+POLL_S: Final = 0.05
+
+
+def attempts(timeout_s: float, pause_s: float = POLL_S) -> Iterator[float]:
+    """Yield the elapsed seconds at once, and again after each pause, until an attempt ends after the timeout."""
+    started_s = time.monotonic()
+    yield 0.0
+    while time.monotonic() - started_s < timeout_s:
+        time.sleep(pause_s)
+        yield time.monotonic() - started_s
+
+
+def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[], None] | None = None) -> bool:
+    """Wait until the condition holds; returns False after the timeout. Calls `each` about once a second."""
+    reported_s = 0.0
+    for elapsed_s in attempts(timeout_s):
+        if condition():
+            return True
+        if each is not None and elapsed_s - reported_s >= 1:
+            reported_s = elapsed_s
+            each()
+    return False
