@@ -9,13 +9,15 @@ import signal
 import stat
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 
 import gossamer
 from gossamer.server.embedded_directory import EmbeddedDirectory
-from gossamer.server.process.file_lock import is_free
+from gossamer.server.process.file_lock import FileLock, is_free
 from support.servers import wait_until
 
 
@@ -185,3 +187,94 @@ def test_the_server_of_a_moved_directory_leaves_its_successor_alone(tmp_path):
         wait_until(lambda: not is_served(moved), 60, "the end of the first server")
         with gossamer.open(path) as third:
             assert third.get("a") == b"1"
+
+
+def test_settings_are_compared_by_their_effect(tmp_path):
+    with gossamer.open(tmp_path, maxmemory="50mb", hash_max_ziplist_entries=7, hz=10) as first:
+        for same in (
+            {"appendfsync": "ALWAYS", "save": ""},
+            {"maxmemory": 52428800, "compat": "redis:7.2"},
+            {"hash_max_listpack_entries": "7", "hz": None},
+        ):
+            with gossamer.open(tmp_path, **same) as second:
+                assert server_id(second) == server_id(first)
+        for name, value in {
+            "appendfsync": "everysec",
+            "hash_max_listpack_entries": None,
+            "compat": "redis:8.8",
+        }.items():
+            with pytest.raises(ValueError, match=f"other values of {name}:"):
+                gossamer.open(tmp_path, maxmemory="50mb", **{name: value})
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu"])
+def test_a_cache_remembers_which_keys_were_used(tmp_path, policy):
+    with gossamer.open(tmp_path, maxmemory="20mb", maxmemory_policy=policy, lfu_log_factor=0) as db:
+        db.mset({"used": 1, "unused": 2})
+    with gossamer.open(tmp_path) as db:
+        assert db.mget(["used"] * 20) == [b"1"] * 20
+    with gossamer.open(tmp_path) as db:
+        field, sign = ("freq", 1) if policy == "allkeys-lfu" else ("idletime", -1)
+        used, unused = db.pipeline().object(field, "used").object(field, "unused").execute()
+        assert sign * (used - unused) > 0
+
+
+def test_many_calls_at_once_wait_for_a_connection(tmp_path):
+    async def scenario():
+        async with gossamer.open_async(tmp_path) as client:
+            assert sorted(await asyncio.gather(*(client.incr("n") for _ in range(700)))) == [*range(1, 701)]
+
+    with gossamer.open(tmp_path, appendfsync="no", tcp_backlog=16) as db, ThreadPoolExecutor(150) as threads:
+        asyncio.run(scenario())
+        popped = threads.map(lambda _: int(db.blpop("jobs", 60)[1]), range(150))
+        wait_until(lambda: db.info("clients")["blocked_clients"] == 150, 60, "the consumers")
+        db.rpush("jobs", *range(150))
+        assert sorted(popped) == [*range(150)]
+
+
+def test_two_closers_do_not_mistake_each_other_for_a_client(tmp_path, monkeypatch):
+    """One holds users.lock to test it, and releases it right after the other has failed to take it."""
+    (tmp_path / EmbeddedDirectory.NAME).mkdir()
+    directory, try_acquire = EmbeddedDirectory(str(tmp_path)), FileLock.try_acquire
+    server = FileLock(directory.path_of("server.lock"))
+    assert server.try_acquire()
+    holds, may_release = threading.Event(), threading.Event()
+    other = threading.Thread(target=directory.wait_for_end, args=[0])
+
+    def interleaved(lock):
+        is_taken = try_acquire(lock)
+        if threading.current_thread() is other:
+            if lock.path.endswith("users.lock"):
+                holds.set()
+                may_release.wait(60)
+        elif lock.path == server.path:
+            server.release()  # the server ends only for a closer that waits for it
+        elif not is_taken:
+            may_release.set()
+            other.join()
+        return is_taken
+
+    monkeypatch.setattr(FileLock, "try_acquire", interleaved)
+    other.start()
+    assert holds.wait(60)
+    directory.wait_for_end(60)
+    assert try_acquire(FileLock(server.path))
+
+
+def test_a_frozen_program_is_its_own_server(tmp_path):
+    program = tmp_path / "program"
+    program.write_text(f"""#!{sys.executable}
+import pathlib, runpy, sys, gossamer
+sys.frozen, sys.executable, sys.exec_prefix = True, __file__, "/nonexistent"
+for hook in pathlib.Path(gossamer.__file__).parent.glob("embedded/pyinstaller/rthooks/*.py"):
+    if "no-hook" not in sys.argv:
+        runpy.run_path(str(hook))
+print("run", file=open(__file__ + ".runs", "a"), flush=True)
+with gossamer.open("data", aclfile="missing.acl" if "refused" in sys.argv else None) as db:
+    print("counted", db.incr("n"))
+""")
+    program.chmod(0o755)
+    for word, expected in {"": "counted 1", "no-hook": "freeze_support()", "refused": "missing.acl'"}.items():
+        done = subprocess.run([program, word], cwd=tmp_path, capture_output=True, text=True, timeout=120)
+        assert expected in done.stdout + done.stderr
+    assert (tmp_path / "program.runs").read_text() == "run\n" * 3

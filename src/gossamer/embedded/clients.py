@@ -29,6 +29,8 @@ from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
 
 START_TIMEOUT_S = 120.0
 PROBE_TIMEOUT_S = 5.0
+CONNECTIONS = 500  # per client, by default; each blocked command and subscription occupies one
+UNLIMITED = 1 << 16  # from this max_connections on; a blocking pool would allocate a slot for each
 OPEN_CLIENTS: weakref.WeakSet[EmbeddedRedis] = weakref.WeakSet()
 USED_DIRECTORIES: set[str] = set()
 
@@ -75,10 +77,10 @@ class EmbeddedConnection(redis.connection.UnixDomainSocketConnection):
         self.diagnosis = Diagnosis(self.opener)
 
     def _connect(self) -> Any:
-        self.opener.join()
+        sock = self.opener.connect()
         self.diagnosis = Diagnosis(self.opener)
-        with self.opener.directory.short_socket_path() as self.path:
-            return super()._connect()  # type: ignore[no-untyped-call]
+        sock.settimeout(self.socket_timeout)
+        return sock
 
     def read_response(self, *arguments: Any, **options: Any) -> Any:
         try:
@@ -95,10 +97,9 @@ class AsyncEmbeddedConnection(redis.asyncio.connection.UnixDomainSocketConnectio
         self.diagnosis = Diagnosis(self.opener)
 
     async def _connect(self) -> None:
-        await asyncio.to_thread(self.opener.join)
+        sock = await asyncio.to_thread(self.opener.connect)
         self.diagnosis = Diagnosis(self.opener)
-        with self.opener.directory.short_socket_path() as self.path:
-            await super()._connect()  # type: ignore[no-untyped-call]
+        self._reader, self._writer = await asyncio.open_unix_connection(sock=sock)
 
     async def read_response(self, *arguments: Any, **options: Any) -> Any:
         try:
@@ -250,6 +251,25 @@ def check_password(opener: Opener, arguments: dict[str, Any]) -> None:
                 )
 
 
+def blocking_pool(pool: Any, limit: int | None, timeout_s: float) -> Any:
+    """A pool like this one in which a call waits for a free connection. Before redis-py 8, pools have no limit."""
+    if max(limit or 0, type(pool)().max_connections) >= UNLIMITED:
+        return pool
+    library = (
+        redis.connection if isinstance(pool, redis.connection.ConnectionPool) else redis.asyncio.connection
+    )
+    open_files_max = os.sysconf("SC_OPEN_MAX")  # -1: no limit
+    default = open_files_max // 3 if 0 < open_files_max < 3 * CONNECTIONS else CONNECTIONS
+    kept = {
+        name: value
+        for name in ("cache", "metadata_resolver")
+        if (value := getattr(pool, name, None)) is not None
+    }
+    return library.BlockingConnectionPool(
+        limit or default, timeout_s, pool.connection_class, **{**pool.connection_kwargs, **kept}
+    )
+
+
 def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str, Any]) -> dict[str, Any]:
     """Store the directives in the directory, and return the client's arguments."""
     of_client = inspect.signature(kind.__init__).parameters
@@ -263,7 +283,7 @@ def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str
         **{**arguments, "single_connection_client": False}, unix_socket_path=opener.directory.socket_path
     )
     draft.auto_close_connection_pool = False
-    pool = draft.connection_pool
+    pool = blocking_pool(draft.connection_pool, options.get("max_connections"), opener.timeout_s)
     pool.connection_class = connection_class
     path = pool.connection_kwargs["path"] = SocketPath(opener.directory.socket_path)
     path.opener = opener

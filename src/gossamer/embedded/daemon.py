@@ -14,6 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from gossamer.base.limits import POLICY_LFU, POLICY_LRU
 from gossamer.embedded.disk_space import DiskSpace
 from gossamer.embedded.installation import ImportGuard, is_replaced
 from gossamer.persistence.persistence import Persistence
@@ -37,13 +38,17 @@ class EmbeddedHost(Host):
     persistence: Persistence
     space: DiskSpace
 
-    def __init__(self) -> None:
+    def __init__(self, listening_mark: bytes = b"") -> None:
+        self.listening_mark = listening_mark
+        self.has_saved_accesses = False
         self.alive = FileLock(HERE.path_of("server.lock"))
         self.users = FileLock(HERE.path_of("users.lock"))
         self.is_ending = False
 
     def attach(self, persistence: Persistence) -> None:
         self.persistence = persistence
+        # LRU counts whole seconds and stops while the store is closed, so short runs would all look simultaneous.
+        persistence.engine.keyspace.state.idle_added_at_load_s = 1
         self.space = DiskSpace(persistence, Path(HERE.path_of("reserve")))
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
@@ -54,6 +59,8 @@ class EmbeddedHost(Host):
         crc64(b"")  # import the CRC library now, so that a rewrite works after the installation is removed
         scripts = self.persistence.engine.scripts
         sys.meta_path.insert(0, ImportGuard(lambda: scripts.running is not None))
+        with suppress(BrokenPipeError):  # the opener has stopped waiting
+            os.write(1, self.listening_mark)
         with LOG.open("ab") as log:
             os.dup2(log.fileno(), 1)
             os.dup2(log.fileno(), 2)
@@ -68,7 +75,7 @@ class EmbeddedHost(Host):
         if not (RESTART.exists() and is_replaced()):
             # Take users.lock only after the other checks, and never release it: if we held it briefly,
             # EmbeddedDirectory.wait_for_end() would mistake us for a client.
-            if self.is_saving() or not self.users.try_acquire():
+            if self.is_saving() or not self.users.try_acquire() or self.save_accesses():
                 return USERS_CHECK_MS
         self.is_ending = True
         signal.raise_signal(signal.SIGTERM)
@@ -80,6 +87,15 @@ class EmbeddedHost(Host):
         persistence.on_cron(0)
         rewrites = persistence.rewrites
         return rewrites.in_progress() or bool(rewrites.removing) or persistence.snapshots.in_background()
+
+    def save_accesses(self) -> bool:
+        """Start a last rewrite if eviction depends on reads, which only a base records. Returns whether it did."""
+        persistence, engine = self.persistence, self.persistence.engine
+        if self.has_saved_accesses or not engine.limits.maxmemory_policy & (POLICY_LRU | POLICY_LFU):
+            return False
+        self.has_saved_accesses = True
+        rewrites = persistence.rewrites
+        return persistence.aof.is_open() and rewrites.content.needs_rdb_base() and rewrites.start()
 
     def give_up(self, text: str) -> None:
         """Record the reason before exiting, because clients only see their connections close."""
@@ -106,15 +122,14 @@ def reason_for_refusal() -> str:
     return "\n".join(lines) or f"see {LOG.absolute()}"
 
 
-def main(path: str) -> None:
-    if os.fork():  # so that no opener has a child to wait for
-        os._exit(0)
+def serve(path: str, listening_mark: bytes = b"") -> None:
+    """Run the server and exit. It prints `listening_mark` before it closes its output."""
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if the opener ignores it, rewrites would seem to fail
     os.chdir(path)
     if LOG.exists() and LOG.stat().st_size > LOG_MAX_BYTES:
         LOG.replace(f"{LOG}.1")
-    host = EmbeddedHost()
+    host = EmbeddedHost(listening_mark)
     status = run(["--port", "0", "--logfile", str(LOG)], host=host)
     if status:
         print(reason_for_refusal())
@@ -124,4 +139,6 @@ def main(path: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    if os.fork():  # so that no opener has a child to wait for
+        os._exit(0)
+    serve(sys.argv[1])

@@ -13,13 +13,15 @@ from gossamer.base.errors import CommandError
 
 REPLACED = "the installation that the embedded server was started from has been removed or replaced"
 NOT_RUN = f"the command did not run: {REPLACED}"
+IS_FROZEN = bool(getattr(sys, "frozen", False))
 PACKAGE_FILE = os.path.realpath(gossamer.__file__)
+CODE_FILE = os.path.realpath(sys.executable) if IS_FROZEN else PACKAGE_FILE  # a deployment replaces it
 
 
 def identity() -> tuple[int, int] | None:
-    """The inode and modification time of the installed package's `__init__.py`; None if it is gone."""
+    """The inode and modification time of CODE_FILE; None if it is gone."""
     try:
-        status = os.stat(PACKAGE_FILE)
+        status = os.stat(CODE_FILE)
     except OSError:
         return None
     return status.st_ino, status.st_mtime_ns

@@ -8,20 +8,23 @@ from __future__ import annotations
 
 import errno
 import os
+import socket
 import subprocess
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from gossamer.base.durable import replace_file
-from gossamer.config.config import ConfigBackend
+from gossamer.config.config import ConfigBackend, find_in_any_version
 from gossamer.config.file import FileError, start
 from gossamer.config.hints import line_hints
 from gossamer.config.keywords import lines_of
 from gossamer.embedded.arguments import directory_path
 from gossamer.embedded.directory_users import server_using
-from gossamer.embedded.installation import is_installed, module_path, python_program
-from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
-from gossamer.server.process.file_lock import FileLock, poll
+from gossamer.embedded.frozen import LAUNCH_COMMAND
+from gossamer.embedded.installation import IS_FROZEN, is_installed, module_path, python_program
+from gossamer.server.embedded_directory import DURABLE, ENDS_WITHIN_S, EmbeddedDirectory
+from gossamer.server.process.file_lock import POLL_S, FileLock, poll
 from gossamer.server.process.system import IS_POSIX
 from gossamer.server.storage import SystemDisk
 
@@ -29,13 +32,30 @@ STARTS_MAX = 10  # the number of start attempts, in case servers are killed befo
 
 
 class Text(ConfigBackend):
-    """Presents lines as a configuration file, only to validate them."""
+    """Presents lines as a configuration file, only to evaluate them."""
 
     def __init__(self, text: bytes) -> None:
         self.text = text
 
     def read_standard_input(self) -> bytes:
         return self.text
+
+
+def main_name(name: bytes) -> str:
+    """A directive's name, given that or its alias."""
+    directive = find_in_any_version(name)
+    return name.decode(errors="replace") if directive is None else directive.name
+
+
+def effective_values(settings: bytes) -> dict[str, object]:
+    """The value of every directive in a server that starts with these settings. Raises ValueError."""
+    try:
+        config = start([b"-"], Text(DURABLE + settings))
+    except FileError as error:
+        name = error.line.partition(b" ")[0].decode(errors="replace").replace("-", "_")
+        problem = f"invalid value for {name or 'a directive'}: {error.reason}."
+        raise ValueError(" ".join([problem, *line_hints(error.line, error.compat)])) from None
+    return config.values
 
 
 class Opener:
@@ -78,11 +98,15 @@ class Opener:
         if not self.directory.is_served():
             return False
         wanted = self.wanted
-        if wanted and not self.is_stored(self.merged(wanted)):
-            raise ValueError(
-                f"{self.directory.path} is open with other values of {', '.join(wanted)}: "
-                "close all its clients first, or use CONFIG SET"
-            )
+        if wanted and not self.is_stored(text := self.merged(wanted)):
+            running, values = effective_values(self.directory.settings()), effective_values(text)
+            others = [name.replace("-", "_") for name in values if running.get(name) != values[name]]
+            if others:
+                named = [name for name in wanted if name in others] or others
+                raise ValueError(
+                    f"{self.directory.path} is open with other values of {', '.join(named)}: "
+                    "close all its clients first, or leave the option out and use CONFIG SET"
+                )
         self.wanted = {}
         return True
 
@@ -96,19 +120,16 @@ class Opener:
 
     def merged(self, directives: Mapping[str, object]) -> bytes:
         """The stored settings, overridden by these directives. Raises ValueError."""
-        names = {name.replace("_", "-").encode() for name in directives}
+        names = {main_name(name.replace("_", "-").encode()) for name in directives}
         kept = [
-            line for line in self.directory.settings().splitlines() if line.partition(b" ")[0] not in names
+            line
+            for line in self.directory.settings().splitlines()
+            if main_name(line.partition(b" ")[0]) not in names
         ]
         given = lines_of(directives).splitlines()
         text = b"".join(line + b"\n" for line in kept + given)
         if directives:
-            try:
-                start([b"-"], Text(text))
-            except FileError as error:
-                name = error.line.partition(b" ")[0].decode(errors="replace").replace("-", "_")
-                problem = f"invalid value for {name or ', '.join(directives)}: {error.reason}."
-                raise ValueError(" ".join([problem, *line_hints(error.line, error.compat)])) from None
+            effective_values(text)
         return text
 
     @contextmanager
@@ -161,18 +182,33 @@ class Opener:
             f"the server of {self.directory.path} does not start: {refusal or 'it keeps being killed'}"
         )
 
+    def connect(self) -> socket.socket:
+        """join(), then connect; the socket is non-blocking. Waits while the server's backlog is full."""
+        deadline_s = time.monotonic() + self.timeout_s
+        while True:
+            self.join()
+            try:
+                return self.directory.connect()
+            except BlockingIOError:
+                if time.monotonic() > deadline_s:
+                    raise self.too_slow() from None
+                time.sleep(POLL_S)
+
     def start_server(self) -> str:
         """Start a server and wait until it listens or exits; returns its output."""
         if not is_installed():
             return "the installation of Gossamer that this process imported has been removed: restart the process"
+        command = LAUNCH_COMMAND or [python_program(), "-P", "-m", "gossamer.embedded.daemon"]
+        if IS_FROZEN and not os.path.exists(command[0]):
+            return "a frozen program must call gossamer.embedded.frozen.freeze_support() before its own code"
         try:
             return subprocess.run(
-                [python_program(), "-P", "-m", "gossamer.embedded.daemon", self.directory.path],
+                [*command, self.directory.path],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 errors="replace",
-                env={**os.environ, "PYTHONPATH": module_path()},
+                env=None if LAUNCH_COMMAND else {**os.environ, "PYTHONPATH": module_path()},
                 cwd=self.directory.path,
                 start_new_session=True,  # Ctrl-C must not reach the server
                 timeout=self.timeout_s,

@@ -36,6 +36,7 @@ class KeyspaceState:
         self.access_mode: i64 = ACCESS_LRU
         # The access field (access.py) of a key created now. LRU: seconds, 24 bits; LFU: 16-bit minutes << 8 | counter.
         self.access_now: i64 = 0
+        self.idle_added_at_load_s: i64 = 0  # added to the idle times that a snapshot states
         self.notify_mask: i64 = 0
         self.has_child: bool = False  # a fork is running: reads skip the access field, to avoid copy-on-write
         self.prefetcher: Prefetcher | None = None  # created once a database is large enough

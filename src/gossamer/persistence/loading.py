@@ -64,7 +64,7 @@ class KeyspaceTarget(LoadTarget):
             if frequency >= 0:
                 access = (access & 0xFFFF00) | frequency
         elif idle_seconds >= 0:
-            access = (state.now_ms // 1000 - idle_seconds) & 0xFFFFFF
+            access = (state.now_ms // 1000 - idle_seconds - state.idle_added_at_load_s) & 0xFFFFFF
         # 0 means "never" in the keyspace; a time at or before the epoch has passed either way.
         expire_ms: i64 = 0
         if expire_at_ms != -1:

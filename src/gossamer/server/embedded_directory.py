@@ -7,6 +7,7 @@ An "embedded server" is one that `gossamer.open()` started. It ends when its las
         settings.conf         defaults for every server here
         socket                where the running server listens, once it has loaded the data
         users.lock            held shared by each client process, or exclusively by a stopping embedded server
+        probe.lock            held by a process that tests users.lock
         spawn.lock            held by the client process that starts a server or changes the settings
         start.lock            held by a server from its start until it listens
         server.lock           held by an embedded server until its process has exited
@@ -146,26 +147,42 @@ class EmbeddedDirectory:
             os.symlink(self.socket_path, f"{temporary}/s")
             yield f"{temporary}/s"
 
-    def is_served(self) -> bool:
-        with self.short_socket_path() as path, socket.socket(UNIX_FAMILY) as sock:
-            sock.setblocking(False)
+    def connect(self) -> socket.socket:
+        """A non-blocking connection to the server. Raises OSError: BlockingIOError if its backlog is full."""
+        with self.short_socket_path() as path:
+            sock = socket.socket(UNIX_FAMILY)
             try:
+                sock.setblocking(False)
                 sock.connect(path)
-            except (FileNotFoundError, ConnectionError):
-                return False
-            except BlockingIOError:
-                pass  # its backlog is full
-            return True
+            except OSError:
+                sock.close()
+                raise
+            return sock
+
+    def is_served(self) -> bool:
+        try:
+            with suppress(BlockingIOError):
+                self.connect().close()
+        except (FileNotFoundError, ConnectionError):
+            return False
+        return True
+
+    def sees_client(self) -> bool:
+        """Whether a client process holds users.lock. False while another process tests that.
+
+        The test takes the lock briefly, so two at once would mistake each other for a client.
+        """
+        users, turn = self.path_of("users.lock"), FileLock(self.path_of("probe.lock"))
+        try:
+            return turn.try_acquire() and not is_free(users) and is_free(users, shared=True)
+        except FileNotFoundError:  # the directory was deleted
+            return False
+        finally:
+            turn.release()
 
     def wait_for_end(self, timeout_s: float = LOADS_WITHIN_S) -> None:
         """If an embedded server has lost its last client process, wait until it has exited."""
-        users, server = self.path_of("users.lock"), self.path_of("server.lock")
-
-        def is_settled() -> bool:
-            is_used = not is_free(users) and is_free(users, shared=True)
-            return is_used or is_free(server, shared=True)
-
-        poll(is_settled, timeout_s)
+        poll(lambda: self.sees_client() or is_free(self.path_of("server.lock"), shared=True), timeout_s)
 
     def claim(self, aof_lock: str) -> str:
         """Prepare to start a server here.
