@@ -14,7 +14,7 @@ def check_file_name(name: str, needed_in: str = "") -> Check:
     def check(word: bytes, compat: Compat) -> None:
         if not word and compat.has(needed_in):
             raise ConfigError(f"{name} can't be empty")
-        if b"/" in word:
+        if b"/" in word or (name == "appendfilename" and b"\\" in word):  # the manifest allows no backslash
             raise ConfigError(f"{name} can't be a path, just a {'dirname' if 'dir' in name else 'filename'}")
 
     return check
