@@ -44,6 +44,7 @@ OURS = {
     "builtin-modules",
     "search-split-lines",
     "durability",
+    "quorum-timeout",
     "safe-start-delay",
     "safe-start-guard",
     "safe-start-replicas",

@@ -73,7 +73,7 @@ def test_a_server_with_replicas_has_the_clock_execute_and_rollback():
             server.execute("INCR", "n")
         server.clock.shift(4)
         with pytest.raises(redis.ResponseError, match="No quorum"):
-            server.client().get("n")
+            server.client().ping()
 
 
 def test_a_client_that_leaves_before_its_commit_does_not_keep_the_server_busy():

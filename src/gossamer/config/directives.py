@@ -273,6 +273,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     also(integer("replica-priority", 100, 0, INT_MAX), "slave-priority"),
     yes_no("replica-announced", True),
     choice("durability", 0, numbered("async quorum")),
+    integer("quorum-timeout", 10, 1, INT_MAX),
     yes_no("safe-start-guard", False),
     integer("safe-start-delay", 3, 0, INT_MAX),
     integer("safe-start-replicas", 0, 0, INT_MAX),

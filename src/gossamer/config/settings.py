@@ -106,6 +106,7 @@ class Settings:
         self.proc_title_template: bytes = b""
         self.propagation_error_behavior: bytes = b""
         self.protected_mode: bool = False
+        self.quorum_timeout: int = 0
         self.rdb_del_sync_files: bool = False
         self.rdb_save_incremental_fsync: bool = False
         self.rdb_version: int = 0

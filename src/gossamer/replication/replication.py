@@ -207,7 +207,9 @@ class Replication:
         backlog = self.replicas.stream.backlog
         if backlog is None or replica.state not in (WAIT_END, BULK, ONLINE) or replica.client.closed:
             return
-        pending: i64 = backlog.end - replica.position + 1
+        # The quorum bounds what is uncommitted, and needs its members to commit a write that exceeds the limit.
+        end: i64 = min(backlog.end, self.quorum.visible_offset()) if replica.quorum_log else backlog.end
+        pending: i64 = end - replica.position + 1
         if replica.state == ONLINE:
             pending += unsent(replica.client)
         hard, soft, seconds = self.engine.config.output_buffer_limit(REPLICA)

@@ -30,6 +30,15 @@ def is_closed_without_reply(client):
     return client.read_to_end(60) == []
 
 
+def refuses(server, *request):
+    assert server.value("CONFIG", "SET", "quorum-timeout", 1) == b"OK"
+    with server.client() as client:
+        client.send(*request)
+        is_closed = is_closed_without_reply(client)
+    assert server.value("CONFIG", "SET", "quorum-timeout", 10) == b"OK"
+    return is_closed
+
+
 def test_a_group_forms_from_the_replicas_that_attach(servers):
     a = servers.start()
     assert a.value("SET", "k", 1).startswith(NO_QUORUM + b"two replicas with durability quorum must")
@@ -56,7 +65,7 @@ def test_the_directive_needs_the_aof():
 
 
 def test_nothing_reveals_a_write_before_a_majority_has_it(servers):
-    a, b, c = servers.group((*QUORUM, "--notify-keyspace-events", "KEA"))
+    a, b, c = servers.group((*QUORUM, "--notify-keyspace-events", "KEA", "--quorum-timeout", "3"))
     with a.client() as writer, a.client() as reader, a.client() as blocked, a.client() as subscriber:
         subscriber.call("SUBSCRIBE", "__keyspace@0__:list")
         blocked.send("BLPOP", "list", 0)
@@ -66,10 +75,9 @@ def test_nothing_reveals_a_write_before_a_majority_has_it(servers):
         writer.send("RPUSH", "list", 1, 2)
         wait_until(lambda: b"db0:" in a.value("INFO", "keyspace"), 60, "the write")
         reader.send("LLEN", "list")
-        assert all(is_closed_without_reply(client) for client in (writer, blocked, subscriber))
-        assert all(reply.raw.startswith(NO_QUORUM) for reply in reader.available())
+        assert all(is_closed_without_reply(client) for client in (writer, reader, blocked, subscriber))
     assert a.info()["quorum_state"] == "stalled"
-    assert a.value("GET", "k").startswith(NO_QUORUM)
+    assert refuses(a, "GET", "k")
     assert a.value("PING").startswith(NO_QUORUM)
     b.resume()
     c.resume()
@@ -87,20 +95,21 @@ def test_a_promoted_replica_fetches_the_writes_that_it_lacks(servers):
     restart(b, a)
     restart(c, a)
     promote(b)
-    assert b.value("LLEN", "list").startswith(NO_QUORUM + b"1 of 3 members are attached and 2 are needed")
+    assert refuses(b, "LLEN", "list")
+    assert b.info()["quorum_problem"] == "1 of 3 members are attached and 2 are needed"
     promote(b, c)
     b.wait_for_info(quorum_state="serving", role="master")
     assert values(b) == [1, 2, 3]
     push(b, 4)
     restart(a)
-    assert a.value("LLEN", "list").startswith(NO_QUORUM)
+    assert refuses(a, "LLEN", "list")
     a.value("REPLICAOF", "127.0.0.1", b.port)
     await_group(b)
     assert values(a) == [1, 2, 3, 4]
 
 
 def test_a_deposed_primary_serves_no_stale_read(servers):
-    a, b, c = servers.group()
+    a, b, c = servers.group((*QUORUM, "--quorum-timeout", "3"))
     with a.client() as client:
         assert client.call("SET", "k", "old").value == b"OK"
         a.suspend()
@@ -148,7 +157,8 @@ def test_a_primary_that_lost_its_disk_gets_the_data_back(servers, loses):
         state_file.write_bytes(state)
     b.suspend()
     restart(a)
-    assert a.value("LLEN", "list").startswith(NO_QUORUM)
+    a.wait_for_info(quorum_members=3)
+    assert refuses(a, "LLEN", "list")
     b.resume()
     await_group(a)
     assert values(a) == [1, 2]
@@ -255,9 +265,7 @@ def test_other_replicas_get_only_committed_writes_and_never_replace_a_member(ser
     assert b"does not have durability quorum" in a.value("FAILOVER", "TO", "127.0.0.1", other.port)
     b.crash()
     c.crash()
-    with a.client() as client:
-        client.send("RPUSH", "list", 2)
-        assert is_closed_without_reply(client)
+    assert refuses(a, "RPUSH", "list", 2)
     assert values(other) == [1]
     promote(other)
     other.value("FLUSHALL")

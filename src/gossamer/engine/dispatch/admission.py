@@ -176,8 +176,13 @@ class Admission:
             return for_command(command, ROLE_CHANGE_WITH_DATA)
         if not self.server_flags.bits & SERVER_NO_QUORUM:
             return None
-        if command.name == b"ping" and hold.fails_ping:
-            return hold.refusal
+        if command.name == b"ping" and hold.ping_error is not None:
+            if client.name.startswith(b"sentinel-") and client.name.endswith(b"-cmd"):
+                return hold.ping_error
+            # Client libraries check their connections with PING, and neither retry nor reconnect after an error.
+            if hold.fails_every_ping:
+                gets_error: bool = client.flags & CLIENT_NO_DATA_ACCESS != 0 or hold.refusal is not None
+                return hold.ping_error if gets_error else PAUSED
         if not (accesses_data(command) if queued is None else self.any_accesses_data(queued)):
             return None
         cluster = self.backends.cluster

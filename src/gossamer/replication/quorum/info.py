@@ -13,10 +13,10 @@ def state_name(machine: Quorum) -> bytes:
         return b"follower"
     if machine.state == PENDING:
         return b"pending"
-    if machine.is_serving:
-        return b"serving"
     if machine.is_stalled:
         return b"stalled"
+    if machine.is_serving:
+        return b"serving"
     return b"conflict" if machine.has_conflict() else b"electing"
 
 
@@ -40,7 +40,7 @@ def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> N
     members = [] if membership is None else membership.members
     info_fields[b"quorum_state"] = state_name(machine)
     problem = service.control.error.encode("ascii", "replace") if machine.state == FOLLOWER else b""
-    if machine.state != FOLLOWER and not machine.is_serving:
+    if machine.state != FOLLOWER and (machine.is_stalled or not machine.is_serving):
         problem = service.problem()
     if problem:
         info_fields[b"quorum_problem"] = problem.replace(b",", b";").replace(b"=", b" ")

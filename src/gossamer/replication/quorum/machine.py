@@ -80,6 +80,10 @@ class QuorumBackend:
     def has_keys(self) -> bool:
         raise NotImplementedError
 
+    def has_followers(self) -> bool:
+        """Whether enough replicas for a new group replicate from this primary."""
+        return False
+
     def has_left(self, member: Member) -> bool:
         """Whether the cluster has forgotten the member, or has moved it to another shard."""
         return False
@@ -159,7 +163,11 @@ class Quorum:
         self.failed_source: bytes = b""  # a source that did not deliver
         # As a leader
         self.is_serving: bool = False
-        self.is_stalled: bool = False  # it has served in this term, and then lost its majority
+        # It has served in this term, and its majority has been silent for TIMEOUT_TICKS.
+        self.is_stalled: bool = False
+        self.give_up_ticks: i64 = TIMEOUT_TICKS  # the silence after which `is_serving` ends
+        self.allowed_ticks: i64 = 0  # see `allow_time`
+        self.allowed_until_offset: i64 = 0
         self.membership_offset: i64 = 0
         self.serves_from: i64 = 0  # the offset that must be committed before it serves
         self.committed_at_tick: i64 = 0
@@ -471,6 +479,10 @@ class Quorum:
         """Fetch the log of the group that the replicas belong to, or create a group if none of them has one."""
         reports = [peer.report for peer in self.peers.values()]
         grouped = [each for each in reports if each.position.group]
+        if self.state == PENDING and self.backend.has_followers():
+            # A replica that missed the end of an earlier group must not stop a primary that others follow.
+            grouped = [each for each in grouped if each.names_primary]
+            reports = [each for each in reports if not each.position.group]
         if grouped:
             if self.state == PENDING:
                 self.step_down()
@@ -671,6 +683,7 @@ class Quorum:
             self.backend.start_writing()
         self.enter(LEADER)
         self.stalled_ticks = 0
+        self.allowed_ticks = 0
         self.backend.notice(f"Leading term {int(membership.term)} of {len(membership.members)} members")
         self.append(membership)
         self.broadcast()
@@ -737,16 +750,30 @@ class Quorum:
                 self.stalled_ticks = 0
                 self.backend.service_changed()
 
+    def allow_time(self, ticks: i64, most: i64) -> None:
+        """Give the members more time for the present log: a replica is silent while it applies a slow write."""
+        self.allowed_ticks = min(self.allowed_ticks + ticks, most)
+        self.allowed_until_offset = self.backend.log_offset()
+
     def watch_progress(self) -> None:
         """Stop serving when the majority is gone, so that clients wait for a bounded time."""
+        if self.committed >= self.allowed_until_offset:
+            self.allowed_ticks = 0
         is_stuck: bool = (
             self.committed == self.committed_at_tick and self.committed < self.backend.log_offset()
         )
         if not is_stuck and self.lease_until_us > self.backend.now_us():
             self.stalled_ticks = 0
+            self.is_stalled = self.is_stalled and not self.is_serving
+            return
+        if self.allowed_ticks > 0:
+            self.allowed_ticks -= 1
             return
         self.stalled_ticks += 1
-        if self.is_serving and self.stalled_ticks >= TIMEOUT_TICKS:
+        if self.is_serving and self.stalled_ticks == TIMEOUT_TICKS:
+            self.backend.notice("No majority of the members confirms writes: commands wait")
+            self.is_stalled = True
+        if self.is_serving and self.stalled_ticks >= self.give_up_ticks:
             self.backend.notice("No majority of the members confirms writes: refusing commands")
             self.is_serving = False
             self.is_stalled = True

@@ -59,6 +59,9 @@ from gossamer.replication.role import Role
 
 NEEDS_AOF: Final = "durability quorum requires appendonly yes"
 UNCOMMITTED_MAX_BYTES: Final = 32 << 20  # commands wait while more bytes than this are uncommitted
+SLOW_WRITE_FACTOR: Final = 3  # how many times as long as the primary a replica may take for a write
+TRANSFER_BYTES_PER_TICK: Final = 1 << 20  # the least that a replica is expected to receive and store
+SECOND_TICKS: Final = 1000 // TICK_MS
 
 
 def never_left(member: Member) -> bool:
@@ -99,7 +102,9 @@ class QuorumService(QuorumHooks):
         self.is_started: bool = False  # the data set was loaded
         self.has_timer: bool = False
         self.waiting_ticks: i64 = 0  # ticks since data commands began to wait for an election
-        self.is_congested: bool = False  # more than UNCOMMITTED_MAX_BYTES are uncommitted
+        self.is_congested: bool = False  # it serves, but is stalled or has too many uncommitted bytes
+        self.ticked_us: i64 = 0  # the time and the end of the stream at the last tick
+        self.ticked_offset: i64 = 0
         # In cluster mode, these callbacks are replaced.
         self.has_left: Callable[[Member], bool] = never_left
         # Whether a primary without a group may take over the group and the data of the replica that sent a report.
@@ -348,7 +353,8 @@ class QuorumService(QuorumHooks):
         machine = self.machine
         if machine.is_serving:
             self.engine.reply_hold.release(machine.committed, machine.lease_until_us)
-            is_congested: bool = self.replicas.stream.offset() - machine.committed > UNCOMMITTED_MAX_BYTES
+            uncommitted: i64 = self.replicas.stream.offset() - machine.committed
+            is_congested: bool = machine.is_stalled or uncommitted > UNCOMMITTED_MAX_BYTES
             if is_congested != self.is_congested:
                 self.is_congested = is_congested
                 self.update_admission()
@@ -356,6 +362,7 @@ class QuorumService(QuorumHooks):
     def start_timer(self) -> None:
         if not self.has_timer:
             self.has_timer = True
+            self.ticked_us = self.engine.clock.monotonic_us()
             self.environment.add_timer(TICK_MS, self.tick)
 
     def tick(self) -> int:
@@ -369,11 +376,30 @@ class QuorumService(QuorumHooks):
         if machine.state == OFF and not self.controls and not self.inbox:
             self.has_timer = False
             return -1
-        machine.tick()
         self.waiting_ticks += 1
+        machine.give_up_ticks = self.engine.config.settings.quorum_timeout * SECOND_TICKS
+        self.allow_for_slow_writes()
+        machine.tick()
         self.control.tick()
         self.update_admission()
+        # Only once a second, or clients that reconnect at once would use up their retries.
+        if self.is_overdue() and not self.lacks_setup() and self.waiting_ticks % SECOND_TICKS == 0:
+            self.close_waiting_clients()
         return TICK_MS
+
+    def allow_for_slow_writes(self) -> None:
+        """Extend the timeouts by the duration and the size of the writes since the last tick, up to `repl-timeout`."""
+        now_us: i64 = self.engine.clock.monotonic_us()
+        offset: i64 = self.replicas.stream.offset()
+        if self.machine.is_serving and offset > self.ticked_offset:
+            missed_ticks: i64 = max((now_us - self.ticked_us) // (TICK_MS * 1000) - 1, 0)
+            ticks: i64 = (
+                missed_ticks * SLOW_WRITE_FACTOR + (offset - self.ticked_offset) // TRANSFER_BYTES_PER_TICK
+            )
+            if ticks > 0:
+                self.machine.allow_time(ticks, self.engine.config.settings.repl_timeout * SECOND_TICKS)
+        self.ticked_us = now_us
+        self.ticked_offset = offset
 
     # -- clients ------------------------------------------------------------------------------------------
 
@@ -388,6 +414,8 @@ class QuorumService(QuorumHooks):
             closed: i64 = hold.stop_serving(list(engine.clients.values()))
             if closed:
                 self.events.notice(f"Closed {int(closed)} clients whose replies no majority has confirmed")
+            if machine.state != FOLLOWER and engine.backends.cluster is None:
+                self.close_data_clients(list(engine.blocking.blocked_keys.clients.values()))
         if not engine.server_flags.bits & SERVER_NO_QUORUM or self.is_congested:
             self.waiting_ticks = 0
         self.is_congested = False
@@ -401,43 +429,81 @@ class QuorumService(QuorumHooks):
         self.when_changed()
         self.update_admission()
 
-    def update_admission(self) -> None:
-        """Decide whether data commands run, are refused, or wait (for an election or for replicas to catch up)."""
+    def is_unavailable(self) -> bool:
         machine = self.machine
+        return (machine.state == CANDIDATE or machine.state == LEADER) and not machine.is_serving
+
+    def lacks_setup(self) -> bool:
+        """Whether this primary has no group and is not fetching one, so that it needs an operator, not time."""
+        return not self.has_group() and self.machine.source is None
+
+    def is_overdue(self) -> bool:
+        """Whether data commands have waited long enough for this primary to serve."""
+        limit: i64 = i64(TIMEOUT_TICKS) if self.lacks_setup() else self.machine.give_up_ticks
+        return self.is_unavailable() and (self.machine.is_stalled or self.waiting_ticks >= limit)
+
+    def needs_successor(self) -> bool:
+        """Whether Sentinels should count this primary as down. A failover would only interrupt a transfer."""
+        machine = self.machine
+        if machine.is_stalled:
+            return True
+        if not self.is_unavailable() or (machine.source is not None and self.link.state > HANDSHAKE):
+            return False
+        if self.lacks_setup():
+            # If no replica attaches, it may be a primary that has lost its disk and is cut off from its group.
+            return machine.has_conflict() or (
+                not machine.peers and self.waiting_ticks >= machine.give_up_ticks
+            )
+        membership = machine.membership
+        if machine.state == LEADER and membership is not None:
+            is_syncing: bool = any(
+                [each.quorum_log != b"" and not each.has_acknowledged for each in self.replicas.attached()]
+            )
+            if is_syncing or len(membership.members) < MEMBERS_MIN:
+                return False
+        # After a restart it is down until it serves, or each round of a crash loop would reset the Sentinels' timers.
+        return not machine.was_promoted or self.waiting_ticks >= TIMEOUT_TICKS
+
+    def update_admission(self) -> None:
+        """Decide whether data commands run, wait or are refused, and whether PING fails.
+
+        Cluster clients retry after CLUSTERDOWN. Other clients take any error as final, so `tick` closes them instead.
+        """
         engine = self.engine
         hold = engine.reply_hold
-        is_unavailable: bool = (
-            machine.state == CANDIDATE or machine.state == LEADER
-        ) and not machine.is_serving
-        is_refusing: bool = is_unavailable and (machine.is_stalled or self.waiting_ticks >= TIMEOUT_TICKS)
+        is_cluster: bool = engine.backends.cluster is not None
+        is_unavailable: bool = self.is_unavailable()
+        is_refusing: bool = self.is_overdue() and (is_cluster or self.lacks_setup())
         was_waiting: bool = engine.server_flags.bits & SERVER_NO_QUORUM != 0 and hold.refusal is None
+        prefix = b"CLUSTERDOWN No quorum: " if is_cluster else b"NOREPLICAS No quorum: "
         refusal: bytes | None = None
         if is_refusing:
-            code = b"NOREPLICAS " if engine.backends.cluster is None else b"CLUSTERDOWN "
-            refusal = code + b"No quorum: " + self.problem()
+            refusal = prefix + self.problem()
             for client in list(engine.blocking.blocked_keys.clients.values()):
                 if not client.flags & CLIENT_NO_DATA_ACCESS:
                     engine.blocking.end(client, refusal)  # a timeout would imply that there was no data
         hold.refusal = refusal
         hold.has_group = self.has_group()
-        # Failing PING makes Sentinels replace a primary that they can reach but its replicas cannot.
-        hold.fails_ping = (
-            is_refusing and engine.backends.cluster is None and (machine.is_stalled or machine.has_conflict())
-        )
+        hold.ping_error = prefix + self.problem() if not is_cluster and self.needs_successor() else None
+        hold.fails_every_ping = self.is_overdue() and (not self.lacks_setup() or self.machine.has_conflict())
         engine.server_flags.set(SERVER_NO_QUORUM, is_unavailable or self.is_congested)
         if was_waiting and (is_refusing or not engine.server_flags.bits & SERVER_NO_QUORUM):
             engine.pausing.retry_requests()
 
     def close_waiting_clients(self) -> None:
-        """Close the clients that wait for this primary's election: as a replica, it would give them stale data.
+        """Close the clients that wait for this primary to serve, so that they look for the primary again.
 
-        A cluster node redirects them instead.
+        As a replica, it would give them stale data. A cluster node redirects them instead.
         """
         engine = self.engine
         if engine.server_flags.bits & SERVER_NO_QUORUM and engine.backends.cluster is None:
-            for client in [*engine.pausing.clients, *engine.pausing.released]:
-                if not client.flags & CLIENT_NO_DATA_ACCESS:
-                    client.transport.close()
+            blocked = list(engine.blocking.blocked_keys.clients.values())
+            self.close_data_clients([*engine.pausing.clients, *engine.pausing.released, *blocked])
+
+    def close_data_clients(self, clients: list[Client]) -> None:
+        for client in clients:
+            if not client.flags & CLIENT_NO_DATA_ACCESS:
+                client.transport.close()
 
     def problem(self) -> bytes:
         """Why this primary does not serve."""
@@ -529,6 +595,9 @@ class ServerQuorumBackend(QuorumBackend):
 
     def has_keys(self) -> bool:
         return self.service.engine.keyspace.size() > 0
+
+    def has_followers(self) -> bool:
+        return self.service.replicas.count_possible_members() >= MEMBERS_MIN - 1
 
     def has_left(self, member: Member) -> bool:
         return self.service.has_left(member)
