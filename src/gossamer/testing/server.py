@@ -138,7 +138,7 @@ class Server(Startable):
         quorum = self.running().server.replication.quorum
         machine = quorum.machine
         if machine.state != FOLLOWER:
-            return machine.is_serving or machine.state in (OFF, PENDING)
+            return (machine.is_serving and not machine.is_stalled) or machine.state in (OFF, PENDING)
         if machine.upstream is not None and machine.upstream.state in (OFF, PENDING):
             return True
         is_member = machine.is_member(machine.vote.member_id)

@@ -481,7 +481,7 @@ class Quorum:
         grouped = [each for each in reports if each.position.group]
         if self.state == PENDING and self.backend.has_followers():
             # A replica that missed the end of an earlier group must not stop a primary that others follow.
-            grouped = [each for each in grouped if each.names_primary]
+            grouped = [each for each in grouped if self.is_named_by(each)]
             reports = [each for each in reports if not each.position.group]
         if grouped:
             if self.state == PENDING:
@@ -545,8 +545,12 @@ class Quorum:
         This also applies to a promoted replica: it may have left the group when `durability quorum` was switched off,
         and received writes since.
         """
-        is_named: bool = any([each.names_primary for each in grouped])
+        is_named: bool = any([self.is_named_by(each) for each in grouped])
         return is_named or self.source is not None or not self.backend.has_keys()
+
+    def is_named_by(self, report: Report) -> bool:
+        """Whether the sender counts this node as a member. Before this node's first term, it means a former ID."""
+        return report.names_primary and self.vote.term > 0
 
     def has_conflict(self) -> bool:
         grouped = [peer.report for peer in self.peers.values() if peer.report.position.group]

@@ -334,9 +334,17 @@ class QuorumService(QuorumHooks):
                 if report is None:
                     machine.on_acknowledgement(client.quorum_member, term, offset)
                 elif self.has_group() or not report.position.group or self.may_adopt_from(report):
-                    self.controls[report.sender.member_id] = client
+                    self.attach(client, report.sender.member_id)
                     machine.on_report(report)
         self.control.receive()
+
+    def attach(self, client: Client, member_id: bytes) -> None:
+        """Record whose control connection this is. If the replica has taken a new ID, its former report is void."""
+        if self.controls.get(member_id) is not client:
+            for former_id in [each for each in self.controls if self.controls[each] is client]:
+                del self.controls[former_id]
+                self.machine.on_peer_lost(former_id)
+            self.controls[member_id] = client
 
     def after_sync(self) -> None:
         """After an AOF write: acknowledge what is durable, and send the replies that are committed."""
