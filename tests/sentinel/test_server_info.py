@@ -146,3 +146,14 @@ def test_names_are_announced_where_that_is_asked_for(bench: Bench) -> None:
     bench.report_info(bench.primary, b"role:master\r\nslave0:ip=two.example,port=6379,state=online\r\n")
     assert list(bench.primary.replicas) == [b"two.example:6379"]
     assert bench.ask(b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"0", b"*").startswith(b"*3")
+
+
+def test_a_large_offset_keeps_all_its_digits(bench: Bench) -> None:
+    replica = bench.add_replicas(2)[0]
+    bench.report_info(replica, b"role:slave\r\nslave_repl_offset:5000000000123\r\n")
+    assert replica.replica_offset == 5_000_000_000_123
+
+
+def test_an_announced_address_does_not_change_the_role(bench: Bench) -> None:
+    bench.report_info(bench.primary, b"role:master\r\nslave0:ip=a\r\nrole:slave\r\nb,port=1,state=online\r\n")
+    assert bench.primary.role_reported == b"master"

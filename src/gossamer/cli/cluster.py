@@ -55,11 +55,11 @@ def forget(line: Line) -> Job:
     from gossamer.ops.cluster.members import run_forget
 
     node_ids = [word for word in line.rest if len(word) == 40 and ":" not in word]
-    if not node_ids and not line.options.dead:
-        raise Stop(WRONG_NUMBER, to_stderr=True)
     line.rest = [word for word in line.rest if word not in node_ids] or [DEFAULT_TARGET]
-    line.after_seed(0)
-    return lambda session: run_forget(session, node_ids)
+    line.read_seed()
+    if not node_ids and not line.rest and not line.options.dead:
+        raise Stop(f"{WRONG_NUMBER}: name a running node, then the nodes to forget or --dead", to_stderr=True)
+    return lambda session: run_forget(session, [*node_ids, *line.rest])
 
 
 def join(line: Line) -> Job:
@@ -281,7 +281,7 @@ SUBCOMMANDS: Final = (
         "10.0.0.1:7000 $NODE_ID",
     ),
     declare(
-        "forget [HOST:PORT] [ID...]",
+        "forget [HOST:PORT] [ID|DEAD:PORT...]",
         "make all nodes forget dead nodes",
         forget,
         option.FORGET,

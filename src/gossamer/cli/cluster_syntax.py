@@ -138,11 +138,14 @@ class Line:
 
     def after_seed(self, count: int) -> list[str]:
         """Read the node that names the cluster. Returns the remaining arguments, as `exactly` does."""
+        self.read_seed()
+        return self.exactly(count)
+
+    def read_seed(self) -> None:
         word = self.exactly(-1).pop(0)
         if self.rest and self.rest[0].isdigit() and ":" not in word and not word.startswith("@"):
             word = f"{word}:{self.rest.pop(0)}"
         self.options.seeds = self.parse_addresses(word)
-        return self.exactly(count)
 
     def exactly(self, count: int) -> list[str]:
         """The remaining arguments. There must be `count` of them; -1: at least one."""

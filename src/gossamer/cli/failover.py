@@ -36,7 +36,8 @@ SUBCOMMANDS: Final = (
                 not_with="--to",
             ),
             flag(
-                "--force", help="proceed without the old primary; writes that it had not replicated are lost"
+                "--force",
+                help="replace a primary that is down or has lost data; unreplicated writes are lost",
             ),
             WAIT,
             YES,

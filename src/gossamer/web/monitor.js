@@ -210,7 +210,7 @@ function lineOf(row) {
   }
   line.className = row.role;
   COLUMNS.forEach(([, name, of], i) => { if (i) setText(line.children[i], row.state === "down" && i > 3 && name !== "version" ? "" : of(row)); });
-  line.children[3].className = `text ${row.state === "ok" ? "ok" : ["down", "no quorum"].includes(row.state) ? "critical" : "warning"}`;
+  line.children[3].className = `text ${row.state === "ok" ? "ok" : ["down", "no quorum", "guarded"].includes(row.state) ? "critical" : "warning"}`;
   return line;
 }
 

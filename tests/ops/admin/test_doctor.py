@@ -98,3 +98,25 @@ def test_sentinels_without_a_majority_are_found() -> None:
 def test_the_same_finding_names_all_its_servers_once() -> None:
     found = findings(node("a:1", PRIMARY, maxmemory=0), node("b:1", REPLICA, maxmemory=0))
     assert found["no-maxmemory"].where == "a:1, b:1"
+
+
+def test_clock_skew_is_told_apart_from_a_slow_reply() -> None:
+    pair = node("a:1", PRIMARY, server_time_usec=10**9), node("b:1", REPLICA, server_time_usec=1040 * 10**6)
+    found = findings(*pair)["clock-skew"]
+    assert found.where == "b:1" and "40 s ahead" in found.text
+    pair[0].answer_ms = 39_500
+    assert findings(*pair) == {}
+
+
+@pytest.mark.parametrize("shards", [1, 2, 3])
+def test_a_cluster_of_one_or_two_shards_needs_voters(shards: int) -> None:
+    nodes = [node(f"{role}{number}:1", role) for number in range(shards) for role in (PRIMARY, REPLICA)]
+    for number, primary in enumerate(nodes[::2]):
+        primary.slots = [(number, number)]
+    assert ("no-failover" in findings(*nodes, kind="cluster")) == (shards < 3)
+    assert "no-failover" not in findings(*nodes, kind="cluster", settings={"cluster-voters": "a,b,c"})
+
+
+def test_a_quorum_is_not_advised_to_force_a_failover() -> None:
+    primary = node("a:1", PRIMARY, quorum_state="serving", quorum_group="g")
+    assert "--force" not in findings(primary, node("b:1", REPLICA), kind="replication")["no-sentinel"].why

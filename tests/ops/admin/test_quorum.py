@@ -9,7 +9,7 @@ from gossamer.ops.common.targets import parse_target
 from gossamer.ops.monitor.metrics import exposition
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Readings
-from support.data_path import at, fails, succeeds, tool
+from support.data_path import at, do, fails, succeeds, tool
 from support.manager import run_tool
 from support.quorum import AOF, QUORUM, Servers, Writer, await_group, await_log, restart
 from support.sentinels import NAME, SentinelGroup
@@ -234,3 +234,22 @@ def test_force_asks_first_and_keeps_the_longest_log(servers):
     await_group(ahead)
     assert sorted(ahead.value("KEYS", "*")) == [b"early", b"late"]
     assert tool("quorum", "status", behind)[0] == 0
+
+
+def test_the_doctor_finds_logins_that_would_fail_after_a_failover(servers, monkeypatch):
+    monkeypatch.setattr("gossamer.ops.admin.doctor.SAMPLE_INTERVAL_S", 0)
+    group = primary, *replicas = servers.group()
+    for server in group:
+        do(server, *(["CONFIG SET masterauth pw"] if server in replicas else []), "CONFIG SET requirepass pw")
+    monkeypatch.setenv("REDISCLI_AUTH", "pw")
+    do(primary, "AUTH pw", "ACL SETUSER app on >secret ~* +get")
+    found = findings(primary)
+    assert {"masterauth", "users-differ"} <= set(found)
+    assert found["masterauth"]["where"] == at(primary) and found["users-differ"]["text"].endswith(": app")
+    for server in group:
+        do(server, "AUTH pw", "ACL SETUSER app on >secret ~* +get", "CONFIG SET masterauth pw")
+    assert not {"masterauth", "users-differ"} & set(findings(primary))
+    do(replicas[0], "AUTH pw", "ACL SETUSER reports on >other ~* +get")
+    assert findings(primary)["users-differ"]["severity"] == "notice"
+    do(replicas[0], "AUTH pw", "ACL SETUSER app -get")
+    assert findings(primary)["users-differ"]["severity"] == "warning"

@@ -8,7 +8,6 @@ from typing import cast
 
 import pytest
 
-from gossamer.base.copies import Copy
 from gossamer.ops.cluster.joining import assumes_nat, next_step
 from gossamer.ops.cluster.steps import (
     Assign,
@@ -27,6 +26,7 @@ from gossamer.ops.cluster.steps import (
 from gossamer.ops.cluster.view import Member, ranges_of
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address
 
 ROUNDS = 400
@@ -268,6 +268,10 @@ def test_a_scale_down_empties_the_highest_pods_and_spreads_the_rest(seed: int) -
     assert all(pod.machine != world.nodes[pod.primary].machine for pod in pods if pod.primary)
 
 
+def holding(keys, history="", offset=0):
+    return status_in({"db0": f"keys={keys}", "master_replid": history, "slave_repl_offset": str(offset)})
+
+
 def pods_after_lost_volumes(lost: Sequence[int], away: Sequence[int] = ()) -> State:
     """Three shards of three pods, of which 0, 3 and 6 were primaries. `lost` came back as new nodes."""
 
@@ -284,12 +288,13 @@ def pods_after_lost_volumes(lost: Sequence[int], away: Sequence[int] = ()) -> St
     known = [node(number, f"id{number}") for number in range(9)] + [node(n, f"new{n}") for n in lost]
     absent = {f"id{number}": 20.0 for number in [*lost, *away]}
     members = [Member(n.address, cast(Connection, None), n, known) for n in known if n.node_id not in absent]
-    return State(members, {m.address: m.node_id for m in members}, absent_s=absent)
+    statuses = {member.node_id: holding(0) for member in members}
+    return State(members, {m.address: m.node_id for m in members}, absent_s=absent, statuses=statuses)
 
 
 def test_the_fullest_replica_succeeds_a_primary_that_lost_its_volume() -> None:
     state = pods_after_lost_volumes([0])
-    state.keys = {"id1": 0, "id2": 500}
+    state.statuses["id2"] = holding(500)
     step = next_step(state, DesiredLayout(3, 2))
     assert isinstance(step, PromoteReplica) and (step.replica, step.has_majority) == ("id2", True)
     step = next_step(pods_after_lost_volumes([0, 3]), DesiredLayout(3, 2))
@@ -298,10 +303,9 @@ def test_the_fullest_replica_succeeds_a_primary_that_lost_its_volume() -> None:
 
 def test_a_higher_offset_in_another_history_does_not_promote_an_emptied_replica() -> None:
     state = pods_after_lost_volumes([0])
-    state.keys, state.offsets = {"id1": 3, "id2": 500}, {"id1": 900, "id2": 1}
-    state.histories = {"id1": Copy(0, "new"), "id2": Copy(0, "old")}
+    state.statuses = {"id1": holding(3, "new", 900), "id2": holding(500, "old", 1)}
     assert next_step(state, DesiredLayout(3, 2)).replica == "id2"
-    state.histories["id1"] = Copy(0, "old")  # then the deletions were commanded
+    state.statuses["id1"] = holding(3, "old", 900)  # then the deletions were commanded
     assert next_step(state, DesiredLayout(3, 2)).replica == "id1"
 
 

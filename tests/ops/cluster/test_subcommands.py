@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import sys
 import time
 from collections.abc import Iterator
@@ -184,3 +185,25 @@ def test_a_dead_primary_fails_a_backup_and_is_named_by_call(tmp_path: Path) -> N
         assert status == 1 and "lacks 8192 slots" in output + errors
         assert len(list(tmp_path.glob("redis-node-*.rdb"))) == 1
         assert f"{dead} is unreachable and was skipped" in run(["call", living, "ping"])[2]
+
+
+def test_a_node_that_has_just_died_is_forgotten_by_its_address(nodes: ClusterOfProcesses) -> None:
+    at = places(nodes)
+    for node in nodes.nodes:
+        node.value("CONFIG", "SET", "cluster-node-timeout", 600_000)
+    assert run(["create", *at[:3], "--yes"])[0] == run(["add-node", at[3], at[0]])[0] == 0
+    refused = run(["forget", at[0], at[3]])
+    nodes.nodes[3].crash()
+    assert f"{at[3]} does not answer, but is not marked" in run(["forget", at[0], "--dead", "--yes"])[1]
+    assert refused[0] == 1 and "del-node" in refused[1]
+    assert run(["forget", at[0], at[3], "--watch", "1ms"])[0] == 0
+    assert all(f"{at[3]}@".encode() not in node.value("CLUSTER", "NODES") for node in nodes.nodes[:3])
+
+
+def test_join_says_that_a_name_is_not_in_dns(monkeypatch: pytest.MonkeyPatch) -> None:
+    def unknown(*_: object, **__: object) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "unknown")
+
+    monkeypatch.setattr(socket, "getaddrinfo", unknown)
+    status, output, _ = run(["join", "--dns", "nodes.invalid", "--once", "--wait", "1ms"])
+    assert status == 1 and "DNS has no address for nodes.invalid" in output

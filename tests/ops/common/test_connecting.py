@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from gossamer.cli.main import main
-from gossamer.ops.admin.system_nodes import open_system
 from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.system_nodes import open_system
 from gossamer.ops.common.targets import Access, Address, Tls, parse_target
 from gossamer.ops.common.tls import has_public_ca, tls_context
 from support.certificates import make_certificates, openssl

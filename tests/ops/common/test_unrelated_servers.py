@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from gossamer.ops.admin.system_nodes import open_system
 from gossamer.ops.cluster.view import ClusterView, join_member
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.system_nodes import open_system
 from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_feed import ReplicaFeed

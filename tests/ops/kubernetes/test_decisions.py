@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from gossamer.base.copies import Copy
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.agent_pod import may_shrink
@@ -18,15 +19,15 @@ from gossamer.ops.kubernetes.decisions import (
 )
 
 LONG_S = 1e6
-FULL = Peer("full", role="slave", keys=5000, offset=900)
-STALE = Peer("stale", role="slave", keys=6000, offset=800)
+FULL = Peer("full", role="slave", copy=Copy(5000, "a", 900))
+STALE = Peer("stale", role="slave", copy=Copy(6000, "a", 800))
 EMPTY = Peer("empty", role="slave", has_files=False)
 LOADING = Peer("loading")
 NEW = Peer("new", WAITING, has_files=False)
 RESTARTING = Peer("restarting", WAITING)
 
 
-@pytest.mark.parametrize("other", [FULL, replace(FULL, offset=0), LOADING, RESTARTING, None])
+@pytest.mark.parametrize("other", [FULL, replace(FULL, copy=Copy(5000)), LOADING, RESTARTING, None])
 def test_an_empty_pod_never_becomes_the_primary_beside_one_that_may_have_data(other):
     assert why_not_primary(False, {"a": EMPTY, "b": other}, LONG_S)
 

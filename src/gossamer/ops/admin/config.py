@@ -15,9 +15,12 @@ from typing import Final
 from gossamer.base.quoting import quote
 from gossamer.ops.admin.durability import DurabilitySwitch
 from gossamer.ops.admin.replication_login import stale_logins
-from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.replication import (
+    status_of,
+)
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.targets import Target
 from gossamer.ops.common.waiting import wait_for
 
@@ -213,9 +216,7 @@ def change_all(
     """Change all servers. If one refuses, undo the change on the others."""
     touched: list[InspectedServer] = []
     for server, wanted in steps:
-        if wanted.get("durability", "").lower() == "quorum" and not server.info("replication").get(
-            "quorum_state"
-        ):
+        if wanted.get("durability", "").lower() == "quorum" and not status_of(server).quorum.state:
             wait_for_append_only_file(session, server)  # a server needs its AOF to confirm writes
         if server not in touched:
             touched.append(server)

@@ -11,13 +11,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from gossamer.base.info import is_numbered
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.finding import Finding
 from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
-from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, parse_nodes
+from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, as_list, parse_nodes
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
@@ -31,6 +32,7 @@ SAMPLE_INTERVAL_S: Final = 2.0  # between the two samples, to measure the rate o
 BACKLOG_MIN_S: Final = 60.0  # enough for a replica that restarts, or a network switch that reboots
 SLOW_FORK_US: Final = 500_000
 SENTINELS_MIN: Final = 3
+CLOCK_SKEW_S: Final = 1.0
 UNHEALTHY: Final = 3
 REMEDIES: Final = {
     "down": "Start it, or check its log; `gossamer cluster forget --dead` removes dead cluster nodes.",
@@ -41,6 +43,9 @@ REMEDIES: Final = {
     "persistence": "Free disk space or fix the permissions, then run BGSAVE or BGREWRITEAOF.",
     "rejected": "Raise maxclients and the limit of open files, or find the client that leaks connections.",
     "cut-off": "Compare masterauth with the primary's requirepass, and see both logs.",
+    "guarded": "The primary's log names the replicas. REPLICAOF NO ONE on it confirms its data, and discards theirs.",
+    "sync-refused": "To discard the replica's data instead: REPLICAOF NO ONE on the primary if that has "
+    "safe-start-guard, else CONFIG SET safe-start-guard no on the replica until it is in sync.",
     "lag": "Give the replica as much bandwidth and CPU as its primary.",
     "backlog": "`gossamer config set TARGET repl-backlog-size ...`",
     "diverged": "Fix the cause in its log, force a full resynchronization, and check with `gossamer compare`.",
@@ -56,7 +61,7 @@ REMEDIES: Final = {
 KINDS: Final = (
     *REMEDIES, "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "open-slots", "short-backlog",
     "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "no-quorum", "few-sentinels", "versions",
-    "config-differs", "masterauth", "encodings", *QUORUM_KINDS,
+    "config-differs", "masterauth", "encodings", "clock-skew", "users-differ", "no-failover", *QUORUM_KINDS,
 )  # fmt: skip
 
 
@@ -71,6 +76,7 @@ class Evidence:
     quorums: dict[str, str] = field(default_factory=dict)  # Sentinel -> its reply about quorum and majority
     open_slots: dict[str, list[int]] = field(default_factory=dict)  # migrating or importing, by address
     stale_logins: list[StaleLogin] = field(default_factory=list)
+    users: dict[str, list[str]] = field(default_factory=dict)  # ACL LIST by address; empty if it is refused
 
 
 def run_doctor(
@@ -115,7 +121,7 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
         for node in second.nodes:
             before = next((n for n in first.nodes if n.address == node.address and n.fields), None)
             if before is not None and node.fields and node.at > before.at:
-                written = node.number("master_repl_offset") - before.number("master_repl_offset")
+                written = node.status.copy.offset - before.status.copy.offset
                 evidence.written_bytes[node.address] = max(0.0, written) / (node.at - before.at)
         for address, link in monitor.links.items():
             if link.connection is None:
@@ -131,6 +137,12 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
                 evidence.settings[str(address)] = {name: text_of(value) for name, value in known.items()}
             except (Refused, Unreachable):
                 pass  # managed services refuse this; `unchecked` reports it
+            try:
+                evidence.users[str(address)] = list(
+                    map(text_of, as_list(link.connection.call("ACL", "LIST")))
+                )
+            except (Refused, Unreachable):
+                evidence.users[str(address)] = []  # `differing_users` reports it
             if is_open(address, link.access, connect):
                 evidence.passwordless.append(str(address))
         for system in monitor.systems:
@@ -173,7 +185,7 @@ def is_open(address: Address, access: Access, connect: Connect) -> bool:
         with connect(address, access.without_login()) as connection:
             connection.call("PING")
     except Refused as error:
-        return lacks_quorum(error.error.message)
+        return lacks_quorum(error.error.message) or error.code() == "GUARDED"
     except Unreachable:
         return False
     return True
@@ -221,12 +233,6 @@ def host_of(node: NodeSample) -> str:
     return parse_address(node.address).host
 
 
-def has_replicas(node: NodeSample) -> bool:
-    """Whether a node has replicas. Stream readers such as `backup follow` announce no port and do not count."""
-    readers = sum(name.startswith("slave") and ",port=0," in value for name, value in node.fields.items())
-    return node.number("connected_slaves") > readers
-
-
 def unchecked(node: NodeSample, evidence: Evidence) -> list[Finding]:
     if node.address in evidence.settings:
         return []
@@ -272,7 +278,9 @@ def persistence(node: NodeSample, evidence: Evidence) -> list[Finding]:
     settings = evidence.settings.get(node.address)
     if settings is None or saves(settings):
         return []
-    if node.role == PRIMARY and has_replicas(node):
+    readers = sum(",port=0," in value for name, value in node.fields.items() if is_numbered(name, "slave"))
+    has_replicas = node.number("connected_slaves") > readers  # such as `backup follow`
+    if node.role == PRIMARY and has_replicas and not node.status.guard:
         return [
             Finding(
                 CRITICAL, "persistence-off", node.address, "A restart of this primary empties its replicas too",
@@ -323,7 +331,7 @@ def exposure(node: NodeSample, evidence: Evidence) -> list[Finding]:
 def backlog(node: NodeSample, evidence: Evidence) -> list[Finding]:
     """Check how long a replica may be absent before it needs a full synchronisation."""
     uptime_s = max(1.0, node.number("uptime_in_seconds"))
-    average = node.number("master_repl_offset") / uptime_s
+    average = node.status.copy.offset / uptime_s
     rate = max(average, evidence.written_bytes.get(node.address, 0.0))
     kept = node.number("repl_backlog_size")
     if not node.number("connected_slaves") or not kept or rate * BACKLOG_MIN_S <= kept:
@@ -342,7 +350,7 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
     kind = next((s.kind for s in evidence.reading.systems if s.name == node.system), "single")
     mine = [n for n in nodes if (n.system, n.shard, n.role) == (node.system, node.shard, REPLICA)]
     if not mine:
-        if kind == "cluster" and not node.slots:
+        if (kind == "cluster" and not node.slots) or node.status.guard_refuses_replicas:
             return []
         serious = kind == "cluster"
         return [
@@ -369,10 +377,11 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
             )
         )  # fmt: skip
     if kind == "replication":
+        command = "gossamer failover" if node.status.quorum.group else "gossamer failover --force"
         findings.append(
             Finding(
                 NOTICE, "no-sentinel", node.address, "There is no automatic failover",
-                "Without Sentinel or Cluster, an operator has to run `gossamer failover --force`.",
+                f"Without Sentinel or Cluster, an operator has to run `{command}`.",
                 "Start three Sentinels: `gossamer sentinel`. If there are some: `gossamer doctor sentinel://HOST/NAME`.",
             )
         )  # fmt: skip
@@ -438,6 +447,7 @@ def unlike(nodes: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
     for node in nodes:
         systems.setdefault(node.system, []).append(node)
     for name, members in systems.items():
+        findings += [*clock_skew(members), *differing_users(members, evidence), *voters(name, evidence)]
         versions = sorted({version_of(node) for node in members})
         if len(versions) > 1:
             findings.append(
@@ -459,3 +469,74 @@ def unlike(nodes: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
                 )
             )  # fmt: skip
     return findings
+
+
+def clock_skew(members: Sequence[NodeSample]) -> list[Finding]:
+    def lead_s(node: NodeSample) -> float:
+        """How far a clock is ahead of ours at least. It may be further ahead by the time that the reply took."""
+        return node.number("server_time_usec") / 1e6 - node.at
+
+    timed = [node for node in members if node.number("server_time_usec")]
+    if not timed:
+        return []
+    fast, slow = max(timed, key=lead_s), min(timed, key=lambda node: lead_s(node) + node.answer_ms / 1000)
+    skew_s = lead_s(fast) - lead_s(slow) - slow.answer_ms / 1000
+    if skew_s < CLOCK_SKEW_S:
+        return []
+    return [
+        Finding(
+            WARNING, "clock-skew", fast.address, f"Its clock is {skew_s:.0f} s ahead of that of {slow.address}",
+            "After a failover or a slot move, keys expire that much early or late, so a lock can be granted twice.",
+            "Synchronize the hosts' clocks with NTP.",
+        )
+    ]  # fmt: skip
+
+
+def differing_users(members: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
+    """Compare the ACL users. Releases print the same rules differently, so between them only logins are compared."""
+    if len(members) > 1 and (refusing := [n.address for n in members if evidence.users.get(n.address) == []]):
+        return [
+            Finding(
+                NOTICE, "no-config", ", ".join(refusing), "The ACL users were not compared",
+                "ACL LIST is disabled or denied.", "Use the user that `gossamer acl doctor` prints.",
+            )
+        ]  # fmt: skip
+    is_one_release = len({(version_of(node), node.fields.get("redis_version")) for node in members}) == 1
+    holders: dict[tuple[str, frozenset[str]], list[NodeSample]] = {}
+    for node in members:
+        for line in evidence.users.get(node.address, []):
+            name, *rules = line.removeprefix("user ").split(" ")
+            compared = {rule for rule in rules if is_one_release or rule.startswith(("#", "on", "nopass"))}
+            holders.setdefault((name, frozenset(compared - {"sanitize-payload"})), []).append(node)
+    differing = [
+        (name, node) for (name, _), nodes in holders.items() if len(nodes) < len(members) for node in nodes
+    ]
+    if not differing:
+        return []
+    names = ", ".join(sorted({name for name, _ in differing}))
+    severity = WARNING if any(node.role == PRIMARY for _, node in differing) else NOTICE
+    return [
+        Finding(
+            severity, "users-differ", members[0].system, f"These ACL users differ between the servers: {names}",
+            "Users are not replicated: after a failover, a client may be refused or have other rights.",
+            "Run the same ACL SETUSER on every server, then ACL SAVE or CONFIG REWRITE.",
+        )
+    ]  # fmt: skip
+
+
+def voters(system: str, evidence: Evidence) -> list[Finding]:
+    """Check that a cluster with replicas keeps a majority when one primary fails."""
+    nodes = [node for node in sample_of(evidence).nodes if node.system == system]
+    if sum(bool(node.slots) for node in nodes) not in (1, 2) or all(node.role != REPLICA for node in nodes):
+        return []
+    settings = [evidence.settings[node.address] for node in nodes if node.address in evidence.settings]
+    lists = {frozenset(each.get("cluster-voters", "").replace(",", " ").split()) for each in settings}
+    if len(lists) <= 1 and all(lists):
+        return []
+    return [
+        Finding(
+            WARNING, "no-failover", system, "The cluster cannot replace a dead primary",
+            "A failover needs the votes of most primaries, and one or two shards have no majority left.",
+            "Use three shards, or on Gossamer `gossamer config set TARGET cluster-voters ID,ID,ID`.",
+        )
+    ]  # fmt: skip

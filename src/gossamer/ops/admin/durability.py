@@ -8,11 +8,11 @@ The members of a shard are the servers whose acknowledgements count for the majo
 
 from __future__ import annotations
 
-from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_members
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem
 
 
 class DurabilitySwitch:

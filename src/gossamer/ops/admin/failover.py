@@ -15,23 +15,15 @@ docs/durability.md.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
-from gossamer.base.info import info_fields
 from gossamer.ops.admin.quorum_group import QuorumGroup, groups_in
-from gossamer.ops.admin.system_nodes import (
-    InspectedServer,
-    OpenSystem,
-    address_named,
-    find_system,
-    open_system,
-)
 from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
-from gossamer.ops.cluster.takeover import hand_over, rejected_writes
+from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, rejected_writes
 from gossamer.ops.cluster.view import Member, settled_view
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import (
@@ -40,12 +32,23 @@ from gossamer.ops.common.discovery import (
     Shard,
     address_in,
     as_list,
-    divergence_in,
     next_hello,
     replicas_in,
 )
 from gossamer.ops.common.quorum import MEMBERS_MIN
+from gossamer.ops.common.replication import (
+    ServerInfo,
+    best_replica,
+    status_of,
+)
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import (
+    InspectedServer,
+    OpenSystem,
+    address_named,
+    find_system,
+    open_system,
+)
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.waiting import wait_for
 
@@ -67,7 +70,7 @@ class FailoverRequest:
 
     to: Address | None = None
     steps_down: bool = False
-    force: bool = False  # continue although the old primary does not answer
+    force: bool = False  # continue although the old primary does not answer, or has lost data
 
 
 def run_failover(session: Session, target: Target, request: FailoverRequest) -> int:
@@ -93,19 +96,24 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
             group = groups_in(session, target, opened)[0]
             if group.best().status.group:
                 return by_election(session, target, group, request)
-        if shard.primary.role != "primary":
-            return without_primary(session, target, opened, request)
         primary = opened.find(shard.primary.address)
         if primary is None:
             opened.refuse_absent()
             raise Stop(f"[ERR] {shard.primary.address} does not answer.")
-        if request.to == primary.node.address:
+        add_named(session, target, opened, request)
+        if not primary.is_primary:
+            return without_primary(session, opened, request)
+        is_outdated = has_lost_data(primary, opened)
+        if request.to == primary.node.address and not is_outdated:
             session.print_line(f"[OK] {primary} is the primary.")
             return 0
         watcher = sentinel_of(session, target, primary)
         if watcher is not None:
             return by_sentinels(session, watcher, request)
+        if is_outdated:
+            return without_primary(session, opened, request)
         successor = chosen(session, opened, shard, request)
+        refuse_guarded(primary, successor)
         if request.force and not rejected_writes(successor):
             session.print_error(f"warning: --force has no effect: {primary} answers")
         return direct_failover(session, opened, primary, successor)
@@ -113,7 +121,7 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
 
 def is_replica(session: Session, target: Target) -> bool:
     with session.connect(target.seeds[0], target.access) as connection:
-        return info_fields(text_of(connection.call("INFO", "replication"))).get("role") == "slave"
+        return status_of(connection).is_replica
 
 
 def agreed(session: Session, plan: str) -> bool:
@@ -130,24 +138,6 @@ def declined(session: Session) -> int:
 # -- a primary and its replicas -----------------------------------------------------------------------------
 
 
-def offset_of(replica: InspectedServer | Member) -> int:
-    return int(replica.info("replication").get("slave_repl_offset", 0))
-
-
-def is_in_sync(replica: InspectedServer | Member) -> bool:
-    fields = replica.info("replication")
-    return fields.get("master_link_status") == "up" and not divergence_in(fields)
-
-
-def intact(replica: Replica) -> Replica:
-    """Return the replica, or raise Stop if it failed to apply a write: promoting it would lose that write."""
-    if reason := divergence_in(replica.info("replication")):
-        raise Stop(
-            f"[ERR] {replica} has diverged from its primary and needs a full resynchronization: {reason}"
-        )
-    return replica
-
-
 def check_rejections(session: Session, successor: InspectedServer | Member, request: FailoverRequest) -> None:
     """Raise Stop if the successor has rejected writes of its primary; with --force or --step-down, only warn.
 
@@ -160,20 +150,23 @@ def check_rejections(session: Session, successor: InspectedServer | Member, requ
         session.print_error(f"warning: {reason}")
 
 
-def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
-    """The most up-to-date of the intact replicas."""
+def best_of(replicas: Sequence[Replica], primary: object, is_handover: bool = True) -> Replica:
     if not replicas:
         raise Stop(f"[ERR] {primary} has no replica that could take over.")
+    best = best_replica(replicas, status_of, is_handover)
+    refuse_diverged(best)
+    return best
 
-    def rank(replica: Replica) -> tuple[bool, bool, bool, bool, int]:
-        fields = replica.info("replication")
-        # Redis and Valkey only count the writes that they rejected, and keep the count after a resynchronization.
-        is_clean = replica.info("stats").get("unexpected_error_replies", "0") == "0"
-        is_linked = fields.get("master_link_status") == "up"  # it catches up before it is promoted
-        is_full = is_linked or not why_worse_than(replica, replicas)
-        return is_full, not divergence_in(fields), is_linked, is_linked and is_clean, offset_of(replica)
 
-    return intact(max(replicas, key=rank))
+def refuse_guarded(primary: Replica, successor: Replica) -> None:
+    """Raise Stop if `safe-start-guard` keeps the successor from catching up."""
+    ours, theirs = status_of(successor), status_of(primary)
+    if ours.refusal or (not ours.is_linked and theirs.guard in ("outdated", "conflict")):
+        raise Stop(
+            f"[ERR] {primary} cannot hand over: safe-start-guard keeps it from replacing the data of {successor}. "
+            f"Copy the keys that you need from {primary} (`gossamer restore`), stop it, and use --force. "
+            f"To keep the primary's data instead, see `gossamer doctor {successor}`."
+        )
 
 
 def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Replica]:
@@ -191,14 +184,15 @@ def chosen(session: Session, opened: OpenSystem, shard: Shard, request: Failover
             known = ", ".join(str(node.address) for node in shard.replicas) or "none"
             raise Stop(f"[ERR] {request.to} is not a reachable replica; replicas are: {known}")
         refuse_non_member(found, opened.primaries())
-        check_rejections(session, intact(found), request)
+        refuse_diverged(found)
+        check_rejections(session, found, request)
         return found
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
     direct = eligible(direct, opened.primaries())
-    promotable = [s for s in direct if s.info("replication").get("slave_priority") != "0"]
+    promotable = [s for s in direct if status_of(s).priority]
     if not promotable:
         for server in direct:
-            intact(server)  # a diverged replica has priority 0: name the real cause
+            refuse_diverged(server)  # a diverged replica has priority 0: name the real cause
     successor = best_of(promotable, shard.primary.address)
     check_rejections(session, successor, request)
     return successor
@@ -231,7 +225,7 @@ def direct_failover(
         return primary.info("replication").get("master_failover_state", "no-failover") == "no-failover"
 
     wait_for(has_ended, session.options.wait_s + RETRY_S)
-    if successor.info("replication").get("role") != "master":
+    if not status_of(successor).is_primary:
         raise Stop(
             f"[ERR] {successor} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."
         )
@@ -253,7 +247,7 @@ def follow(session: Session, successor: InspectedServer, others: list[InspectedS
         other.call("REPLICAOF", address.host, address.port)
 
     def all_linked() -> bool:
-        return all(other.info("replication").get("master_link_status") == "up" for other in others)
+        return all(status_of(other).is_linked for other in others)
 
     if not wait_for(all_linked, session.options.wait_s):
         raise Stop(f"[ERR] {successor} is the primary, but not all others have reached it: see their logs.")
@@ -293,13 +287,9 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
             raise Stop(f"[ERR] {request.to} is not a reachable member of the quorum; members are: {known}")
     else:
         leaving = group.find(target.seeds[0]) if request.steps_down else None
-        named = max(
-            (each for each in members if each is not leaving),
-            key=lambda each: (
-                each.server.info("replication").get("slave_priority") != "0",
-                each.status.position,
-            ),
-        )
+        staying = [each for each in members if each is not leaving]
+        promotable = [each for each in staying if status_of(each.server).priority]
+        named = best_replica(promotable or staying, lambda each: status_of(each.server))
     successor = named.server
     if not agreed(
         session, f"{successor} becomes the primary; a majority of the members has every acknowledged write"
@@ -317,42 +307,61 @@ def by_election(session: Session, target: Target, group: QuorumGroup, request: F
     return 0
 
 
-def without_primary(session: Session, target: Target, opened: OpenSystem, request: FailoverRequest) -> int:
-    """Promote a replica without the old primary. Writes that the old one had not sent are lost."""
-    name = primary_of(opened.servers[0])
+def has_lost_data(primary: InspectedServer, opened: OpenSystem) -> bool:
+    """Whether a replica has data that the primary lacks, and the primary has no writes of its own to hand over."""
+    status = status_of(primary)
+    if status.guard == "outdated":
+        return True
+    unlinked = (server for server in opened.servers if not status_of(server).is_linked)
+    return not status.copy.keys and not status.quorum.group and bool(why_worse_than(primary, unlinked))
+
+
+def add_named(session: Session, target: Target, opened: OpenSystem, request: FailoverRequest) -> None:
+    """Add the replicas that the user named and discovery missed: no server lists a replica that has no link."""
+    primary = status_of(opened.servers[0]).primary or opened.servers[0].node.address
+    for address in (*target.seeds, request.to):
+        if address is not None and opened.find(address) is None:
+            with suppress(Unreachable, Refused), ExitStack() as unless_added:
+                connection = unless_added.enter_context(session.connect(address, target.access))
+                if is_replica_of(connection, primary):
+                    node = DiscoveredNode(address, "replica", primary=str(primary))
+                    opened.servers.append(InspectedServer(node, connection))
+                    unless_added.pop_all()
+
+
+def is_replica_of(server: ServerInfo, primary: Address) -> bool:
+    followed = status_of(server).primary
+    return followed is not None and address_named(followed, [primary]) is not None
+
+
+def without_primary(session: Session, opened: OpenSystem, request: FailoverRequest) -> int:
+    """Promote a replica of a primary that is down or has lost data. Writes that it had not sent are lost."""
+    name = status_of(opened.servers[0]).primary or opened.servers[0].node.address
+    old = opened.primaries()
+    problem = f"The primary {name} {'has less data than a replica' if old else 'does not answer'}"
+    if old and (guard := status_of(old[0]).guard):
+        problem += f" (safe-start-guard: {guard})"
+    orphans = [server for server in opened.servers if is_replica_of(server, name)]
+    if not orphans:
+        raise Stop(f"[ERR] {problem}. Name its replicas: `gossamer failover REPLICA,REPLICA --force`.")
     if not request.force:
-        raise Stop(
-            f"[ERR] The primary {name} does not answer: unreplicated writes would be lost. --force promotes a replica."
-        )
-    orphans = [server for server in opened.servers if primary_of(server) == name]
-    for seed in target.seeds:  # a replica does not know the other replicas
-        if opened.find(seed) is None:
-            with suppress(Unreachable, Refused):
-                server = InspectedServer(
-                    DiscoveredNode(seed, "replica", primary=name), session.connect(seed, target.access)
-                )
-                opened.servers.append(server)
-                if primary_of(server) == name:
-                    orphans.append(server)
-    successor = opened.find(request.to) if request.to else best_of(orphans, name)
+        raise Stop(f"[ERR] {problem}: unreplicated writes would be lost. --force promotes a replica.")
+    successor = opened.find(request.to) if request.to else best_of(orphans, name, is_handover=False)
     if successor is None or successor not in orphans:
         raise Stop(f"[ERR] {request.to} is not a reachable replica of {name}.")
-    refuse_worse_copy(successor, orphans)
-    if reason := divergence_in(
-        successor.info("replication")
-    ):  # named with --to: it may be the only copy left
+    followers = [server for server in [*orphans, *old] if server is not successor]
+    refuse_worse_copy(successor, followers)
+    if reason := status_of(successor).divergence:  # named with --to: it may be the only copy left
         session.print_line(f"*** {successor} has diverged from {name}: {reason}")
-    if not agreed(session, f"{successor} becomes the primary without {name}; unreplicated writes are lost"):
+    how = f"of {name}, which has less data" if old else f"without {name}"
+    if not agreed(session, f"{successor} becomes the primary {how}; unreplicated writes are lost"):
         return declined(session)
+    if old and not has_lost_data(old[0], opened):
+        raise Stop(f"[ERR] {name} has accepted writes meanwhile: nothing has changed.")
     successor.call("REPLICAOF", "NO", "ONE")
     session.print_line(f"[OK] {successor} is the primary. Do not restart {name} as a primary.")
-    follow(session, successor, [server for server in orphans if server is not successor])
+    follow(session, successor, followers)
     return 0
-
-
-def primary_of(replica: InspectedServer) -> str:
-    fields = replica.info("replication")
-    return f"{fields.get('master_host')}:{fields.get('master_port')}"
 
 
 # -- Sentinels ----------------------------------------------------------------------------------------------
@@ -385,13 +394,23 @@ def misses_replicas(session: Session, target: Target, address: Address) -> bool:
         return bool(list(replicas_in(primary.info("replication"))))
 
 
+def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:
+    primary = opened.find(address)
+    if primary is None or status_of(primary).guard == "outdated":
+        problem = "is outdated (safe-start-guard)" if primary else "does not answer"
+        raise Stop(f"[ERR] The primary {problem}: the Sentinels replace it by themselves.")
+    return primary
+
+
 def chosen_in_sync(session: Session, opened: OpenSystem, request: FailoverRequest) -> InspectedServer:
     """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
     shard = opened.system.shards[0]
+    primary = monitored_primary(opened, shard.primary.address)
     replica = chosen(session, opened, shard, request)
-    if opened.find(shard.primary.address) is None:
-        raise Stop("[ERR] The primary does not answer: the Sentinels replace it by themselves.")
-    if not wait_for(lambda: is_in_sync(replica), 0 if session.options.dry_run else session.options.wait_s):
+    refuse_guarded(primary, replica)
+    if not wait_for(
+        lambda: status_of(replica).is_in_sync, 0 if session.options.dry_run else session.options.wait_s
+    ):
         raise Stop(f"[ERR] {replica} is not in sync with {shard.primary.address}: nothing has changed.")
     return replica
 
@@ -412,13 +431,15 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
                     "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
                 )
             priorities = {
-                server.node.address: int(server.info("replication").get("slave_priority", 0))
+                server.node.address: status_of(server).priority
                 for server in opened.servers
                 if not server.is_primary
             }
             replicas = [server for server in opened.servers if not server.is_primary]
             members = eligible(replicas, opened.primaries())
-            unpromotable = [s.node.address for s in replicas if s not in members or not is_in_sync(s)]
+            unpromotable = [
+                s.node.address for s in replicas if s not in members or not status_of(s).is_in_sync
+            ]
         # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
         needs_preference = request.to is not None or any(priorities[address] for address in unpromotable)
         if request.to is not None and not priorities[successor]:
@@ -433,15 +454,14 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
             raise Stop(
                 f"[ERR] The Sentinels promoted {after} instead of {successor}: see the log of {sentinel.address}."
             )
-        confirm_serving(session, target, after)
+        with_retry(session, target, after, lambda server: wait_until_serving(session, server))
         session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - started_s:.1f} s.")
         session.document["primary"] = str(after)
 
         def is_settled() -> bool:
             try:
                 with session.connect(before, target.access) as connection:
-                    fields = info_fields(text_of(connection.call("INFO", "replication")))
-                    return fields.get("role") == "slave" and fields.get("master_link_status") == "up"
+                    return status_of(connection).is_linked
             except (Unreachable, Refused):
                 return False
 
@@ -449,18 +469,6 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
             raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
         session.print_line(f"[OK] {before} follows it.")
         return 0
-
-
-def confirm_serving(session: Session, target: Target, address: Address) -> None:
-    """Run `wait_until_serving` on a new connection. Retries if that is lost: a Sentinel may close all connections."""
-    for attempt in range(1, ATTEMPTS + 1):
-        try:
-            with session.connect(address, target.access) as connection:
-                wait_until_serving(session, InspectedServer(DiscoveredNode(address), connection))
-            return
-        except Unreachable:
-            if attempt == ATTEMPTS:
-                raise
 
 
 @contextmanager
@@ -538,10 +546,10 @@ def switch(session: Session, target: Target, sentinel: Connection, before: Addre
 def writes_held(session: Session, target: Target, address: Address) -> Iterator[None]:
     """Pause writes, and wait until the replicas that are in sync have all data: Sentinels do not do this."""
     with open_system(target, session.connect) as opened:
-        primary = opened.find(address)
-        if primary is None:
-            raise Stop("[ERR] The primary does not answer: the Sentinels replace it by themselves.")
-        replicas = [server for server in opened.servers if server is not primary and is_in_sync(server)]
+        primary = monitored_primary(opened, address)
+        replicas = [
+            server for server in opened.servers if server is not primary and status_of(server).is_in_sync
+        ]
         if not replicas:
             raise Stop(f"[ERR] No replica of {primary} is in sync: nothing has changed.")
         limit_s = min(CATCH_UP_S, session.options.wait_s)
@@ -549,8 +557,8 @@ def writes_held(session: Session, target: Target, address: Address) -> Iterator[
         try:
 
             def have_all() -> bool:
-                offset = int(primary.info("replication").get("master_repl_offset", 0))
-                return all(offset_of(replica) >= offset for replica in replicas)
+                offset = status_of(primary).copy.offset
+                return all(status_of(replica).copy.offset >= offset for replica in replicas)
 
             if not wait_for(have_all, limit_s):
                 raise Stop(f"[ERR] The replicas of {primary} did not catch up within {limit_s:.0f} s.")
@@ -559,16 +567,22 @@ def writes_held(session: Session, target: Target, address: Address) -> Iterator[
             send_with_retry(session, target, address, "CLIENT", "UNPAUSE")
 
 
-def send_with_retry(session: Session, target: Target, address: Address, *words: str | int) -> None:
-    """Send a command on a new connection. Retries if that is lost: a Sentinel may close all connections at any time."""
+def with_retry(
+    session: Session, target: Target, address: Address, job: Callable[[InspectedServer], object]
+) -> None:
+    """Run a job on a new connection. Retries if that is lost: a Sentinel may close all connections at any time."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
             with session.connect(address, target.access) as connection:
-                connection.call(*words)
+                job(InspectedServer(DiscoveredNode(address), connection))
             return
         except Unreachable:
             if attempt == ATTEMPTS:
                 raise
+
+
+def send_with_retry(session: Session, target: Target, address: Address, *words: str | int) -> None:
+    with_retry(session, target, address, lambda server: server.call(*words))
 
 
 def primary_by(sentinel: Connection, name: str) -> Address:
@@ -613,12 +627,12 @@ def in_cluster(session: Session, target: Target, request: FailoverRequest) -> in
                 raise Stop(f"[ERR] The primary of {successor} does not answer; --force proceeds without it.")
             primary = found or successor
             if found is not None:
-                intact(successor)
+                refuse_diverged(successor)
         if primary is not successor:
             check_rejections(session, successor, request)
-        is_forced = request.force and (
-            primary is successor or successor.info("replication").get("master_link_status") != "up"
-        )
+        is_forced = request.force and (primary is successor or not status_of(successor).is_linked)
+        if not is_forced:
+            refuse_guarded(primary, successor)
         if not quorum_of(successor).is_member:  # a member fetches what it lacks
             refuse_worse_copy(
                 successor if is_forced else primary, [primary, *view.replicas_of(successor.me.primary)]

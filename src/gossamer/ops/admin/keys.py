@@ -14,9 +14,9 @@ from functools import partial
 from typing import Final
 
 from gossamer.base.info import databases_in
-from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.common.client import Refused, Reply
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
 from gossamer.ops.shell.key_sampling import key_text, scan

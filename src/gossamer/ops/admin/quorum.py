@@ -11,11 +11,11 @@ from typing import Final
 
 from gossamer.ops.admin.failover import agreed, declined, save_role
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
-from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_status
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumMember, QuorumStatus
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.common.targets import Target, TargetError, parse_address
 from gossamer.ops.common.waiting import wait_for
 

@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.ops.admin.finding import Finding
-from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, WARNING
 from gossamer.ops.monitor.samples import PRIMARY, NodeSample
 
@@ -26,9 +25,9 @@ def quorum_findings(
     for node in nodes:
         shards.setdefault((node.system, node.shard), []).append(node)
     for shard in shards.values():
-        if any("quorum_state" in node.fields for node in shard):
+        if any(node.status.quorum.state for node in shard):
             for node in shard:
-                if "quorum_state" not in node.fields:
+                if not node.status.quorum.state:
                     yield from without_directive(node, settings.get(node.address, {}))
                     continue
                 yield from with_directive(node)
@@ -55,7 +54,7 @@ def without_directive(node: NodeSample, settings: Mapping[str, str]) -> Iterator
             "cluster-replica-no-failover yes",
         )
     else:
-        is_promotable, remedy = node.number("slave_priority") > 0, "replica-priority 0"
+        is_promotable, remedy = node.status.priority > 0, "replica-priority 0"
     if is_promotable:
         yield Finding(
             CRITICAL, "quorum-promotable", node.address, "A replica that is no member can be promoted",
@@ -65,7 +64,7 @@ def without_directive(node: NodeSample, settings: Mapping[str, str]) -> Iterator
 
 
 def with_directive(node: NodeSample) -> Iterator[Finding]:
-    if node.fields.get("quorum_is_saved") == "0":
+    if node.status.quorum.is_unsaved:
         yield Finding(
             WARNING, "quorum-unsaved", node.address, "durability quorum is not in the configuration file",
             "It was set by CONFIG SET only. After a restart this server is no member.",
@@ -81,7 +80,7 @@ def with_directive(node: NodeSample) -> Iterator[Finding]:
 
 
 def membership(primary: NodeSample) -> Iterator[Finding]:
-    status = quorum_in(primary.fields)
+    status = primary.status.quorum
     count = len(status.members)
     if count > 2 and count % 2 == 0:
         yield Finding(

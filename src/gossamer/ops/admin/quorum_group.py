@@ -9,12 +9,15 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass
 
-from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, address_named
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
+from gossamer.ops.common.replication import (
+    status_of,
+)
 from gossamer.ops.common.session import Session
+from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named
 from gossamer.ops.common.targets import Address, Target
 
 
@@ -96,15 +99,16 @@ def add_unlisted(session: Session, target: Target, opened: OpenSystem, group: Qu
                 DiscoveredNode(address, "replica"), session.connect(address, target.access)
             )
             opened.servers.append(server)
-            fields = server.info("replication")
             status = quorum_of(server)
             is_known = status.member_id in [
                 each.status.member_id for each in group.participants if each.status.state
             ]
-            if not is_known and (status.group == name or follows_member(fields, group)):
+            if not is_known and (status.group == name or follows_member(server, group)):
                 group.participants.append(Participant(server, status))
 
 
-def follows_member(fields: dict[str, str], group: QuorumGroup) -> bool:
-    primary = f"{fields.get('master_host')}:{fields.get('master_port')}"
-    return any(member.address == primary for member in group.best().status.members)
+def follows_member(server: InspectedServer, group: QuorumGroup) -> bool:
+    primary = status_of(server).primary
+    return primary is not None and any(
+        each.parsed_address() == primary for each in group.best().status.members
+    )

@@ -41,8 +41,10 @@ def stale_logins(
             password = own.get("masterauth", own.get("primaryauth"))
             if password is None or (not user and password == settings.get(str(other), {}).get("requirepass")):
                 continue
-            if server == primary and not password and system.kind == "replication":
-                continue  # without Sentinel or Cluster, a primary never becomes a replica automatically
+            # Without Sentinel, Cluster or a quorum, a primary never replicates from another server by itself.
+            is_manual = system.kind == "replication" and own.get("durability") != "quorum"
+            if server == primary and not password and is_manual:
+                continue
             if is_refused(
                 other,
                 replace(access.without_login(), user=user if password else "", password=password),

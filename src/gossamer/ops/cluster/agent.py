@@ -19,7 +19,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from gossamer.base.info import copy_in
 from gossamer.ops.cluster.create import unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, next_step
@@ -46,7 +45,9 @@ from gossamer.ops.cluster.steps import (
 from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common.client import Refused, Unreachable, text_of
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.replication import (
+    status_of,
+)
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
@@ -84,7 +85,7 @@ class Agent:
         self.pool = ThreadPoolExecutor(THREADS, "ask")
         self.asked: dict[Address, Future[Member | None]] = {}
         self.listed: set[Address] = set()
-        self.silence = ""  # the error text while DNS does not answer
+        self.silence = ""  # why DNS lists no node
         self.members: dict[Address, Member] = {}
         self.state = State([])
         self.since: dict[tuple[str, object], float] = {}  # since when a condition has been true
@@ -98,7 +99,9 @@ class Agent:
         """Ask DNS, then every node that is known from any source."""
         try:
             self.listed = self.joining.lookup.addresses()
-            self.silence = ""
+            self.silence = (
+                "" if self.listed else f"; DNS has no address for {self.joining.lookup.address.host}"
+            )
         except NoAnswer as error:  # keep the last answer: a DNS outage does not mean that nodes are gone
             self.silence = f"; DNS does not answer: {error}"
         gossiped = {
@@ -119,37 +122,31 @@ class Agent:
             node.slots for m in members.values() for node in m.known
         )
         self.remember()
-        replication = {node_id: member.info("replication") for node_id, member in members.items()}
-        self.state.quorums = {
-            i: quorum_in(fields) for i, fields in replication.items() if "quorum_state" in fields
-        }
-        links = {i: fields for i, fields in replication.items() if not members[i].is_primary}
+        statuses = self.state.statuses = {node_id: status_of(member) for node_id, member in members.items()}
+        self.state.quorums = {i: status.quorum for i, status in statuses.items() if status.quorum.state}
         self.state.syncing = frozenset(
-            node_id for node_id, fields in links.items() if fields.get("master_link_status") != "up"
+            i for i, status in statuses.items() if not members[i].is_primary and not status.is_linked
         )
-        self.state.offsets = {i: int(fields.get("slave_repl_offset", 0)) for i, fields in links.items()}
-        self.state.histories = {i: copy_in(fields) for i, fields in links.items()}
-        self.state.keys = {i: sum(members[i].databases().values()) for i in self.state.syncing}
         roles = frozenset((m.node_id, m.me.primary) for m in members.values())
         self.state.is_stable = self.lasting("roles", [roles])[roles] > min(
             STABLE_S, self.joining.wanted.grace_s
         )
         misaddressed = self.lasting(
-            "astray", [i for i in self.state.syncing if self.has_stale_primary_address(members[i], links[i])]
+            "astray", [i for i in self.state.syncing if self.has_stale_primary_address(members[i])]
         )
         self.state.misaddressed = frozenset(
             node_id for node_id, for_s in misaddressed.items() if for_s > STALE_ADDRESS_S
         )
 
-    def has_stale_primary_address(self, member: Member, fields: dict[str, str]) -> bool:
+    def has_stale_primary_address(self, member: Member) -> bool:
         """Whether a replica looks for its primary at an address where the primary no longer is.
 
         Redis learns the new address by gossip, but does not pass it on to its own replication.
         """
         if self.state.is_translated:
             return False
-        address = Address(fields.get("master_host", ""), int(fields.get("master_port", 0)))
-        return self.state.node_ids.get(address) != member.me.primary
+        address = self.state.statuses[member.node_id].primary
+        return address is None or self.state.node_ids.get(address) != member.me.primary
 
     def answers(self, addresses: Iterable[Address]) -> dict[Address, Member]:
         """The nodes that answer in time. New addresses get less time: the next round collects their answers."""
@@ -216,7 +213,7 @@ class Agent:
             member.call("CLIENT", "SETNAME", mine)
         others = set()
         for member in self.state.members:
-            for line in text_of(member.call("CLIENT", "LIST")).splitlines():
+            for line in text_of(member.call("CLIENT", "LIST")).split("\n"):
                 name = next((word[5:] for word in line.split(" ") if word.startswith("name=")), "")
                 if name.startswith(f"{NAME}:") and name != mine:
                     others.add(name)
@@ -265,7 +262,7 @@ class Agent:
         elif isinstance(step, PromoteReplica):
             replica = by_id[step.replica]
             replica.cluster("FAILOVER", "FORCE" if step.has_majority else "TAKEOVER")
-            wait_for(lambda: replica.info("replication").get("role") == "master", MANUAL_FAILOVER_S)
+            wait_for(lambda: status_of(replica).is_primary, MANUAL_FAILOVER_S)
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)
 

@@ -9,20 +9,23 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from gossamer.base.info import key_count
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.replication import (
+    ServerInfo,
+    status_of,
+    would_lose,
+)
 from gossamer.ops.common.session import Stop
-from gossamer.ops.data.server_info import ServerInfo, info_of, would_lose
 
 
 def why_worse_than(node: ServerInfo, others: Iterable[ServerInfo]) -> str:
     """Why the node's data must not replace that of one of the others; empty if it may."""
     for other in others:
         if other is not node:
-            theirs = info_of(other)  # read first, so that a node in sync does not appear to be behind
-            if reason := would_lose(info_of(node), theirs):
+            theirs = status_of(other).copy  # read first, or a node in sync would appear to be behind
+            if reason := would_lose(status_of(node).copy, theirs):
                 return f"{node} would replace the data of {other}, but {reason}"
     return ""
 
@@ -34,14 +37,14 @@ def refuse_worse_copy(node: ServerInfo, others: Iterable[ServerInfo]) -> None:
 
 def refuse_last_copy(view: ClusterView, replica: Member, leaving: Iterable[Member] = ()) -> None:
     """Raise Stop unless a node that stays has the data of a replica that is about to be emptied."""
-    fields = info_of(replica)
-    if replica.is_primary or not key_count(fields):
+    status = status_of(replica)
+    if replica.is_primary or not status.copy.keys:
         return
     shard = [view.find(replica.me.primary), *view.replicas_of(replica.me.primary)]
     staying = [member for member in shard if member and member not in (replica, *leaving)]
-    if fields.get("master_link_status") != "up" and all(why_worse_than(each, [replica]) for each in staying):
+    if not status.is_linked and all(why_worse_than(each, [replica]) for each in staying):
         raise Stop(
-            f"[ERR] {replica} has {key_count(fields):,} keys that no other reachable node has. Promote it "
+            f"[ERR] {replica} has {status.copy.keys:,} keys that no other reachable node has. Promote it "
             "(gossamer cluster fix), or stop it to give them up."
         )
 

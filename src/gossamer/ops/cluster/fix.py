@@ -9,14 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gossamer.base.info import number_in
 from gossamer.ops.cluster.check import check, report_keys
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Move, refusal
 from gossamer.ops.cluster.quorum_checks import quorum_of
-from gossamer.ops.cluster.rolling import best_replica
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover, demand
 from gossamer.ops.cluster.takeover import refuse_diverged
@@ -31,6 +29,10 @@ from gossamer.ops.cluster.view import (
 )
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.replication import (
+    best_replica,
+    status_of,
+)
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
@@ -302,11 +304,12 @@ class Fixer:
 
     def replace_lost(self, node: DiscoveredNode) -> None:
         """Promote a replica of a dead primary: the best way to cover the slots, because the replica has the keys."""
-        best = best_replica(self.view, node.node_id)
-        if best is None:
+        replicas = self.view.replicas_of(node.node_id)
+        if not replicas:
             return
+        best = best_replica(replicas, status_of)
         refuse_diverged(best)
-        is_unsynced = not best.databases() and number_in(best.info("replication"), "slave_repl_offset") <= 1
+        is_unsynced = not best.databases() and status_of(best).copy.offset <= 1
         if is_unsynced and not self.session.options.fix_unreachable:
             self.session.print_line(
                 f"*** {best} replicates {node.address}, but has received nothing from it."

@@ -17,7 +17,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.base.copies import Copy, objection
 from gossamer.ops.cluster.create import interleave_hosts, knows_all
 from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
@@ -42,6 +41,9 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
+from gossamer.ops.common.replication import (
+    best_replica,
+)
 
 OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a killed run
 ELECTION_S: Final = 10.0  # replicas get this long to replace a lost primary by themselves
@@ -299,24 +301,6 @@ def removed_nodes_of(state: State, members: Sequence[Member]) -> set[str]:
     }
 
 
-def best_replica(state: State, replicas: Sequence[Member]) -> Member:
-    """The replica that can replace all others without losing data.
-
-    Offsets alone are misleading: after a restart, they belong to another replication history.
-    """
-
-    def copy_of(member: Member) -> Copy:
-        history = state.histories.get(member.node_id, Copy(0))
-        keys, offset = state.keys.get(member.node_id, 0), state.offsets.get(member.node_id, 0)
-        return history.at(keys, history.replication_id, offset)
-
-    def rank(member: Member) -> tuple[bool, int, int]:
-        own = copy_of(member)
-        return not any(objection(own, copy_of(other)) for other in replicas), own.offset, own.keys
-
-    return max(replicas, key=rank)
-
-
 def orphaned(state: State, members: Sequence[Member]) -> Step | None:
     """Replace a primary that lost its volume. A replica that has restarted since then starts no election by itself."""
     absent, gone = absent_nodes(members), removed_nodes_of(state, members)
@@ -328,7 +312,7 @@ def orphaned(state: State, members: Sequence[Member]) -> Step | None:
         replicas = [member for member in members if member.me.primary == node_id]
         is_one_missing = any(node.primary == node_id and other not in gone for other, node in absent.items())
         if replicas and not is_one_missing and state.absent_s.get(node_id, 0.0) > ELECTION_S:
-            best = best_replica(state, replicas)
+            best = best_replica(replicas, lambda member: state.statuses[member.node_id])
             return PromoteReplica(
                 f"{best}, because its primary has lost its volume", best.node_id, has_majority
             )

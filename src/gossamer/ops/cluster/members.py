@@ -35,7 +35,8 @@ from gossamer.ops.cluster.view import (
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.session import Session, Stop
-from gossamer.ops.common.targets import Address
+from gossamer.ops.common.system_nodes import address_named
+from gossamer.ops.common.targets import Address, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.data.server_info import libraries_of
 
@@ -261,11 +262,19 @@ def reset_removed(
 # -- forget -------------------------------------------------------------------------------------------------
 
 
-def run_forget(session: Session, node_ids: list[str]) -> int:
+def run_forget(session: Session, names: list[str]) -> int:
     """Make all nodes forget the given nodes, or all dead ones, and watch that gossip brings none back."""
     options = session.options
     with settled_view(session) as view:
-        to_forget = dead_nodes(view) if options.dead else [known_node(view, node_id) for node_id in node_ids]
+        named = [node for name in names for node in nodes_named(view, name)]
+        by_id = {node.node_id: node for node in [*named, *(dead_nodes(view) if options.dead else [])]}
+        to_forget = list(by_id.values())
+        suspected = [node for node in view.absent if options.dead and node.node_id not in by_id]
+        for node in suspected:
+            session.print_line(
+                f"[WARNING] {format_address(node.address)} does not answer, but is not marked as failed yet. "
+                "Try again after cluster-node-timeout, or name it instead of --dead."
+            )
         for node in to_forget:
             refuse_needed(session, view, node)
             if (member := view.find(node.node_id)) is not None:
@@ -273,7 +282,7 @@ def run_forget(session: Session, node_ids: list[str]) -> int:
             session.print_line(f">>> Forgetting {node.node_id} {format_address(node.address)}")
         session.document["forgotten"] = [node.node_id for node in to_forget]
         if not to_forget:
-            session.print_line("[OK] There is no dead node.")
+            session.print_line("*** No node was forgotten." if suspected else "[OK] There is no dead node.")
             return 0
         if options.dry_run:
             return 0
@@ -292,12 +301,19 @@ def run_forget(session: Session, node_ids: list[str]) -> int:
         return 0 if is_gone else 1
 
 
-def known_node(view: ClusterView, node_id: str) -> DiscoveredNode:
-    for member in view.members:
-        for node in member.known:
-            if node.node_id == node_id:
-                return node
-    raise Stop(f"[ERR] No such node ID {node_id}")
+def nodes_named(view: ClusterView, name: str) -> list[DiscoveredNode]:
+    """The node with this ID, or the dead ones at this address: a new node may have taken the address."""
+    known = [node for member in view.members for node in member.known]
+    if ":" not in name:
+        found = [node for node in known if node.node_id == name][:1]
+        if not found:
+            raise Stop(f"[ERR] No such node ID {name}")
+        return found
+    dead = [node for node in known if view.find(node.node_id) is None]
+    address = address_named(parse_address(name), [node.address for node in dead])
+    if address is None:
+        raise Stop(f"[ERR] No dead node has the address {name}; del-node removes a running one.")
+    return [node for node in dead if node.address == address]
 
 
 def dead_nodes(view: ClusterView) -> list[DiscoveredNode]:

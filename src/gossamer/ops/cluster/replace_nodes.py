@@ -43,6 +43,9 @@ from gossamer.ops.cluster.view import (
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.quorum import MEMBERS_MIN
+from gossamer.ops.common.replication import (
+    status_in,
+)
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import POLL_S
@@ -253,7 +256,7 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
     max_syncs = syncs + SYNC_ATTEMPTS * max(1, sum(node.primary == primary.node_id for node in primary.known))
     before: tuple[int, int] | None = None
     changed_s = reported_s = time.monotonic()
-    while (fields := replica.info("default")).get("master_link_status") != "up":
+    while not status_in(fields := replica.info("default")).is_linked:
         now_s = time.monotonic()
         progress = (number_in(fields, "master_sync_read_bytes"), number_in(fields, "loading_loaded_bytes"))
         if progress != before:
@@ -264,7 +267,8 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
         ):
             raise Stop(
                 f"[ERR] {replica} cannot synchronize with {primary}: "
-                f"{fields.get('master_sync_last_error', 'see its log')}. Run the same command again to resume."
+                f"{status_in(fields).sync_error or status_in(fields).refusal or 'see its log'}. "
+                "Run the same command again to resume."
             )
         if now_s - reported_s > REPORT_S:
             reported_s = now_s

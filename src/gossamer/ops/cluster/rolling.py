@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from gossamer.base.copies import has_collapsed
 from gossamer.base.info import key_count
-from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy, why_worse_than
+from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import (
@@ -26,9 +26,12 @@ from gossamer.ops.cluster.quorum_checks import (
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, open_view
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.quorum import QuorumStatus, quorum_in
+from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.replication import (
+    best_replica,
+    status_of,
+)
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
 
@@ -84,8 +87,7 @@ def run_rolling(session: Session) -> int:
 
 
 def refuse_unsaved(member: Member) -> None:
-    fields = member.info("replication")
-    if fields.get("quorum_is_saved") == "0" and member.info("server").get("config_file"):
+    if quorum_of(member).is_unsaved and member.info("server").get("config_file"):
         raise Stop(f"[ERR] {member} would restart without durability quorum: run CONFIG REWRITE on it first.")
 
 
@@ -120,32 +122,15 @@ def report_order(session: Session, view: ClusterView, order: list[Member], done:
     session.document["order"] = [str(member) for member in order]
 
 
-def best_replica(view: ClusterView, primary_id: str) -> Member | None:
-    """The replica that has received most of the replication stream. One that has diverged comes last."""
-
-    replicas = view.replicas_of(primary_id)
-
-    def rank(replica: Member) -> tuple[bool, bool, bool, int]:
-        fields = replica.info("replication")
-        is_full = not why_worse_than(replica, replicas)
-        return (
-            quorum_in(fields).is_member,
-            is_full,
-            not divergence_in(fields),
-            int(fields.get("slave_repl_offset", 0)),
-        )
-
-    return max(replicas, key=rank, default=None)
-
-
 def step_down(session: Session, view: ClusterView, member: Member) -> None:
     """Let the best replica take over from a primary, without losing a write."""
     view.reread()
-    successor = best_replica(view, member.node_id)
-    if not member.is_primary or successor is None:
+    replicas = view.replicas_of(member.node_id)
+    if not member.is_primary or not replicas:
         return
+    successor = best_replica(replicas, status_of, is_handover=True)
     refuse_rejecting(successor)
-    refuse_worse_copy(member, view.replicas_of(member.node_id))
+    refuse_worse_copy(member, replicas)
     session.print_line(f">>> {successor} takes over from {member}")
     hand_over(session, view, member, successor)
 
@@ -176,9 +161,8 @@ def is_back(view: ClusterView, member: Member, before: str | None) -> Callable[[
             member.connection, member.me, member.known = again.connection, again.me, again.known
             if member.info("server").get("run_id") == before:
                 return False
-            if not member.is_primary and member.info("replication").get("master_link_status") != "up":
-                return False
-            if member.info("persistence").get("loading") == "1":
+            status = status_of(member)
+            if status.is_loading or not (member.is_primary or status.is_linked):
                 return False
             return (
                 view.serves()

@@ -25,6 +25,9 @@ from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database
 from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.progress import duration_text
+from gossamer.ops.common.replication import (
+    status_of,
+)
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
@@ -151,7 +154,7 @@ class Mover:
             for database, found in left.items():
                 for slot in found:
                     keys.drain(slot, database, lambda: None)
-        if not taken.issuperset(moved) and source.info("replication").get("role") != "master":
+        if not taken.issuperset(moved) and not status_of(source).is_primary:
             raise Stop(f"\n[ERR] {source} has failed over meanwhile; run the same command again to resume")
         self.assign_owner(moved, source, target)
         if refused:

@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from gossamer.base.copies import Copy
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.replication import (
+    ReplicationStatus,
+)
 from gossamer.ops.common.targets import Address
 
 
@@ -43,9 +45,7 @@ class State:
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
     is_stable: bool = False  # no role has changed lately, so no pod is stepping down
     absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
-    keys: dict[str, int] = field(default_factory=dict)  # id of a replica without a link -> its number of keys
-    offsets: dict[str, int] = field(default_factory=dict)  # id of a replica -> its replication offset
-    histories: dict[str, Copy] = field(default_factory=dict)  # id of a replica -> its replication history
+    statuses: dict[str, ReplicationStatus] = field(default_factory=dict)  # by node id
     quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # id of a node -> its quorum status
     pods: int | None = None  # how many pods the StatefulSet has, if the agent can ask Kubernetes
     open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open

@@ -12,16 +12,18 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from gossamer.base.info import number_in
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, text_of
-from gossamer.ops.common.discovery import as_list, divergence_in
+from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.replication import (
+    status_of,
+)
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
-from gossamer.ops.data.server_info import ServerInfo, info_of
+from gossamer.ops.data.server_info import ServerInfo
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5
@@ -32,8 +34,7 @@ RETRY_MIN_S: Final = 4.0
 
 def rejected_writes(replica: ServerInfo) -> str:
     """Why a Redis or Valkey replica may lack writes; else empty. A full sync does not reset its error count."""
-    fields = info_of(replica)
-    count = 0 if "gossamer_version" in fields else number_in(fields, "unexpected_error_replies")
+    count = status_of(replica).rejected_writes
     if not count:
         return ""
     return (
@@ -47,9 +48,11 @@ def refuse_rejecting(replica: Member) -> None:
         raise Stop(f"[ERR] {reason}")
 
 
-def refuse_diverged(replica: Member) -> None:
-    if reason := divergence_in(replica.info("replication")):
-        raise Stop(f"[ERR] {replica} has diverged from its primary: {reason}")
+def refuse_diverged(replica: ServerInfo) -> None:
+    if reason := status_of(replica).divergence:
+        raise Stop(
+            f"[ERR] {replica} has diverged from its primary and needs a full resynchronization: {reason}"
+        )
 
 
 # -- before an attempt --------------------------------------------------------------------------------------
@@ -137,9 +140,9 @@ def election_delay_s(successor: Member) -> float:
 
 def replica_for_s(successor: Member) -> int:
     """A lower bound on the seconds for which a node has been a replica. No server reports its last election."""
-    fields = successor.info("replication")
-    if fields.get("master_link_status") != "up":
-        return max(number_in(fields, "master_link_down_since_seconds") - 1, 0)
+    status = status_of(successor)
+    if not status.is_linked:
+        return max(status.unlinked_s - 1, 0)
     with suppress(Refused):  # the user may lack permission for it
         if age := re.search(r" age=(\d+) ", text_of(successor.call("CLIENT", "LIST", "TYPE", "master"))):
             return max(int(age[1]) - 1, 0)  # the difference of two whole seconds

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.base.info import subfields
 from gossamer.ops.common.targets import PORT_MAX, Address
 
 MEMBERS_MIN: Final = 3
@@ -38,6 +39,7 @@ class QuorumStatus:
     member_id: str
     group: str  # the group ID; empty until this server has created the group or received its log
     is_member: bool
+    is_unsaved: bool  # the directive was set only by CONFIG SET
     term: int
     position: tuple[int, int]  # the term and the offset at which its log ends
     commit_offset: int
@@ -83,7 +85,7 @@ def quorum_in(fields: Mapping[str, str]) -> QuorumStatus:
 
     members: list[QuorumMember] = []
     while line := text(f"member{len(members)}"):
-        parts = dict(part.partition("=")[::2] for part in line.split(","))
+        parts = subfields(line)
         members.append(QuorumMember(parts.get("id", ""), parts.get("address", ""), parts.get("state", "")))
     return QuorumStatus(
         state=text("state"),
@@ -91,6 +93,7 @@ def quorum_in(fields: Mapping[str, str]) -> QuorumStatus:
         member_id=text("id"),
         group=text("group"),
         is_member=text("is_member") == "1",
+        is_unsaved=text("is_saved") == "0",
         term=number(text("term")),
         position=(number(text("log_term")), number(text("log_offset"))),
         commit_offset=number(text("commit_offset")),

@@ -7,9 +7,14 @@ lack writes is not promoted while the primary may still return with them.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final
+
+from gossamer.base.copies import Copy
+from gossamer.ops.common.replication import (
+    copy_rank,
+)
 
 WAITING: Final = "waiting"  # the pod has not started its server
 RUNNING: Final = "running"
@@ -26,8 +31,7 @@ class Peer:
     phase: str = RUNNING
     has_files: bool = True  # its volume was not empty when the pod started
     role: str = ""  # master or slave; empty while the server is loading or does not answer
-    keys: int = 0
-    offset: int = 0
+    copy: Copy = field(default_factory=lambda: Copy(0))
     is_in_sync: bool = False
     is_promotable: bool = False
     is_outdated: bool = False  # a primary that has found a replica with more data
@@ -35,7 +39,10 @@ class Peer:
     durability: str = ""  # async or quorum
 
     def has_data(self) -> bool:
-        return self.keys > 0 or self.offset > 1
+        return self.copy.keys > 0 or self.copy.offset > 1
+
+    def rank_among(self, peers: Iterable[Peer]) -> tuple[bool, int, int]:
+        return copy_rank(self.copy, [peer.copy for peer in peers])
 
 
 Peers = Mapping[str, Peer | None]  # by name; None for one that does not answer
@@ -81,7 +88,7 @@ def may_replace_primary(me: Peer, primary: Peer | None, others: Peers, is_overdu
     rivals = [peer for peer in others.values() if peer is not None and peer.role == "slave"]
     if not me.has_data() and (has_lost_data or any(peer.has_data() for peer in rivals)):
         return False
-    return all((me.offset, me.keys) >= (peer.offset, peer.keys) for peer in rivals)
+    return all(me.rank_among(rivals) >= peer.rank_among([me, *rivals]) for peer in rivals)
 
 
 def first_primary(
@@ -95,7 +102,7 @@ def first_primary(
         return max(known)
     primaries = [peer for peer in servers.values() if peer is not None and peer.role == "master"]
     if primaries:
-        return 0, max(primaries, key=lambda peer: (peer.offset, peer.keys)).name
+        return 0, max(primaries, key=lambda peer: peer.rank_among(primaries)).name
     if waited_s < SENTINELS_S and any(peer is None or peer.has_files for peer in sentinels.values()):
         return None
     return 0, next(iter(servers))

@@ -13,12 +13,14 @@ from typing import Final
 
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.replication import (
+    status_of,
+)
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.kubernetes.api import Api
 from gossamer.ops.kubernetes.config_files import Directive
 from gossamer.ops.kubernetes.decisions import STOPPING, Peer, may_replace_primary, why_not_primary
-from gossamer.ops.kubernetes.peers import absent_members
 from gossamer.ops.kubernetes.release import Release, connect, log
 from gossamer.ops.kubernetes.role_label import RoleLabel
 from gossamer.ops.kubernetes.server_pod import ReplicatedPod
@@ -111,7 +113,7 @@ class GroupPod(ReplicatedPod):
 
     def remove_members(self) -> None:
         """Remove pods from the quorum group after a scale-down, or they would count towards the majority forever."""
-        for member in absent_members(self.info("replication")):
+        for member in [each.address for each in status_of(self).quorum.members if each.state == "absent"]:
             if self.pods.ordinal(member.rpartition(":")[0]) >= self.release.number("servers"):
                 try:
                     self.call("REPLCONF", "QUORUM", "REMOVE", member)

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import http.client
 import json
-import re
 import socket
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
-from gossamer.base.info import info_fields, key_count
+from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, text_of
-from gossamer.ops.common.discovery import as_list, divergence_in
+from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.replication import (
+    status_in,
+)
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.credentials import THREADS, Credentials
 from gossamer.ops.kubernetes.decisions import WAITING, Peer, majority_of
@@ -28,39 +30,20 @@ def in_parallel(function: Callable[[Address], T], addresses: Sequence[Address]) 
         return list(pool.map(function, addresses))
 
 
-def is_in_sync(fields: dict[str, str]) -> bool:
-    """Whether a replica is linked and has not diverged. With `durability quorum`, it must also be a member."""
-    is_member = fields.get("quorum_is_member") != "0"
-    return fields.get("master_link_status") == "up" and not divergence_in(fields) and is_member
-
-
-def durability_in(fields: dict[str, str]) -> str:
-    return "quorum" if "quorum_state" in fields else "async"
-
-
-def absent_members(fields: dict[str, str]) -> list[str]:
-    """The addresses of the quorum's members that have no link to this primary."""
-    lines = [value for name, value in fields.items() if re.fullmatch("quorum_member[0-9]+", name)]
-    members = [dict(part.partition("=")[::2] for part in line.split(",")) for line in lines]
-    return [member["address"] for member in members if member.get("state") == "absent"]
-
-
 def with_info(peer: Peer, fields: dict[str, str]) -> Peer:
     """The peer, with the role, key count and replication state from its server's INFO."""
-    if fields.get("loading") == "1":
+    status = status_in(fields)
+    if status.is_loading:
         return peer
-    role = fields.get("role", "")
-    guard = fields.get("safe_start_state", "serving")
     return replace(
         peer,
-        role=role,
-        keys=key_count(fields),
-        offset=int(fields.get("slave_repl_offset") or fields.get("master_repl_offset", "0")),
-        is_in_sync=is_in_sync(fields),
-        is_promotable=role == "slave" and fields.get("slave_priority") != "0",
-        is_outdated=role == "master" and guard == "outdated",
-        is_serving=role == "master" and guard in ("serving", "conflict"),
-        durability=durability_in(fields),
+        role=status.role,
+        copy=status.copy,
+        is_in_sync=status.is_in_sync and (status.quorum.is_member or not status.quorum.state),
+        is_promotable=status.is_replica and status.priority > 0,
+        is_outdated=status.guard == "outdated",
+        is_serving=status.is_primary and not status.guard_refuses_writes,
+        durability="quorum" if status.quorum.state else "async",
     )
 
 

@@ -11,6 +11,9 @@ from typing import Final
 from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
+from gossamer.ops.common.replication import (
+    status_of,
+)
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.kubernetes.config_files import Directive, listening, server_file, user_directives
@@ -121,7 +124,7 @@ class ReplicatedPod(ServerPod):
 
     def primary(self) -> Address:
         """The server that this replica follows."""
-        return Address(self.info("replication").get("master_host", ""), self.local.port)
+        return replace(status_of(self).primary or Address(""), port=self.local.port)
 
     def defaults(self) -> list[Directive]:
         return [*super().defaults(), ("safe-start-guard", "yes")]
@@ -137,10 +140,9 @@ class ReplicatedPod(ServerPod):
         raise NotImplementedError
 
     def quorum_problem(self) -> str:
-        fields = self.info("replication")
-        state = fields.get("quorum_state", "serving")
+        quorum = status_of(self).quorum
         return (
-            "" if state in ("serving", "follower") else f"quorum {state}: {fields.get('quorum_problem', '')}"
+            "" if quorum.state in ("", "serving", "follower") else f"quorum {quorum.state}: {quorum.problem}"
         )
 
     def stop_primary(self) -> None:
@@ -168,7 +170,7 @@ class ReplicatedPod(ServerPod):
                 if not in_sync:
                     log_problem("waiting for a replica to be in sync")
                 else:
-                    self.hand_over(max(in_sync, key=lambda address: staying[address].offset))
+                    self.hand_over(max(in_sync, key=lambda each: staying[each].rank_among(staying.values())))
             except (Unreachable, Refused) as error:
                 log_problem(f"the handover failed: {error}")
         log("no replica has taken over in time: stopping as the primary")
@@ -240,9 +242,9 @@ class ClusterPod(ReplicatedPod):
         replicas = self.replicas()
 
         def have_all() -> bool:
-            offset = self.me().offset
+            offset = self.me().copy.offset
             peers = in_parallel(self.observer.server, replicas)
-            return all(peer.offset >= offset for peer in peers if peer and peer.is_in_sync)
+            return all(peer.copy.offset >= offset for peer in peers if peer and peer.is_in_sync)
 
         wait_for(have_all, CLUSTER_FAILOVER_S)
         self.call("CONFIG", "SET", "shutdown-timeout", 0)

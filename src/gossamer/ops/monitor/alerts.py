@@ -13,8 +13,6 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from gossamer.ops.common.client import LOGIN_REFUSED
-from gossamer.ops.common.discovery import divergence_in
-from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.monitor.rows import Row
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
 
@@ -27,6 +25,7 @@ MEMORY_PERCENT: Final = 90
 MEMORY_CRITICAL_PERCENT: Final = 98
 LAG_MIN_BYTES: Final = 1 << 20
 LAG_GROWS_TIMES: Final = 3
+USUAL_START_S: Final = 10  # longer than the default safe-start-delay
 COMMIT_LAG_MS: Final = 1000
 REMEMBER_S: Final = 600.0  # how long a failover or a lost link is shown
 
@@ -72,10 +71,8 @@ class AlertEvaluator:
             if row.state == "down":
                 alerts.append(self.down(node, kind_of(node, sample)))
             else:
-                alerts += (
-                    memory(row, node) + persistence(node) + self.refused(node) + cut_off(node) + self.lag(row)
-                )
-                alerts += quorum(node, kind_of(node, sample))
+                alerts += memory(row, node) + persistence(node) + self.refused(node) + self.lag(row)
+                alerts += guarded(node) + cut_off(node, sample) + quorum(node, kind_of(node, sample))
             if node.role == REPLICA:
                 alerts += self.backlog(node, sample) + diverged(node)
         keys = {(alert.kind, alert.where) for alert in alerts}
@@ -106,7 +103,8 @@ class AlertEvaluator:
         alerts = []
         primaries: dict[tuple[str, int], list[str]] = {}
         for node in sample.nodes:
-            takes_writes = node.role == PRIMARY and node.fields and not quorum_in(node.fields).is_unavailable
+            refuses_writes = node.status.quorum.is_unavailable or node.status.guard_refuses_writes
+            takes_writes = node.role == PRIMARY and node.fields and not refuses_writes
             if takes_writes and kind_of(node, sample) != "single":
                 primaries.setdefault((node.system, node.shard), []).append(node.address)
         for (system, shard), found in primaries.items():
@@ -186,17 +184,10 @@ class AlertEvaluator:
 
     def backlog(self, node: NodeSample, sample: Sample) -> list[Alert]:
         """An alert if the primary's backlog is too short for what the replica missed without its link."""
-        primary = next(
-            (
-                n
-                for n in sample.nodes
-                if (n.system, n.shard, n.role) == (node.system, node.shard, PRIMARY) and n.fields
-            ),
-            None,
-        )
-        is_linked = node.fields.get("master_link_status") == "up"
+        primary = sample.primary_of(node)
+        is_linked = node.status.is_linked
         if is_linked and node.address not in self.cuts:
-            self.offsets[node.address] = node.number("slave_repl_offset")
+            self.offsets[node.address] = node.status.copy.offset
             return []
         if node.address not in self.cuts:
             if node.address in self.offsets:
@@ -205,7 +196,7 @@ class AlertEvaluator:
         if primary is None:
             return []
         cut = self.cuts[node.address]
-        missed = primary.number("master_repl_offset") - cut.offset
+        missed = primary.status.copy.offset - cut.offset
         kept = primary.number("repl_backlog_size")
         if is_linked:
             del self.cuts[node.address]
@@ -276,7 +267,7 @@ def diverged(node: NodeSample) -> list[Alert]:
     """Alerts for a replica that could not apply what its primary sent."""
     alerts = []
     text = "The replica could not apply a write"
-    if reason := divergence_in(node.fields):
+    if reason := node.status.divergence:
         why = f"{reason}. Its data differs from the primary's, so it will not be promoted."
         alerts.append(Alert(CRITICAL, "diverged", node.address, text, why))
     elif count := node.number("unexpected_error_replies"):
@@ -288,7 +279,7 @@ def diverged(node: NodeSample) -> list[Alert]:
         )
         why = f"unexpected_error_replies is {count:.0f}. {state}."
         alerts.append(Alert(NOTICE if has_healed else WARNING, "diverged", node.address, text, why))
-    if error := node.fields.get("master_sync_last_error"):
+    if error := node.status.sync_error:
         alerts.append(
             Alert(
                 CRITICAL, "sync-failed", node.address, "The replica cannot load its primary's snapshot", error
@@ -299,7 +290,7 @@ def diverged(node: NodeSample) -> list[Alert]:
 
 def quorum(node: NodeSample, kind: str) -> list[Alert]:
     """Alerts for a server with `durability quorum`."""
-    status = quorum_in(node.fields)
+    status = node.status.quorum
     offline = ", ".join(f"{member.address} is {member.state}" for member in status.offline())
     members = f"{status.online} of {len(status.members)} members are online" + (offline and f": {offline}")
     alerts = []
@@ -328,25 +319,53 @@ def quorum(node: NodeSample, kind: str) -> list[Alert]:
     return alerts
 
 
-def cut_off(node: NodeSample) -> list[Alert]:
-    if node.role != REPLICA or node.fields.get("master_link_status") != "down":
+def guarded(node: NodeSample) -> list[Alert]:
+    """An alert for a primary on which `safe-start-guard` has stopped writes or replication."""
+    state = node.status.guard
+    if state == "outdated":
+        severity, text = CRITICAL, "The primary has less data than a replica, and refuses writes"
+        remedy = "Unless Sentinels or the cluster replace it, run `gossamer failover REPLICA --force`"
+    elif state == "conflict":
+        severity, text = CRITICAL, "A replica may have data that the primary lacks, and is not synchronized"
+        remedy = "Copy the keys that you need from the replica, then run REPLICAOF NO ONE on the primary"
+    elif state == "waiting":
+        severity = NOTICE if node.number("uptime_in_seconds") < USUAL_START_S else CRITICAL
+        text = "The primary accepts no writes until its replicas have reported"
+        remedy = "Start its replicas"
+    else:
         return []
-    syncing = node.fields.get("master_sync_in_progress") == "1"
-    primary = f"{node.fields.get('master_host')}:{node.fields.get('master_port')}"
-    since = node.number("master_link_down_since_seconds")
-    if syncing:
-        return [
-            Alert(NOTICE, "cut-off", node.address, "The replica is loading the data set", f"From {primary}.")
-        ]
     return [
-        Alert(
-            WARNING,
-            "cut-off",
-            node.address,
-            "The replica has no link to its primary",
-            f"{primary} has been unreachable for {max(0.0, since):.0f} s. Reads return stale data.",
-        )  # fmt: skip
+        Alert(severity, "guarded", node.address, text, f"safe-start-guard is in the state {state}. {remedy}.")
     ]
+
+
+def cut_off(node: NodeSample, sample: Sample) -> list[Alert]:
+    status = node.status
+    if not status.is_replica or status.is_linked:
+        return []
+    if status.is_syncing:
+        return [
+            Alert(
+                NOTICE,
+                "cut-off",
+                node.address,
+                "The replica is loading the data set",
+                f"From {status.primary}.",
+            )
+        ]
+    text = "The replica has no link to its primary"
+    primary = sample.primary_of(node)
+    if status.refusal:
+        why = (
+            f"safe-start-guard keeps its {status.copy.keys:,} keys, and refuses the data of {status.primary}: "
+            f"{status.refusal}. `gossamer failover {node.address} --force` promotes the replica."
+        )
+        return [Alert(CRITICAL, "sync-refused", node.address, text, why)]
+    if primary is not None and primary.status.guard_refuses_replicas:
+        why = f"safe-start-guard on {primary.address} is in the state {primary.status.guard}."
+        return [Alert(WARNING, "guarded", node.address, text, why)]
+    why = f"{status.primary} has been unreachable for {status.unlinked_s} s. Reads return stale data."
+    return [Alert(WARNING, "cut-off", node.address, text, why)]
 
 
 def size(count: float) -> str:

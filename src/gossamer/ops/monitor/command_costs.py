@@ -9,8 +9,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.base.info import subfields
 from gossamer.ops.common.console import printable
-from gossamer.ops.monitor.samples import NodeSample, number_of, parts_of
+from gossamer.ops.monitor.samples import NodeSample, number_of
 
 SHOWN: Final = 10
 
@@ -34,7 +35,7 @@ def costliest(servers: Iterable[tuple[NodeSample, NodeSample, float]]) -> list[C
         for field, text in after.fields.items():
             if not field.startswith("cmdstat_") or text == before.fields.get(field):
                 continue
-            old, new = parts_of(before.fields.get(field, "")), parts_of(text)
+            old, new = subfields(before.fields.get(field, "")), subfields(text)
             calls, time_us = (
                 number_of(new.get(part, "")) - number_of(old.get(part, "")) for part in ("calls", "usec")
             )
@@ -44,6 +45,6 @@ def costliest(servers: Iterable[tuple[NodeSample, NodeSample, float]]) -> list[C
             cost = costs.setdefault(name, CommandCost(printable(name)))
             cost.calls += calls / elapsed_s
             cost.time_us += time_us / elapsed_s
-            if p99 := parts_of(after.fields.get(f"latency_percentiles_usec_{name}", "")).get("p99"):
+            if p99 := subfields(after.fields.get(f"latency_percentiles_usec_{name}", "")).get("p99"):
                 cost.p99_us = max(cost.p99_us or 0.0, number_of(p99))
     return sorted(costs.values(), key=lambda cost: -cost.time_us)[:SHOWN]

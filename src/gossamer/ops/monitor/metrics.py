@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from gossamer.base.info import subfields
 from gossamer.ops.monitor.readings import Reading
 from gossamer.ops.monitor.rows import Row
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, number_of, parts_of
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, number_of
 
 Labels = dict[str, str]
 
@@ -151,13 +152,13 @@ def add_fields(metrics: Exposition, node: NodeSample, labels: Labels) -> None:
             value = WORDS.get(text)
             metrics.add(name, labels, number_of(text) if value is None else value)
         elif field.startswith("db") and field[2:].isdigit():
-            parts = parts_of(text)
+            parts = subfields(text)
             database = {**labels, "db": field}
             metrics.add("db_keys", database, number_of(parts.get("keys", "0")))
             metrics.add("db_keys_expiring", database, number_of(parts.get("expires", "0")))
             metrics.add("db_avg_ttl_seconds", database, number_of(parts.get("avg_ttl", "0")) / 1000)
         elif field.startswith("cmdstat_"):
-            parts = parts_of(text)
+            parts = subfields(text)
             command = {**labels, "cmd": field[len("cmdstat_") :]}
             metrics.add("commands_total", command, number_of(parts.get("calls", "0")))
             metrics.add("commands_duration_seconds_total", command, number_of(parts.get("usec", "0")) / 1e6)
@@ -165,7 +166,7 @@ def add_fields(metrics: Exposition, node: NodeSample, labels: Labels) -> None:
             metrics.add("commands_failed_calls_total", command, number_of(parts.get("failed_calls", "0")))
         elif field.startswith("latency_percentiles_usec_"):
             command = {**labels, "cmd": field.removeprefix("latency_percentiles_usec_")}
-            for percentile, time_us in parts_of(text).items():
+            for percentile, time_us in subfields(text).items():
                 metrics.add(
                     "latency_percentiles_usec",
                     {**command, "quantile": percentile.removeprefix("p")},
@@ -173,9 +174,9 @@ def add_fields(metrics: Exposition, node: NodeSample, labels: Labels) -> None:
                 )
         elif field.startswith("errorstat_"):
             error = {**labels, "err": field[len("errorstat_") :]}
-            metrics.add("errors_total", error, number_of(parts_of(text).get("count", "0")))
+            metrics.add("errors_total", error, number_of(subfields(text).get("count", "0")))
         elif node.role == PRIMARY and field.startswith("slave") and field[5:].isdigit():
-            parts = parts_of(text)
+            parts = subfields(text)
             replica = {
                 **labels, "slave_ip": parts.get("ip", ""), "slave_port": parts.get("port", ""),
                 "slave_state": parts.get("state", ""),
@@ -183,7 +184,7 @@ def add_fields(metrics: Exposition, node: NodeSample, labels: Labels) -> None:
             metrics.add("connected_slave_offset_bytes", replica, number_of(parts.get("offset", "0")))
             metrics.add("connected_slave_lag_seconds", replica, number_of(parts.get("lag", "0")))
         elif node.role == SENTINEL and field.startswith("master") and field[6:].isdigit():
-            add_watched(metrics, parts_of(text), labels)
+            add_watched(metrics, subfields(text), labels)
 
 
 def add_watched(metrics: Exposition, parts: Labels, labels: Labels) -> None:
@@ -211,15 +212,15 @@ def add_server(metrics: Exposition, node: NodeSample, row: Row, labels: Labels) 
         metrics.add("latest_fork_seconds", labels, node.number("latest_fork_usec") / 1e6)
     if "quorum_commit_lag_ms" in fields:
         metrics.add("quorum_commit_lag_seconds", labels, node.number("quorum_commit_lag_ms") / 1000)
-    if fields.get("quorum_state", "follower") != "follower":
-        metrics.add("quorum_serving", labels, fields["quorum_state"] == "serving")
+    if node.status.quorum.state not in ("", "follower"):
+        metrics.add("quorum_serving", labels, node.status.quorum.is_serving)
     for setting in ("maxclients", "maxmemory"):
         if setting in fields:
             metrics.add(f"config_{setting}", labels, number_of(fields[setting]))
     if node.role == REPLICA:
         primary = {"master_host": fields.get("master_host", ""), "master_port": fields.get("master_port", "")}
         of_link = {**labels, **primary}
-        metrics.add("master_link_up", of_link, fields.get("master_link_status") == "up")
+        metrics.add("master_link_up", of_link, node.status.is_linked)
         for name in ("master_last_io_seconds_ago", "master_sync_in_progress", "slave_repl_offset"):
             metrics.add(name, of_link, number_of(fields.get(name, "0")))
         metrics.add("slave_info", {**of_link, "read_only": fields.get("slave_read_only", "")}, 1)

@@ -69,7 +69,7 @@ def moment_text(second: int) -> str:
 def clients(monitor: Monitor, address: str) -> Table:
     """The connected clients, those with most memory first."""
     table = []
-    for line in text_of(ask(monitor, address, "CLIENT", "LIST")).splitlines():
+    for line in filter(None, text_of(ask(monitor, address, "CLIENT", "LIST")).split("\n")):
         fields = dict(part.split("=", 1) for part in line.split(" ") if "=" in part)
         table.append({name: printable(fields.get(name, "")) for name in CLIENT_FIELDS})
     table.sort(key=lambda client: -number_of(client["tot-mem"]))

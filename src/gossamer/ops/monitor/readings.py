@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.base.info import key_count
-from gossamer.ops.common.quorum import QuorumStatus, quorum_in
+from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.monitor.alerts import Alert, AlertEvaluator
 from gossamer.ops.monitor.command_costs import CommandCost, costliest
 from gossamer.ops.monitor.rows import Number, Row
@@ -177,7 +177,7 @@ class Readings:
         row.blocked = node.number("blocked_clients")
         row.keys = keys_of(node)
         row.answer_ms = node.answer_ms
-        row.quorum = quorum_text(quorum_in(node.fields))
+        row.quorum = quorum_text(node.status.quorum)
         if node.role == REPLICA:
             row.lag_bytes = lag_of(node, sample)
             row.lag_s = max(0.0, node.number("master_last_io_seconds_ago"))
@@ -229,13 +229,16 @@ def version_of(node: NodeSample) -> str:
 def state_of(node: NodeSample) -> str:
     if not node.fields:
         return "down"
-    if node.fields.get("loading") == "1":
+    status = node.status
+    if status.is_loading:
         return "loading"
-    if node.role == REPLICA and node.fields.get("master_sync_in_progress") == "1":
+    if status.is_syncing:
         return "syncing"
-    if node.role == REPLICA and node.fields.get("master_link_status") == "down":
+    if status.guard_refuses_replicas or status.refusal:
+        return "guarded"
+    if status.is_replica and not status.is_linked:
         return "cut off"
-    return "no quorum" if quorum_in(node.fields).is_unavailable else "ok"
+    return "no quorum" if status.quorum.is_unavailable else "ok"
 
 
 def quorum_text(status: QuorumStatus) -> str:
@@ -246,17 +249,9 @@ def quorum_text(status: QuorumStatus) -> str:
     return f"{status.online}/{len(status.members)} members, term {status.term}, commit lag {status.lag_ms} ms"
 
 
-def primary_of(node: NodeSample, sample: Sample) -> NodeSample | None:
-    """The primary of a replica's shard, if it answers."""
-    for other in sample.nodes:
-        if (other.system, other.shard, other.role) == (node.system, node.shard, PRIMARY) and other.fields:
-            return other
-    return None
-
-
 def lag_of(node: NodeSample, sample: Sample) -> Number:
     """The bytes that a replica lacks. Less than 0 counts as 0: the two were asked at different moments."""
-    primary = primary_of(node, sample)
+    primary = sample.primary_of(node)
     if primary is None or "slave_repl_offset" not in node.fields:
         return None
-    return max(0.0, primary.number("master_repl_offset") - node.number("slave_repl_offset"))
+    return float(max(0, primary.status.copy.offset - node.status.copy.offset))

@@ -55,7 +55,11 @@ class Recorder:
         nodes = []
         for node in sample.nodes:
             before = self.fields.get(node.address, {})
-            entry = {name: value for name, value in vars(node).items() if name != "fields" and value}
+            entry = {
+                name: value
+                for name, value in vars(node).items()
+                if name not in ("fields", "status") and value
+            }
             entry["fields"] = {
                 name: value for name, value in node.fields.items() if before.get(name) != value
             }

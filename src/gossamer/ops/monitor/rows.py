@@ -15,7 +15,7 @@ class Row:
     system: str
     shard: int
     role: str
-    state: str  # "ok", "loading", "syncing", "cut off" (a replica without its primary), "no quorum" or "down"
+    state: str  # "ok", "loading", "syncing", "cut off" (from its primary), "guarded", "no quorum" or "down"
     version: str = ""
     uptime_s: float = 0.0
     slots: str = ""  # such as 0-5460 7000

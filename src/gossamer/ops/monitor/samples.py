@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field
+from functools import cached_property
+
+from gossamer.ops.common.replication import (
+    ReplicationStatus,
+    status_in,
+)
 
 PRIMARY = "primary"
 REPLICA = "replica"
 SENTINEL = "sentinel"
 OWN = "sampling_"  # prefix of the fields that count the monitor's own key sampling requests
-
-
-def parts_of(text: str) -> dict[str, str]:
-    """Parse `keys=1,expires=0` into a dictionary."""
-    return dict(part.split("=", 1) for part in text.split(",") if "=" in part)
 
 
 def number_of(text: str) -> float:
@@ -44,6 +45,10 @@ class NodeSample:
     problem: str = ""  # why it did not answer
     fields: dict[str, str] = field(default_factory=dict)
 
+    @cached_property
+    def status(self) -> ReplicationStatus:
+        return status_in(self.fields)
+
     def number(self, name: str) -> float:
         """A field as a number; 0 if there is no such field."""
         return number_of(self.fields.get(name, "0"))
@@ -65,3 +70,10 @@ class Sample:
     at: float
     systems: list[SystemSample] = field(default_factory=list)
     nodes: list[NodeSample] = field(default_factory=list)
+
+    def primary_of(self, node: NodeSample) -> NodeSample | None:
+        """The primary of a server's shard, if it answers."""
+        for other in self.nodes:
+            if (other.system, other.shard, other.role) == (node.system, node.shard, PRIMARY) and other.fields:
+                return other
+        return None

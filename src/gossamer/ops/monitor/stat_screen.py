@@ -51,6 +51,7 @@ COLOURS: Final = {
     "ok": "green",
     "down": "bold red",
     "no quorum": "bold red",
+    "guarded": "bold red",
 }
 
 
