@@ -6,6 +6,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
+from gossamer.base.peers import is_host
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.table import Command
 from gossamer.datatypes.back_lengths import form_of_release
@@ -26,10 +27,12 @@ from gossamer.replication.replica import (
     WITHOUT_FUNCTIONS,
 )
 from gossamer.replication.replicas import Replicas
+from gossamer.replication.rights import require_member, require_replica
 from gossamer.replication.role import Role
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX
 
 PENDING_OUTPUT: Final = b"ERR SYNC and PSYNC are invalid with pending output"
+SERVER_OPTIONS: Final = (b"listening-port", b"ip-address", b"key-count")  # of REPLCONF; tools send none
 
 
 def replicas_of(client: Caller) -> Replicas:
@@ -128,6 +131,7 @@ def psync(client: Caller, argv: list[bytes]) -> None:
     if len(argv) > 4 or (len(argv) == 4 and argv[3].lower() != b"failover"):
         raise CommandError(SYNTAX)
     if len(argv) == 4:
+        require_member(client)
         role_of(client).take_over(argv[1])
     if len(client.reply.out) > 0 or client.transport.unsent_bytes() > 0:
         raise CommandError(PENDING_OUTPUT)
@@ -164,6 +168,10 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
         if name == b"ack":
             acknowledge(replicas, client, argv, i)
             return
+        if name == b"quorum-log":
+            require_member(client)
+        elif name in SERVER_OPTIONS or name == COPY_OPTION or value.lower() == STOPS_AT_ERRORS:
+            require_replica(client)
         if name == COPY_OPTION and n == 3 and client.engine.config.settings.safe_start_guard:
             client.reply.simple(replicas.safe_start.exchange(replicas.replica_of(client), value))
             return
@@ -192,7 +200,7 @@ def acknowledge(replicas: Replicas, client: Caller, argv: list[bytes], at: i64) 
 def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> None:
     """Apply one REPLCONF option that a replica sends before PSYNC."""
     if name == b"listening-port":
-        if not is_int64(value):
+        if not is_int64(value) or not 0 <= to_int64(value) <= 65535:
             raise CommandError(NOT_INTEGER)
         replicas.replica_of(client).port = to_int64(value)
         replicas.replica_of(client).is_server = True
@@ -201,6 +209,8 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
             raise CommandError(
                 b"ERR REPLCONF ip-address provided by replica instance is too long: %d bytes" % len(value)
             )
+        if not is_host(value):
+            raise CommandError(b"ERR REPLCONF ip-address must be an IP address or a host name")
         replicas.replica_of(client).address = value
     elif name == b"capa":
         replica = replicas.replica_of(client)

@@ -14,6 +14,7 @@ from typing import Final
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.base.glob import match
 from gossamer.base.numbers import is_int64, parse_int64, to_int64
+from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.resp.errors import NOT_INTEGER, wrong_arity
 from gossamer.resp.writer import ReplyWriter
 from gossamer.sentinel import failover, hello, settings, voting
@@ -25,7 +26,6 @@ from gossamer.sentinel.adding import (
 from gossamer.sentinel.core import SAVE_FAILED, SentinelCore
 from gossamer.sentinel.instances import (
     FAILOVER_IN_PROGRESS,
-    HELLO_CHANNEL,
     Instance,
     current_address,
 )

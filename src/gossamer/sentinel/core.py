@@ -14,11 +14,13 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_WARNING, EventLog
+from gossamer.base.peers import NOT_ALLOWED, is_allowed_peer
 from gossamer.sentinel.instances import PRIMARY, REPLICA, Address, Instance, SentinelState
 from gossamer.sentinel.interfaces import SentinelBackend
 
 SAVE_RETRY_MS: Final = 1000
 SAVE_CHANGES_MS: Final = 1000
+WARN_AGAIN_MS: Final = 60_000
 SAVE_FAILED: Final = b"ERR Failed to save config file. Check server logs."
 
 
@@ -34,6 +36,7 @@ class SentinelCore:
         self.save_failed_ms: int = 0
         self.has_unsaved_changes: bool = False  # something was learned that is not in the file
         self.saved_ms: int = 0
+        self.warned_ms: dict[str, int] = {}  # by reason
 
     def log(self, level: int, text: bytes) -> None:
         self.event_log.write(level, text.decode("utf-8", "surrogateescape"))
@@ -112,6 +115,19 @@ class SentinelCore:
         return not self.unsaved or self.now_ms - self.save_failed_ms >= SAVE_RETRY_MS
 
     # -- addresses ----------------------------------------------------------------------------------------
+
+    def allows(self, host: bytes, port: int) -> bool:
+        """Whether `allowed-peers` has an address. Logs a refusal."""
+        if is_allowed_peer(self.state.allowed_peers, host, port):
+            return True
+        self.warn_ignored(host, port, NOT_ALLOWED)
+        return False
+
+    def warn_ignored(self, host: bytes, port: int, reason: str) -> None:
+        """Log why an address is ignored. Announcements repeat, so each reason is logged once a minute."""
+        if reason not in self.warned_ms or abs(self.now_ms - self.warned_ms[reason]) >= WARN_AGAIN_MS:
+            self.warned_ms[reason] = self.now_ms
+            self.log(LOG_WARNING, b"Ignoring %s:%d: %s" % (host, port, reason.encode()))
 
     def is_host(self, address: Address, host: bytes) -> bool:
         """Whether a host name or IP address from another server or a client refers to this address."""

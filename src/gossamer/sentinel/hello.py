@@ -6,9 +6,9 @@ Published on __sentinel__:hello of every monitored server, and sent straight to 
 Owns the text of a message, and what a received message changes.
 
 Invariants: one Sentinel, known by its run id, is listed once under each primary; no two share an address. A
-configuration is adopted only from a greater config epoch, so all Sentinels converge on the greatest. Any
-client that may publish can forge hello messages. So only a limited number of Sentinels is remembered, none is
-saved before it has answered, and the file is written once a second at most.
+configuration is adopted only from a greater config epoch, so all Sentinels converge on the greatest. Only
+a trusted message (trust.py) adds a Sentinel or a server. Only a limited number of Sentinels is remembered, none
+is saved before it has answered, and the file is written once a second at most.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from typing import Final
 
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
 from gossamer.base.numbers import is_int64, to_int64
+from gossamer.base.peers import HELLO_CHANNEL, is_host
+from gossamer.sentinel import trust
 from gossamer.sentinel.adding import (
     InstanceError,
     add_sentinel,
@@ -27,19 +29,23 @@ from gossamer.sentinel.instances import (
     EPOCH_MAX,
     FAILOVER_IN_PROGRESS,
     FORCE_FAILOVER,
-    HELLO_CHANNEL,
     MAX_SENTINELS,
+    REQUEST_INFO,
     REQUEST_PUBLISH,
+    SENTINEL,
     Address,
     Instance,
     current_address,
 )
-from gossamer.sentinel.links import close_link, mapped, release, send
+from gossamer.sentinel.links import close_link, mapped, reconnect, release, send
 from gossamer.sentinel.resetting import change_address
 
 UNREACHABLE_MS: Final = 60_000
 REDIS_RETRY_MS: Final = 1250  # a redis-sentinel retries a connection within this time
 LONGEST_HOLD_MS: Final = 300
+INTRODUCTION_MS: Final = 10_000
+FIELDS: Final = 8
+UNTRUSTED_EPOCHS_MAX: Final = 10_000  # ahead of ours: a forged message must not use up the remaining epochs
 
 
 class Hello:
@@ -64,7 +70,7 @@ def number(text: bytes) -> int:
 def parse(message: bytes) -> Hello | None:
     """Parse a hello message; None if it is malformed."""
     fields = message.split(b",")
-    if len(fields) != 8:
+    if len(fields) != FIELDS or not is_host(fields[0]) or not is_host(fields[5]):
         return None
     hello = Hello(fields)
     if min(hello.port, hello.current_epoch, hello.primary_port, hello.config_epoch) < 0:
@@ -102,8 +108,24 @@ def send_hello(core: SentinelCore, instance: Instance) -> bool:
     )
     if not send(core, instance, [mapped(instance, b"PUBLISH"), HELLO_CHANNEL, message], REQUEST_PUBLISH):
         return False
+    if primary.unconfirmed and state.sentinel_password and not instance.flags & SENTINEL:
+        proof = trust.signed(message, state.sentinel_password)
+        send(core, instance, [mapped(instance, b"PUBLISH"), HELLO_CHANNEL, proof], REQUEST_PUBLISH)
     instance.last_publish_ms = core.now_ms
     return True
+
+
+def introduce(core: SentinelCore, primary: Instance) -> None:
+    """Send a hello to each unconfirmed Sentinel. A real one then logs in here and sends its own, which is trusted."""
+    for key, other in list(primary.unconfirmed.items()):
+        if abs(core.now_ms - other.last_hello_ms) > INTRODUCTION_MS:
+            reason = "it was announced as a Sentinel, but has not logged in here; check its address and sentinel-pass"
+            core.warn_ignored(*key, reason)
+            forget_unconfirmed(core, primary, key)
+            continue
+        reconnect(core, other)
+        if abs(core.now_ms - other.last_publish_ms) > core.state.timings.publish_period:
+            send_hello(core, other)
 
 
 def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
@@ -125,22 +147,99 @@ def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
 # -- receiving --------------------------------------------------------------------------------------------
 
 
-def receive(core: SentinelCore, message: bytes) -> None:
-    """Handle a hello message, received by subscription or directly. This Sentinel's own messages are ignored."""
-    hello = parse(message)
+def receive(core: SentinelCore, message: bytes, server: Instance | None = None) -> None:
+    """Handle a hello message, received from a server or directly. This Sentinel's own messages are ignored."""
+    is_signed = message.count(b",") == FIELDS and trust.is_signed(message, core.state.sentinel_password)
+    hello = parse(message.rpartition(b",")[0] if is_signed else message)
     if hello is None or hello.run_id == core.state.my_id:
         return
     primary = core.state.primaries.get(hello.primary_name)
     if primary is None:
         return
+    if not (core.allows(hello.ip, hello.port) and core.allows(hello.primary_host, hello.primary_port)):
+        return
     sentinel = known_sentinel(core, primary, hello)
+    if (
+        server is not None
+        and trust.has_passwords(core, primary)
+        and not trust.is_trusted_channel(primary, server)
+    ):
+        if sentinel is None:
+            add_unconfirmed(core, primary, hello, is_signed)
+        adopt_if_promoted(core, primary, sentinel, hello)
+        return
+    forget_unconfirmed(core, primary, (hello.ip, hello.port))
     if sentinel is None:
         sentinel = meet(core, primary, hello)
     adopt_current_epoch(core, primary, hello.current_epoch)
     if sentinel is None:
         return
-    adopt_configuration(core, primary, sentinel, hello)
+    if names_stranger(core, primary, hello):
+        reason = (
+            "it was announced as the primary, but is no known replica, and the known primary still serves"
+        )
+        core.warn_ignored(hello.primary_host, hello.primary_port, reason)
+    else:
+        adopt_configuration(core, primary, sentinel, hello)
     sentinel.last_hello_ms = core.now_ms
+
+
+def add_unconfirmed(core: SentinelCore, primary: Instance, hello: Hello, is_signed: bool) -> None:
+    key = (hello.ip, hello.port)
+    known = primary.unconfirmed.get(key)
+    if known is not None and (known.gets_password or not is_signed):
+        return
+    try:
+        address = resolve_address(core.state, core.backend, hello.ip, hello.port, True)
+    except InstanceError:
+        return
+    forget_unconfirmed(core, primary, key)
+    if len(primary.unconfirmed) >= MAX_SENTINELS:
+        forget_unconfirmed(core, primary, next(iter(primary.unconfirmed)))
+    other = Instance(SENTINEL, core.state.key_of(address), address, primary, core.now_ms)
+    other.gets_password = is_signed
+    other.last_publish_ms = 0
+    primary.unconfirmed[key] = other
+
+
+def forget_unconfirmed(core: SentinelCore, primary: Instance, key: tuple[bytes, int]) -> None:
+    other = primary.unconfirmed.pop(key, None)
+    if other is not None:
+        release(core, other)
+
+
+def named_server(core: SentinelCore, primary: Instance, hello: Hello) -> Instance | None:
+    """The known server that a message names as the primary."""
+    servers = [primary, *primary.replicas.values()]
+    return next((each for each in servers if core.is_at(each, hello.primary_host, hello.primary_port)), None)
+
+
+def names_stranger(core: SentinelCore, primary: Instance, hello: Hello) -> bool:
+    """Whether an unknown server would replace a healthy primary. A redis-sentinel passes such forgeries on."""
+    return (
+        hello.config_epoch > primary.config_epoch
+        and trust.has_passwords(core, primary)
+        and not trust.is_lost(primary)
+        and named_server(core, primary, hello) is None
+    )
+
+
+def adopt_if_promoted(core: SentinelCore, primary: Instance, sentinel: Instance | None, hello: Hello) -> None:
+    """Accept an untrusted configuration if the replica that it names confirms its promotion.
+
+    Otherwise a Sentinel that reaches only the servers would undo the others' failover.
+    """
+    if not primary.config_epoch < hello.config_epoch <= core.state.current_epoch + UNTRUSTED_EPOCHS_MAX:
+        return
+    replica = named_server(core, primary, hello)
+    if replica is None or replica is primary or replica is primary.promoted_replica:
+        return
+    if trust.is_promoted(primary, replica):
+        hello.primary_host = replica.address.hostname  # the sender's name for it could later lead elsewhere
+        adopt_current_epoch(core, primary, hello.config_epoch)
+        adopt_configuration(core, primary, sentinel or replica, hello)
+    elif replica.link.pending_commands == 0:
+        send(core, replica, [mapped(replica, b"INFO")], REQUEST_INFO)
 
 
 def known_sentinel(core: SentinelCore, primary: Instance, hello: Hello) -> Instance | None:

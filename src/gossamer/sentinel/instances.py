@@ -60,7 +60,6 @@ RECONF_TIMEOUT_MS: Final = 10_000
 ELECTION_TIMEOUT_MS: Final = 10_000
 MAX_DESYNC_MS: Final = 1000  # maximum random delay added to a failover's start time, to avoid split votes
 MAX_PENDING_COMMANDS: Final = 100
-HELLO_CHANNEL: Final = b"__sentinel__:hello"
 MAX_SENTINELS: Final = 100  # per primary: any client that may publish can forge hello messages
 MAX_REPLICAS: Final = 500  # per primary
 EPOCH_MAX: Final = 1 << 62  # more failovers than can ever happen; a greater epoch is invalid
@@ -226,6 +225,9 @@ class Instance:
         # primaries only: replicas and the other Sentinels
         self.replicas: dict[bytes, Instance] = {}
         self.sentinels: dict[bytes, Instance] = {}
+        # Announced Sentinels that are not trusted yet, by host and port. They are only sent hello messages.
+        self.unconfirmed: dict[tuple[bytes, int], Instance] = {}
+        self.gets_password: bool = True  # false for an unconfirmed Sentinel without a valid signature
         # Votes. On a primary: this Sentinel's own vote. On another Sentinel: the vote that it reported.
         self.leader: bytes = b""  # a run id; empty: no vote
         self.leader_epoch: int = 0
@@ -278,6 +280,7 @@ class SentinelState:
         self.deny_scripts_reconfig: bool = True
         self.sentinel_user: bytes = b""
         self.sentinel_password: bytes = b""
+        self.allowed_peers: bytes = b""  # the server directive
         # the port that this Sentinel listens on; set by the server
         self.port: int = 26379
         # tilt

@@ -14,10 +14,10 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.base.event_log import LOG_DEBUG
+from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.sentinel.core import SentinelCore
 from gossamer.sentinel.instances import (
     COMMANDS,
-    HELLO_CHANNEL,
     MESSAGES,
     REQUEST_IGNORED,
     REQUEST_PING,
@@ -95,7 +95,9 @@ def reconnect(core: SentinelCore, instance: Instance) -> None:
     if 0 <= now - link.last_reconnect_ms < retry_ms(core, instance):
         return
     link.last_reconnect_ms = now
-    if not refresh_address(core, instance):
+    if not core.allows(instance.address.hostname, instance.address.port) or not refresh_address(
+        core, instance
+    ):
         return
     if link.commands is None:
         open_commands(core, instance)
@@ -164,7 +166,7 @@ def greeting(core: SentinelCore, instance: Instance, purpose: int) -> list[list[
         primary = instance.primary or instance
         user, password = primary.auth_user, primary.auth_password
     argvs: list[list[bytes]] = []
-    if password:
+    if password and instance.gets_password:
         argvs.append(
             [mapped(instance, b"AUTH"), user, password] if user else [mapped(instance, b"AUTH"), password]
         )
@@ -211,5 +213,5 @@ def release(core: SentinelCore, instance: Instance) -> None:
         link.users.remove(instance)
     if not link.users:
         close_link(core, link)
-    for other in [*instance.replicas.values(), *instance.sentinels.values()]:
+    for other in [*instance.replicas.values(), *instance.sentinels.values(), *instance.unconfirmed.values()]:
         release(core, other)

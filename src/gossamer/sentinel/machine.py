@@ -12,13 +12,13 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.base.event_log import LOG_WARNING
+from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel import deposing, failover, hello, links, monitoring, roles, server_info, voting
 from gossamer.sentinel.core import SentinelCore
 from gossamer.sentinel.instances import (
     FAILOVER_SELECT_SLAVE,
     FAILOVER_UPDATE_CONFIG,
-    HELLO_CHANNEL,
     REQUEST_INFO,
     REQUEST_IS_DOWN,
     REQUEST_PING,
@@ -88,6 +88,8 @@ class Sentinel(SentinelCore):
         for sentinel in list(primary.sentinels.values()):
             self.handle(sentinel)
             hello.forget_unreachable(self, primary, sentinel)
+        if primary.unconfirmed:
+            hello.introduce(self, primary)
         if primary.failover_state == FAILOVER_UPDATE_CONFIG:
             failover.switch_to_promoted(self, primary)
 
@@ -157,7 +159,7 @@ class Sentinel(SentinelCore):
         if len(value) == 3 and value[0] == b"message" and value[1] == HELLO_CHANNEL:
             message = value[2]
             if isinstance(message, bytes):
-                hello.receive(self, message)
+                hello.receive(self, message, connection.instance)
 
     def on_connected(self, connection: Connection, now_ms: int) -> None:
         """Record that the other side has accepted a connection."""

@@ -111,7 +111,7 @@ def apply_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes
         return
     if not host or not 0 < port <= 65535 or is_known(primary, host, port):
         return
-    if len(primary.replicas) >= MAX_REPLICAS:
+    if len(primary.replicas) >= MAX_REPLICAS or not core.allows(host, port):
         return
     try:
         address = resolve_address(core.state, core.backend, host, port, True)

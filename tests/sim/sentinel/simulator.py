@@ -173,6 +173,9 @@ class SentinelNode(Node):
         simulator = self.simulator
         state = SentinelState()
         state.my_id = self.id
+        state.sentinel_password = (
+            b"secret" if simulator.seed % 2 else b""
+        )  # hellos from servers are then untrusted
         backend = SimulatedBackend(self)
         for name, servers in simulator.groups.items():
             primary = add_primary(

@@ -7,6 +7,7 @@ Invariant: whatever is allowed here, the full check in users.py allows too. That
 
 from mypy_extensions import i64
 
+from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.commands.key_positions import begin_of, range_of
 from gossamer.commands.table import PUBSUB, Command
 from gossamer.engine.access.rules import READ_WRITE, Selector
@@ -15,7 +16,9 @@ from gossamer.engine.access.rules import READ_WRITE, Selector
 def is_plainly_allowed(selector: Selector, command: Command, argv: list[bytes]) -> bool:
     if selector.databases is not None or not (selector.all_commands or command in selector.allowed):
         return False
-    if command.flags & PUBSUB and not selector.all_channels:
+    if command.flags & PUBSUB and (
+        not selector.all_channels or (len(argv) == 3 and argv[1] == HELLO_CHANNEL)
+    ):
         return False
     if selector.all_keys:
         return True

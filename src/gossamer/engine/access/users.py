@@ -16,6 +16,7 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.digests import sha256
 from gossamer.base.errors import GossamerError
+from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.base.text_files import plain_text
 from gossamer.commands.key_positions import KeyReference, find_keys, has_keys
 from gossamer.commands.table import NO_AUTH, Command
@@ -52,6 +53,7 @@ CHANNEL_COMMANDS: Final = {
     b"ssubscribe": (1, True, False),
     b"psubscribe": (1, True, True),
 }
+TRANSFER_OPTIONS: Final = (b"capa", b"version", b"rdb-only", b"rdb-filter-only")  # of REPLCONF
 
 
 @final
@@ -196,7 +198,33 @@ class User:
         """
         if self.unrestricted or is_plainly_allowed(self.root, command, argv):
             return None
-        return self.check_fully(command, argv, database)
+        denial = self.check_fully(command, argv, database)
+        if denial is None:
+            is_hello = len(argv) == 3 and argv[1] == HELLO_CHANNEL and command.full_name == b"publish"
+            return Denial(DENIED_CHANNEL, 1) if is_hello and not self.may_move_primary() else None
+        if command.full_name == b"replconf" and len(argv) > 1 and argv[1].lower() in TRANSFER_OPTIONS:
+            # `+replconf|ack` includes these. On Redis, a rule for one of them would allow any option after it, so
+            # a portable backup user cannot have one. Here, replication/rights.py guards the other options.
+            return self.check_fully(command, [argv[0], b"ack"], database)
+        return denial
+
+    def may_run(self, name: bytes) -> bool:
+        """Whether a command or `container|subcommand` is allowed with any first argument."""
+        command = self.catalogue.find(name)
+        if command is not None:
+            for selector in self.all_selectors():
+                if selector.all_commands or command in selector.allowed:
+                    return True
+        return False
+
+    def may_move_primary(self) -> bool:
+        """Whether the user may choose a server's primary or, on a Sentinel, ask for votes."""
+        return (
+            self.may_run(b"replicaof")
+            or self.may_run(b"slaveof")
+            or self.may_run(b"sentinel|is-master-down-by-addr")
+            or self.may_run(b"sentinel|is-primary-down-by-addr")
+        )
 
     def check_fully(self, command: Command, argv: list[bytes], database: i64) -> Denial | None:
         keys: list[KeyReference] | None = find_keys(command, argv) if has_keys(command) else None

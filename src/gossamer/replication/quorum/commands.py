@@ -6,10 +6,12 @@ from gossamer.base.errors import CommandError
 from gossamer.engine.engine import Caller
 from gossamer.replication.quorum.messages import MalformedMessage, Words, decode_report
 from gossamer.replication.quorum.service import QuorumService
+from gossamer.replication.rights import require_member
 
 
 def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) -> None:
     """REPLCONF QUORUM REPORT text | ACK text | REMOVE member | FORCE"""
+    require_member(client)
     action = argv[2].upper()
     try:
         if len(argv) == 4 and action == b"ACK":
@@ -41,7 +43,7 @@ def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) ->
 
 
 def check_permission(client: Caller) -> None:
-    """Require the permission for REPLICAOF to change members: replicas and backup users may also run REPLCONF."""
+    """Require the permission for REPLICAOF to change members: replicas may also run REPLCONF."""
     engine = client.engine
     argv = [b"REPLICAOF", b"NO", b"ONE"]
     command = engine.commands.find(argv)

@@ -1,0 +1,47 @@
+"""Who may act as a member of a replication group.
+
+Replicas and backup tools both run PSYNC and REPLCONF. But Sentinels and tools log in at the address that a replica
+announces, and a member confirms quorum writes and hands over the primary role. See SECURITY.md.
+"""
+
+from typing import Final
+
+from gossamer.base.errors import CommandError
+from gossamer.engine.access.users import DEFAULT_USER, User
+from gossamer.engine.engine import Caller
+
+NOT_A_MEMBER: Final = (
+    b"NOPERM Only a replication user may act as a replica: this server's masteruser, a user with +replicaof, or one "
+    b"with just +psync +replconf +ping"
+)
+
+
+def is_tool_user(user: User) -> bool:
+    """Whether a user has what `gossamer acl` grants to every tool, and a replica has no use for."""
+    explores = user.may_run(b"cluster|nodes") or user.may_run(b"command|info")
+    return explores and user.may_run(b"info") and user.root.reads_every_key()
+
+
+def is_named_member(client: Caller) -> bool:
+    """Whether the client logs in as this server does on a primary, or may choose this server's primary."""
+    config = client.engine.config
+    own_user = config.text("masteruser") or DEFAULT_USER
+    is_own_user = bool(config.text("masterauth")) and client.user.name == own_user
+    return is_own_user or client.user.may_move_primary()
+
+
+def require_replica(client: Caller) -> None:
+    """Raise CommandError unless the client may announce itself as a server."""
+    user = client.user
+    if not is_named_member(client) and (is_tool_user(user) or not user.may_run(b"replconf")):
+        raise CommandError(NOT_A_MEMBER)
+
+
+def require_member(client: Caller) -> None:
+    """Raise CommandError unless the client may take part in a quorum or a failover."""
+    user = client.user
+    if user.unrestricted or is_named_member(client):
+        return
+    require_replica(client)
+    if not (user.may_run(b"psync") and user.may_run(b"ping")):
+        raise CommandError(NOT_A_MEMBER)
