@@ -53,7 +53,6 @@ nav:
       - Supported commands: commands.md
       - Compatibility: compatibility.md
       - Benchmarks: benchmarks.md
-      - Speed of every command: benchmarks-commands.md
       - Stability: stability.md
   - Internals:
       - Adding a command or release: design/commands.md

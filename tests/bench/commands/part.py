@@ -1,8 +1,9 @@
-"""The part `commands` of `make bench`: its options, its two pages and its bounds."""
+"""The part `commands` of `make bench`: its options, its reports and its bounds."""
 
 from __future__ import annotations
 
 import argparse
+import csv
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from statistics import geometric_mean, median
@@ -16,7 +17,7 @@ LEAST_MEAN = 1.1
 LEAST_ROW = 0.8
 DOUBTFUL = 0.9  # rows below it get more runs
 GROUPS = tuple(dict.fromkeys(case.group for case in CASES))
-PAGE = "benchmarks-commands.md"
+TABLE = "benchmarks-commands.csv"
 
 
 def add_arguments(parser: argparse.ArgumentParser, words: Callable[[str], list[str]]) -> None:
@@ -54,18 +55,6 @@ def line(result: Result, servers: Sequence[str], clock: str) -> str:
     return f"{result.ratio(clock):.2f}\t{costs(result, servers, clock):>27}\t{case.group}\t{case.name}"
 
 
-def table(results: Sequence[Result], servers: Sequence[str], clock: str) -> list[str]:
-    """Without padding, which the longest requests would make very wide."""
-    return [
-        f"| requests | data | ratio | {'CPU ' if clock == 'cpu' else ''}µs per request |",
-        "| :-- | :-- | --: | --: |",
-        *[
-            f"| `{r.case.title}` | {r.case.dataset.name} | {r.ratio(clock):.2f} | {costs(r, servers, clock)} |"
-            for r in results
-        ],
-    ]
-
-
 def summary(results: Sequence[Result], clock: str) -> list[str]:
     def cells(name: str, ratios: list[float]) -> list[str]:
         slow = sum(ratio < LEAST_ROW for ratio in ratios)
@@ -86,15 +75,14 @@ def missed_bounds(results: Sequence[Result], clock: str) -> list[str]:
 def write_pages(
     output: Path, results: Sequence[Result], servers: Sequence[str], clock: str, how: str
 ) -> None:
-    slow = sorted((r for r in results if r.ratio(clock) < LEAST_ROW), key=lambda r: r.ratio(clock))
     report.replace_section(output, "commands", [how, "", *summary(results, clock)])
-    long = [how]
-    if slow:
-        long += ["", f"## Rows under {LEAST_ROW}", "", *table(slow, servers, clock)]
-    for group in GROUPS:
-        if part := sorted((r for r in results if r.case.group == group), key=lambda r: r.case.title):
-            long += ["", f"## {group}", "", *table(part, servers, clock)]
-    report.replace_section(output.with_name(PAGE), "commands", long)
+    with output.with_name(TABLE).open("w", encoding="utf-8", newline="") as file:
+        rows = csv.writer(file, lineterminator="\n")
+        rows.writerow(["group", "requests", "data", "ratio", *(f"{name}_{clock}_us" for name in servers)])
+        for result in sorted(results, key=lambda each: each.ratio(clock)):
+            case = result.case
+            times = [f"{median(result.costs(s, clock)):.2f}" if s in result.runs else "" for s in servers]
+            rows.writerow([case.group, case.title, case.dataset.name, f"{result.ratio(clock):.2f}", *times])
 
 
 def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> list[str]:

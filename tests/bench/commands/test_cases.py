@@ -95,8 +95,9 @@ def test_a_row_is_compared_with_the_better_peer_that_has_the_command(tmp_path):
     ]
     assert [result.ratio("wall") for result in results] == [1, 1]
     part.write_pages(tmp_path / "benchmarks.md", results, ["gossamer", "a", "b"], "cpu", "Method.")
-    summary, everything = (tmp_path / "benchmarks.md").read_text(), (tmp_path / part.PAGE).read_text()
-    slow_rows = everything.split("## ")[1]
-    assert slow_rows.startswith("Rows under 0.8") and "2.00 / - / 1.00" not in summary
-    assert "| 0.50 | 2.00 / - / 1.00 |" in slow_rows and "1.00 / 3.00 / 2.00" not in slow_rows
-    assert "| 2.00 | 1.00 / 3.00 / 2.00 |" in everything
+    assert "Method." in (tmp_path / "benchmarks.md").read_text()
+    assert [line.split(",")[-4:] for line in (tmp_path / part.TABLE).read_text().splitlines()] == [
+        ["ratio", "gossamer_cpu_us", "a_cpu_us", "b_cpu_us"],
+        ["0.50", "2.00", "", "1.00"],
+        ["2.00", "1.00", "3.00", "2.00"],
+    ]
