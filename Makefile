@@ -29,7 +29,10 @@ SECONDS ?= 20
 PARALLEL ?= 2
 SEQUENCES ?= 300
 SEEDS ?= 5000
+SEED := $(shell date +%s)
 ARGS ?=
+# Lints and formats the JavaScript (biome.json).
+biome = $(if $(CI)$(shell command -v npx),npx --yes @biomejs/biome@2.6.11 $(1),@echo "gossamer: skipping the JavaScript, which needs npm")
 
 SOURCES := $(shell find src buildtools -name '*.py' -o -name '*.c' -o -name '*.h' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -name py.typed) setup.py pyproject.toml
 # Another choice of mode or compiler flags is another install.
@@ -106,6 +109,7 @@ test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/libraries,$(STAMPS)/installed
 check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict types, layering, mypyc pitfalls, C warnings
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(call biome,check --error-on-warnings)
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer buildtools
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-darwin --platform darwin src/gossamer
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-win32 --platform win32 --follow-imports silent \
@@ -113,9 +117,10 @@ check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict type
 	$(BIN)/python -m buildtools.check_c
 	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py
 
-format: $(STAMPS)/test-tools ## let ruff format everything and fix what it can
+format: $(STAMPS)/test-tools ## format the Python and the JavaScript, and apply safe lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
+	$(call biome,check --write)
 
 docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site
 	$(BIN)/mkdocs build --strict
@@ -159,7 +164,7 @@ scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes th
 	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)
 
 ##@ Fuzzers
-.PHONY: fuzz fuzz-json fuzz-search packets payloads hostile
+.PHONY: fuzz fuzz-c fuzz-json fuzz-search packets payloads hostile
 
 fuzz: setup $(STAMPS)/test-tools ## a million damaged and split inputs for the request parser; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.parser_fuzz --inputs $(INPUTS) $(ARGS)
@@ -169,6 +174,10 @@ fuzz-search: setup $(STAMPS)/test-tools ## a million damaged search queries; INP
 
 fuzz-json: setup $(STAMPS)/test-tools ## a million damaged JSON documents and paths; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.json_fuzz --inputs $(INPUTS) $(ARGS)
+
+fuzz-c: $(STAMPS)/libraries $(STAMPS)/test-tools ## the Lua codecs and vector kernels beside their definitions, under AddressSanitizer; RUNS=... SEED=...
+	@echo "seed $(SEED)"; FUZZ_ROUNDS=$(or $(RUNS),100000) FUZZ_SEED=$(SEED) PYTHON=$(BIN)/python tools/asan --without-mypyc -q \
+		tests/engine/test_lua_codecs.py tests/engine/test_lua_bridge.py tests/base/test_simd.py $(ARGS)
 
 packets: setup $(STAMPS)/test-tools ## send a million damaged packets to a node of a cluster; INPUTS=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m fuzz.bus_fuzz --inputs $(INPUTS) $(ARGS)
@@ -286,5 +295,5 @@ screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor and 
 	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)
 	@PYTHONPATH=tests $(BIN)/python -m support.browse_screenshots
 
-proof: setup $(STAMPS)/test-tools ## every campaign at full size on one commit, some hours; ARGS="--only chaos,pods"; resumable
+proof: setup $(STAMPS)/test-tools ## every simulator, fuzzer, campaign and benchmark above at full size on one commit, some hours; ARGS="--only chaos,pods"; resumable
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.proof $(ARGS)

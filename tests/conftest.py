@@ -5,8 +5,10 @@ GOSSAMER_REQUIRE_PEERS=1 turns every skipped comparison with a peer into a failu
 """
 
 import os
+import re
 import shutil
 import subprocess
+from collections import Counter
 from collections.abc import Generator, Iterator
 
 import pytest
@@ -15,7 +17,7 @@ from hypothesis.internal.conjecture import providers
 
 from gossamer.base import build
 from gossamer.base.compat import Compat
-from support.programs import absent_program
+from support.programs import OPTIONAL, absent_program
 
 pytest_plugins = ["support.fixtures"]
 
@@ -93,6 +95,28 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
         report.outcome = "failed"
         report.longrepr = f"GOSSAMER_REQUIRE_PEERS=1, and this file was skipped: {reason_of(report)}"
     return report
+
+
+def pytest_terminal_summary(terminalreporter) -> None:
+    """One line for each missing program, and for each other reason to skip. `-rs` lists the tests."""
+    missing, others = Counter(), Counter()
+    for report in terminalreporter.stats.get("skipped", ()):
+        reason = reason_of(report).removeprefix("Skipped: ")
+        programs = re.sub(r" is (absent|not installed)$", "", reason).split(", ")
+        if all(
+            re.fullmatch(f"{OPTIONAL}|axe-core|weed|seaweedfs", each) and " " not in each for each in programs
+        ):
+            missing.update(programs)
+        else:
+            others[reason] += 1
+    for reason, count in sorted(others.items()):
+        terminalreporter.line(f"{count:5} not run: {reason}")
+    for program, count in sorted(missing.items()):
+        terminalreporter.line(f"{count:5} not run: {program} is not installed")
+    if missing:
+        terminalreporter.line(
+            "To install these programs (Debian 12, as root, with micromamba): .ci/run peers"
+        )
 
 
 def reason_of(report: pytest.TestReport | pytest.CollectReport) -> str:

@@ -155,3 +155,10 @@ def test_a_warning_in_an_uncalled_inline_function_fails_the_check(tmp_path):
     (tmp_path / "own.h").write_text("static inline int f(void) { int unset; return unset; }\n")
     with pytest.raises(SystemExit, match="uninitialized"):
         check_c.check(tmp_path / "own.h")
+
+
+def test_c_stays_within_the_places_and_the_budget_of_the_architecture():
+    sources = set(SOURCES.rglob("*.[ch]"))
+    places = ("base/intrinsics.h", "base/simd.h", "engine/scripts/lua_*.[ch]")
+    assert sources == {path for place in places for path in SOURCES.glob(f"gossamer/{place}")}
+    assert 0 < sum(len(path.read_bytes().splitlines()) for path in sources) <= 2600

@@ -80,6 +80,13 @@ def test_an_absent_program_skips_wherever_it_is_started(tmp_path, required, summ
     assert summary in outcome(tmp_path, ABSENT_PROGRAMS, required)
 
 
+def test_a_missing_program_is_named_once_with_the_command_that_installs_it(tmp_path):
+    reasons = ("redis-x", "redis-x is absent", "redis-x is not installed")
+    tests = "".join(f"def test_{n}(): pytest.skip({reason!r})\n" for n, reason in enumerate(reasons))
+    output = outcome(tmp_path, f"import pytest\n{tests}", "0")
+    assert output.count("redis-x") == 1 and "3 not run: redis-x" in output and ".ci/run peers" in output
+
+
 def test_with_namespaces_but_no_redis_the_mixed_systems_are_skipped():
     files = ["tests/sentinel/test_partitions.py", "tests/ops/cluster/test_agent.py"]
     command = [

@@ -1,5 +1,6 @@
 """Every C body in simd.h that this processor can run gives the result of the Python body in simd.py."""
 
+import copy
 import ctypes
 import inspect
 import itertools
@@ -12,6 +13,7 @@ import pytest
 
 from buildtools.toolchain import linker_command, python_flags, reason_not_to_compile, run
 from gossamer.base import simd
+from support.sanitizer import ROUNDS, SANITIZED, SEED
 
 pytestmark = pytest.mark.sources
 
@@ -52,7 +54,8 @@ def library(tmp_path_factory: pytest.TempPathFactory) -> ctypes.PyDLL:
         f"-I{path}" for path in (runtime, os.path.join(runtime, "strings"), Path(simd.__file__).parent)
     ]
     files = [str(directory / "kernels.c"), "-o", str(directory / "kernels.so")]
-    run([*linker_command(), *python_flags(), "-O3", "-g0", *includes, *files])
+    flags = ["-fsanitize=address", "-O1", "-g"] if SANITIZED else ["-O3", "-g0"]
+    run([*linker_command(), *python_flags(), *flags, *includes, *files])
     loaded = ctypes.PyDLL(str(directory / "kernels.so"))
     for name, signature in FUNCTIONS.items():
         getattr(loaded, name).argtypes = [
@@ -153,6 +156,43 @@ def test_integers_of_any_widths_are_merged(c, widths: tuple[int, int]) -> None:
             assert c.merge_integers(operation, left, right, limit) == simd.merge_integers(
                 operation, left, right, limit
             )
+
+
+def random_calls(rng):
+    """Arguments for each kernel. Positions may be outside their operands, and the bytes are arbitrary."""
+    size = rng.choice((0, 16, 32, 64, 96, 256, 512)) + rng.randrange(35)
+    data = rng.choice((bytes, bytearray))(rng.choice((rng.randbytes(size), bytes(size), b"\xff" * size)))
+    start, end = rng.randint(-1, 33), rng.choice((size, size, size + 1, rng.randint(0, size)))
+    count = max((size - start) // 3 * 4 + rng.choice((0, 0, 0, 1, 4)), 0)
+    registers = bytearray(byte & 63 for byte in rng.randbytes(count))
+    left, right = (
+        intset_of(sorted(rng.sample(range(-60, 60), rng.randrange(70))), rng.choice((2, 4, 8))) for _ in "lr"
+    )
+    return {
+        "count_set_bits": (data, start, end),
+        "skip_bytes": (data, start, end, rng.choice((0, 255))),
+        "combine_bits": (rng.choice([n for n in range(9) if n != simd.BITS_NOT]), [data, left, right[:end]]),
+        "raise_registers": (registers, bytes(data), start),
+        "pack_registers": (bytes(data[:start]), registers),
+        "count_registers": (registers,),
+        "find_run": (bytes(data), start, rng.randrange(16384)),
+        "merge_integers": (rng.randrange(3), left, right, rng.choice((0, 0, 5))),
+    }
+
+
+def test_random_arguments_are_refused_or_give_the_result_of_the_definition(c) -> None:
+    rng, compared = random.Random(SEED), set()
+    for _ in range(ROUNDS):
+        for name, arguments in random_calls(rng).items():
+            copies = copy.deepcopy(arguments)
+            try:
+                result = getattr(c, name)(*arguments)
+            except IndexError:
+                assert arguments == copies
+                continue
+            assert getattr(simd, name)(*copies) in (None, result) and arguments == copies, (name, copies)
+            compared.add(name)
+    assert compared == set(FUNCTIONS)
 
 
 @pytest.mark.parametrize(

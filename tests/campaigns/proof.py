@@ -1,7 +1,7 @@
 """All campaigns at their full size, on one state of the product: `make proof`.
 
-Owns: which campaigns there are, and the table of what they found. A campaign is a target of the Makefile; its whole
-output is in build/proof/. What has passed with the same product is not run again, so that the proof can be made in
+A campaign is a target of the Makefile; its whole output is in build/proof/.
+What has passed with the same product is not run again, so that the proof can be made in
 pieces. A result is reused only while the sources, the checkers and the installed libraries are unchanged.
 """
 
@@ -12,6 +12,7 @@ import hashlib
 import importlib.metadata
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -20,40 +21,17 @@ from typing import Final, TypedDict
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 OUTPUT: Final = ROOT / "build" / "proof"
-PRODUCT: Final = ("src", "setup.py", "buildtools", "pyproject.toml", "Makefile", "tests", "deploy")
-CAMPAIGNS: Final = {
-    "fuzz": "damaged requests",
-    "packets": "damaged packets on the bus",
-    "payloads": "damaged payloads and libraries",
-    "hostile": "a hostile primary",
-    "crash": "what a loss of power leaves",
-    "kill": "kill -9 under load",
-    "states": "clients in every state, and what ends it",
-    "replication": "simulated replication",
-    "sentinels": "simulated Sentinels",
-    "clusters": "simulated clusters",
-    "conformance": "random commands beside the real servers",
-    "campaign": "the same at length, and every cut of an append only file",
-    "conversions": "snapshots from every server to every other",
-    "toolbox": "backups, restores, copies and reshards under restrictions and events",
-    "transfers": "a backup and a restore over a slow link",
-    "embedded": "killed openers and servers of gossamer.open()",
-    "shells": "command lines beside redis-cli",
-    "chaos": "trees of servers under load, cuts and kills",
-    "partitions": "real networks that are cut",
-    "pods": "pods that come and go behind a DNS name",
-    "kubernetes": "the image and the chart on a real Kubernetes node",
-    "moves": "a cluster moves to another make and back",
-    "failovers": "the time that Sentinels take",
-    "reshards": "the time that slots take",
-    "cluster-figures": "failovers, moves and troubles of clusters",
-    "cluster-costs": "what Cluster costs a server, a command and a key",
-    "scale": "clusters of 200 and 2,000 nodes",
-    "kit": "the cost of the test kit",
-    "scaling": "what grows faster than on redis-server",
-    "slopes": "memory that does not come back",
-    "bench": "speed and memory",
-}
+PRODUCT: Final = ("src", "setup.py", "buildtools", "pyproject.toml", "Makefile", "tests", "tools", "deploy")
+NOT_CHECKS: Final = ("proof", "screenshots")
+
+
+def campaigns() -> list[str]:
+    """Every target that `make help` lists after its first group, so that a new one cannot be left out."""
+    groups = (ROOT / "Makefile").read_text(encoding="utf-8").split("\n##@ ", 2)[2]
+    return [name for name in re.findall(r"(?m)^([\w-]+):.*## ", groups) if name not in NOT_CHECKS]
+
+
+CAMPAIGNS: Final = campaigns()
 
 
 class Result(TypedDict):
@@ -125,7 +103,7 @@ def main() -> int:
         failed += result["code"] != 0
         word = "passed" if result["code"] == 0 else "FAILED"
         print(
-            f"{word} {name:12} {result['minutes']:6.1f} min  {CAMPAIGNS[name]}: {result['last_line']}",
+            f"{word} {name:16} {result['minutes']:6.1f} min  {result['last_line']}",
             flush=True,
         )
     print(f"{len(names) - failed} of {len(names)} campaigns passed on {commit}")

@@ -11,6 +11,7 @@ import pytest
 from gossamer.base import build
 from gossamer.engine.engine import Engine
 from support.engines import Killer, Ticking, new_engine
+from support.sanitizer import SANITIZED
 
 ENDLESS = b"while true do end"
 KILLED = b"Script killed by user"
@@ -35,7 +36,7 @@ def watched_engine(serve: Callable[[], bool] = lambda: True) -> Engine:
 
 
 def test_a_compiled_install_has_the_c_bridge():
-    assert (new_engine().scripts.sandbox().bridge is not None) == build.compiled()
+    assert (new_engine().scripts.sandbox().bridge is not None) == (build.compiled() or SANITIZED)
 
 
 @pytest.mark.parametrize(

@@ -1,10 +1,9 @@
 """The C fast paths of cjson, cmsgpack and struct give the results and errors of the Lua sources that define them.
 
-CODEC_ROUNDS in the environment makes the comparison longer.
+`make fuzz-c` runs the comparison at length, under AddressSanitizer.
 """
 
 import json
-import os
 import random
 import struct
 import sys
@@ -13,8 +12,7 @@ import pytest
 
 from gossamer.engine import scripts
 from support.engines import EngineClient, new_engine
-
-ROUNDS = int(os.environ.get("CODEC_ROUNDS", "300"))
+from support.sanitizer import ROUNDS, SANITIZED, SEED
 
 # show() prints values exactly, and attempt() a call's results or its error.
 PRELUDE = """
@@ -66,7 +64,7 @@ return {
 def compare(monkeypatch):
     """Run a script with and without the C bridge, and return the common reply."""
     quick, portable = EngineClient(new_engine()), EngineClient(new_engine())
-    quick.engine.scripts.sandbox()
+    assert quick.engine.scripts.sandbox().bridge is not None or not SANITIZED
     monkeypatch.setitem(sys.modules, f"{scripts.__name__}.lua_bridge", None)
     monkeypatch.delattr(scripts, "lua_bridge", raising=False)
     assert portable.engine.scripts.sandbox().bridge is None
@@ -144,7 +142,7 @@ def damaged(rng, data, alphabet):
 
 
 def test_json(compare):
-    rng = random.Random(1)
+    rng = random.Random(SEED + 1)
     body = CONVERT % ("cjson.decode", "cjson.decode")
     for _ in range(ROUNDS):
         data = json.dumps(
@@ -156,7 +154,7 @@ def test_json(compare):
 
 
 def test_msgpack(compare):
-    rng = random.Random(2)
+    rng = random.Random(SEED + 2)
     body = CONVERT % ("cmsgpack.unpack", "cmsgpack.unpack")
     for _ in range(ROUNDS):
         data = message(rng, document(rng))
@@ -166,7 +164,7 @@ def test_msgpack(compare):
 
 
 def test_struct(compare):
-    rng = random.Random(3)
+    rng = random.Random(SEED + 3)
     options = [*"<>= xbBhHlLTiIfdsc", "i1", "I3", "i8", "i9", "i0", "c3", "c0", "Bc0", "!4", "?"]
     for _ in range(3 * ROUNDS):
         chosen = rng.choices(options, k=rng.randrange(5))
