@@ -1,5 +1,5 @@
 // ioredis counts up in many slots until the file argv[3] exists; then it prints what it was told last, key by key.
-const fs = require("fs");
+const fs = require("node:fs");
 const Redis = require("ioredis");
 
 async function main() {
@@ -13,7 +13,7 @@ async function main() {
     const key = `ioredis:${number % 50}`;
     try {
       told[key] = await cluster.incr(key);
-    } catch (error) {
+    } catch (_error) {
       told[key] = 0; // it may have counted or not
     }
   }

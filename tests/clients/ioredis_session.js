@@ -1,5 +1,5 @@
 // A session of ioredis with everyday commands; prints "ok" or throws. The port is the only argument.
-const assert = require("assert");
+const assert = require("node:assert");
 const Redis = require("ioredis");
 
 async function main() {
@@ -20,9 +20,15 @@ async function main() {
   assert.deepStrictEqual(await client.zrange("z", 0, -1, "WITHSCORES"), ["low", "1", "high", "2.5"]);
 
   const pipelined = await client.pipeline().set("a", 1).incr("a").lpush("a", "x").exec();
-  assert.deepStrictEqual(pipelined.slice(0, 2), [[null, "OK"], [null, 2]]);
+  assert.deepStrictEqual(pipelined.slice(0, 2), [
+    [null, "OK"],
+    [null, 2],
+  ]);
   assert.ok(/WRONGTYPE/.test(pipelined[2][0].message));
-  assert.deepStrictEqual(await client.multi().set("b", 1).get("b").exec(), [[null, "OK"], [null, "1"]]);
+  assert.deepStrictEqual(await client.multi().set("b", 1).get("b").exec(), [
+    [null, "OK"],
+    [null, "1"],
+  ]);
 
   const listener = new Redis(port, "127.0.0.1");
   const heard = new Promise((resolve) => listener.on("message", (channel, text) => resolve([channel, text])));

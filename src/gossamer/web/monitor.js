@@ -22,7 +22,10 @@ function short(value, base = 1000) {
   if (value === null || value === undefined) return "–";
   const units = base === 1024 ? ["", " KB", " MB", " GB", " TB"] : ["", "k", "M", "G", "T"];
   let unit = 0;
-  while (Math.abs(value) >= 999.5 && unit < units.length - 1) { value /= base; unit += 1; }
+  while (Math.abs(value) >= 999.5 && unit < units.length - 1) {
+    value /= base;
+    unit += 1;
+  }
   const digits = Number.isInteger(value) || Math.abs(value) >= 99.95 ? 0 : Math.abs(value) >= 9.995 ? 1 : 2;
   return value.toFixed(digits) + units[unit];
 }
@@ -55,9 +58,11 @@ const charts = CHARTS.map(([title, of, form]) => {
     picture.append(path);
     return path;
   });
-  const from = make("span"), top = make("span");
-  by("charts").append(make("figure", {}, make("figcaption", {}, title), value, picture,
-    make("div", { class: "ends" }, from, top)));
+  const from = make("span"),
+    top = make("span");
+  by("charts").append(
+    make("figure", {}, make("figcaption", {}, title), value, picture, make("div", { class: "ends" }, from, top)),
+  );
   return { title, of, form, value, picture, paths, from, top };
 });
 let points = [];
@@ -65,15 +70,20 @@ let points = [];
 function drawCharts() {
   const last = points[points.length - 1];
   if (!last) return;
-  const first = points[0].at, span = Math.max(1, last.at - first);
+  const first = points[0].at,
+    span = Math.max(1, last.at - first);
   for (const chart of charts) {
     const values = points.map((point) => [point.at, chart.of(point.columns)]).filter(([, value]) => value !== null);
     setText(chart.value, chart.form(chart.of(last.columns)));
     if (!values.length) continue;
-    const greatest = Math.max(...values.map(([, value]) => value)), least = Math.min(...values.map(([, value]) => value));
-    const line = values.map(([at, value]) =>
-      `${(((at - first) / span) * 300).toFixed(1)} ${(98 - (greatest ? value / greatest : 0) * 94).toFixed(1)}`);
-    const left = line[0].split(" ")[0], right = line[line.length - 1].split(" ")[0];
+    const greatest = Math.max(...values.map(([, value]) => value)),
+      least = Math.min(...values.map(([, value]) => value));
+    const line = values.map(
+      ([at, value]) =>
+        `${(((at - first) / span) * 300).toFixed(1)} ${(98 - (greatest ? value / greatest : 0) * 94).toFixed(1)}`,
+    );
+    const left = line[0].split(" ")[0],
+      right = line[line.length - 1].split(" ")[0];
     chart.paths[1].setAttribute("d", `M${line.join("L")}`);
     chart.paths[0].setAttribute("d", `M${left} 100L${line.join("L")}L${right} 100Z`);
     setText(chart.from, minute(first));
@@ -92,11 +102,20 @@ function drawAlerts(alerts) {
   if (names === known) return;
   const fresh = alerts.filter((alert) => known === null || !known.includes(`${alert.kind} ${alert.where} `));
   known = names;
-  by("alerts").replaceChildren(...(alerts.length ? alerts.map((alert) =>
-    make("li", { class: alert.severity },
-      make("strong", {}, `${alert.severity}: ${alert.text}`), " ",
-      make("span", { class: "where" }, `${alert.where}, since ${clock(alert.since)}`),
-      make("p", {}, alert.why))) : [make("li", { class: "ok" }, "Nothing is wrong.")]));
+  by("alerts").replaceChildren(
+    ...(alerts.length
+      ? alerts.map((alert) =>
+          make(
+            "li",
+            { class: alert.severity },
+            make("strong", {}, `${alert.severity}: ${alert.text}`),
+            " ",
+            make("span", { class: "where" }, `${alert.where}, since ${clock(alert.since)}`),
+            make("p", {}, alert.why),
+          ),
+        )
+      : [make("li", { class: "ok" }, "Nothing is wrong.")]),
+  );
   setText(by("announcer"), fresh.map((alert) => `${alert.severity}: ${alert.where}: ${alert.text}`).join(". "));
 }
 
@@ -109,49 +128,79 @@ function drawSlots(reading) {
   const shape = JSON.stringify(reading.rows.map((row) => [row.address, row.slots, row.shard]));
   if (by("slots").shape === shape) return;
   by("slots").shape = shape;
-  by("slots").replaceChildren(...clusters.flatMap((system) => {
-    const ranges = reading.rows.filter((row) => row.system === system.name && row.slots).flatMap((row) =>
-      row.slots.split(" ").map((range) => {
-        const [first, last] = range.split("-").map(Number);
-        return { first, last: last ?? first, row };
-      })).sort((a, b) => a.first - b.first);
-    const parts = [];
-    let next = 0;
-    const add = (first, last, row) => {
-      const part = make("span", row ? { title: `${first} to ${last}: ${row.address}` } : { class: "nobody" });
-      part.style.flex = `${last - first + 1} 0 0`;
-      if (row) { part.style.background = TINTS[(row.shard - 1) % TINTS.length]; part.textContent = row.shard; }
-      parts.push(part);
-    };
-    for (const { first, last, row } of ranges) {
-      if (first > next) add(next, first - 1, null);
-      add(first, last, row);
-      next = last + 1;
-    }
-    if (next < SLOTS) add(next, SLOTS - 1, null);
-    const shards = new Map();
-    for (const { first, last, row } of ranges) shards.set(row.shard, (shards.get(row.shard) ?? 0) + last - first + 1);
-    const words = [...shards].sort((a, b) => a[0] - b[0]).map(([shard, count]) => `shard ${shard}: ${count}`).join(", ");
-    const missing = system.uncovered_slots ? `; not covered: ${system.uncovered_slots}` : "; all are served";
-    const map = make("div", { class: "slot-map", "aria-hidden": "true" }, ...parts);
-    return [map, make("p", {}, `${words}${missing}`)];
-  }));
+  by("slots").replaceChildren(
+    ...clusters.flatMap((system) => {
+      const ranges = reading.rows
+        .filter((row) => row.system === system.name && row.slots)
+        .flatMap((row) =>
+          row.slots.split(" ").map((range) => {
+            const [first, last] = range.split("-").map(Number);
+            return { first, last: last ?? first, row };
+          }),
+        )
+        .sort((a, b) => a.first - b.first);
+      const parts = [];
+      let next = 0;
+      const add = (first, last, row) => {
+        const part = make("span", row ? { title: `${first} to ${last}: ${row.address}` } : { class: "nobody" });
+        part.style.flex = `${last - first + 1} 0 0`;
+        if (row) {
+          part.style.background = TINTS[(row.shard - 1) % TINTS.length];
+          part.textContent = row.shard;
+        }
+        parts.push(part);
+      };
+      for (const { first, last, row } of ranges) {
+        if (first > next) add(next, first - 1, null);
+        add(first, last, row);
+        next = last + 1;
+      }
+      if (next < SLOTS) add(next, SLOTS - 1, null);
+      const shards = new Map();
+      for (const { first, last, row } of ranges) shards.set(row.shard, (shards.get(row.shard) ?? 0) + last - first + 1);
+      const words = [...shards]
+        .sort((a, b) => a[0] - b[0])
+        .map(([shard, count]) => `shard ${shard}: ${count}`)
+        .join(", ");
+      const missing = system.uncovered_slots ? `; not covered: ${system.uncovered_slots}` : "; all are served";
+      const map = make("div", { class: "slot-map", "aria-hidden": "true" }, ...parts);
+      return [map, make("p", {}, `${words}${missing}`)];
+    }),
+  );
 }
 
 function table(title, names, lines) {
-  return make("table", {},
+  return make(
+    "table",
+    {},
     make("caption", { class: "text" }, title),
     make("thead", {}, make("tr", {}, ...names.map((name) => make("th", { scope: "col", class: "text" }, name)))),
-    make("tbody", {}, ...lines.map((cells) =>
-      make("tr", {}, ...cells.map((cell, i) => make("td", { class: i ? "text" : "long" }, cell))))));
+    make(
+      "tbody",
+      {},
+      ...lines.map((cells) =>
+        make("tr", {}, ...cells.map((cell, i) => make("td", { class: i ? "text" : "long" }, cell))),
+      ),
+    ),
+  );
 }
 
 function drawCommands(costs) {
   by("commands-section").hidden = !costs.length;
   const time = (us) => (us === null ? "–" : us < 1000 ? `${short(us)} µs` : `${short(us / 1000)} ms`);
-  by("commands").replaceChildren(table("By time in the last interval", ["Command", "Calls/s", "CPU", "Mean", "p99 since start"],
-    costs.map((cost) =>
-      [cost.name, short(cost.calls), percent(cost.time_us / 1e4), time(cost.time_us / cost.calls), time(cost.p99_us)])));
+  by("commands").replaceChildren(
+    table(
+      "By time in the last interval",
+      ["Command", "Calls/s", "CPU", "Mean", "p99 since start"],
+      costs.map((cost) => [
+        cost.name,
+        short(cost.calls),
+        percent(cost.time_us / 1e4),
+        time(cost.time_us / cost.calls),
+        time(cost.p99_us),
+      ]),
+    ),
+  );
 }
 
 function drawKeys(keys) {
@@ -171,18 +220,28 @@ function drawKeys(keys) {
 // -- servers ------------------------------------------------------------------------------------------------
 
 const COLUMNS = [
-  ["Server", "address", (row) => row.address], ["Shard", "shard", (row) => (row.shard ? String(row.shard) : "")],
-  ["Role", "role", (row) => row.role], ["State", "state", (row) => row.state],
-  ["Commands/s", "commands", (row) => short(row.commands)], ["Hit rate", "hit_percent", (row) => percent(row.hit_percent)],
-  ["Memory", "memory_bytes", (row) => bytes(row.memory_bytes)
-    + (row.max_memory_bytes ? ` of ${bytes(row.max_memory_bytes)}` : "")],
-  ["Clients", "clients", (row) => short(row.clients)], ["Keys", "keys", (row) => short(row.keys)],
+  ["Server", "address", (row) => row.address],
+  ["Shard", "shard", (row) => (row.shard ? String(row.shard) : "")],
+  ["Role", "role", (row) => row.role],
+  ["State", "state", (row) => row.state],
+  ["Commands/s", "commands", (row) => short(row.commands)],
+  ["Hit rate", "hit_percent", (row) => percent(row.hit_percent)],
+  [
+    "Memory",
+    "memory_bytes",
+    (row) => bytes(row.memory_bytes) + (row.max_memory_bytes ? ` of ${bytes(row.max_memory_bytes)}` : ""),
+  ],
+  ["Clients", "clients", (row) => short(row.clients)],
+  ["Keys", "keys", (row) => short(row.keys)],
   ["Lag", "lag_bytes", (row) => (row.role === "replica" ? bytes(row.lag_bytes) : "")],
-  ["Slots", "slot_count", (row) => row.slots], ["Version", "version", (row) => row.version || row.problem],
+  ["Slots", "slot_count", (row) => row.slots],
+  ["Version", "version", (row) => row.version || row.problem],
   ["Quorum", "quorum", (row) => row.quorum],
 ];
 const TEXTS = new Set(["address", "role", "state", "slot_count", "version", "quorum"]);
-let sorting = { name: "", down: false }, latest = null, canAct = false;
+let sorting = { name: "", down: false },
+  latest = null,
+  canAct = false;
 const lines = new Map();
 
 for (const [title, name] of COLUMNS) {
@@ -200,16 +259,26 @@ for (const [title, name] of COLUMNS) {
 function lineOf(row) {
   let line = lines.get(row.address);
   if (!line) {
-    line = make("tr", { role: "row" }, ...COLUMNS.map(([title, name]) => make("td", {
-      role: "cell", "data-title": title, class: name === "slot_count" ? "long" : TEXTS.has(name) ? "text" : "",
-    })));
+    line = make(
+      "tr",
+      { role: "row" },
+      ...COLUMNS.map(([title, name]) =>
+        make("td", {
+          role: "cell",
+          "data-title": title,
+          class: name === "slot_count" ? "long" : TEXTS.has(name) ? "text" : "",
+        }),
+      ),
+    );
     const button = make("button", { type: "button" }, row.address);
     button.addEventListener("click", () => openDetails(row.address));
     line.firstChild.append(button);
     lines.set(row.address, line);
   }
   line.className = row.role;
-  COLUMNS.forEach(([, name, of], i) => { if (i) setText(line.children[i], row.state === "down" && i > 3 && name !== "version" ? "" : of(row)); });
+  COLUMNS.forEach(([, name, of], i) => {
+    if (i) setText(line.children[i], row.state === "down" && i > 3 && name !== "version" ? "" : of(row));
+  });
   line.children[3].className = `text ${row.state === "ok" ? "ok" : ["down", "no quorum", "guarded"].includes(row.state) ? "critical" : "warning"}`;
   return line;
 }
@@ -261,7 +330,10 @@ async function fetchJson(path, options, note = by("answer-note")) {
   setText(note, "Loading");
   try {
     const reply = await fetch(new URL(path, location.origin), options);
-    if (!reply.ok) { setText(note, await reply.text()); return null; }
+    if (!reply.ok) {
+      setText(note, await reply.text());
+      return null;
+    }
     return await reply.json();
   } catch (error) {
     setText(note, `The monitor does not answer: ${error.message}`);
@@ -274,12 +346,16 @@ async function load(id, path, title) {
   const answer = await fetchJson(path, {}, by(`${id}-note`));
   by(id).hidden = !answer?.length;
   if (!answer) return;
-  setText(by(`${id}-note`), answer.length ? `${answer.length} ${answer.length === 1 ? "entry" : "entries"}` : "There are none.");
+  setText(
+    by(`${id}-note`),
+    answer.length ? `${answer.length} ${answer.length === 1 ? "entry" : "entries"}` : "There are none.",
+  );
   by(id).replaceChildren(...(answer.length ? [table(title, Object.keys(answer[0]), answer.map(Object.values))] : []));
 }
 for (const button of document.querySelectorAll("[data-route]")) {
   button.addEventListener("click", () =>
-    load("answer", `/${button.dataset.route}?node=${encodeURIComponent(opened)}`, button.textContent));
+    load("answer", `/${button.dataset.route}?node=${encodeURIComponent(opened)}`, button.textContent),
+  );
 }
 by("examine").addEventListener("click", () => load("doctor", "/doctor", "Findings"));
 const loadBackups = () => by("backups-section").hidden || load("backups", "/backups", "Newest backup of each system");
@@ -299,8 +375,11 @@ function draw(reading) {
   const count = (number, word) => `${number} ${word}${number === 1 ? "" : "s"}`;
   const shards = new Set(reading.rows.filter((row) => row.shard).map((row) => `${row.system} ${row.shard}`)).size;
   setText(by("name"), names);
-  setText(by("summary"), `${reading.systems.map((system) => system.kind || "not reached yet").join(", ")}: `
-    + `${count(shards, "shard")}, ${count(reading.rows.length, "server")}`);
+  setText(
+    by("summary"),
+    `${reading.systems.map((system) => system.kind || "not reached yet").join(", ")}: ` +
+      `${count(shards, "shard")}, ${count(reading.rows.length, "server")}`,
+  );
   setText(by("clock"), new Date(reading.at * 1000).toLocaleString());
   document.title = `${reading.alerts.some((alert) => alert.severity === "critical") ? "(!) " : ""}${names} - gossamer stat`;
   drawAlerts(reading.alerts);
@@ -324,7 +403,8 @@ stream.addEventListener("history", (event) => {
 });
 stream.addEventListener("reading", (event) => {
   const reading = JSON.parse(event.data);
-  if (!points.length || reading.at > points[points.length - 1].at) points.push({ at: reading.at, columns: reading.columns });
+  if (!points.length || reading.at > points[points.length - 1].at)
+    points.push({ at: reading.at, columns: reading.columns });
   if (points.length > 900) points.shift();
   draw(reading);
 });

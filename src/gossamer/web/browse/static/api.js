@@ -17,13 +17,18 @@ export const destination = (db) => `${db === null ? "all databases" : `database 
 // The address of a view, in the same source.
 export function link(view, values = {}) {
   const entries = Object.entries({ source: view === "recovery" ? null : parameter("source"), ...values });
-  const query = new URLSearchParams(entries.filter(([name, value]) => (value ?? null) !== null && (value !== "" || name === "key")));
+  const query = new URLSearchParams(
+    entries.filter(([name, value]) => (value ?? null) !== null && (value !== "" || name === "key")),
+  );
   return `/${view}${query.size ? "?" : ""}${query}`;
 }
 
 // The current address with some parameters changed.
 export const amended = (values) =>
-  link(location.pathname.slice(1) || "keys", { ...Object.fromEntries(new URLSearchParams(location.search)), ...values });
+  link(location.pathname.slice(1) || "keys", {
+    ...Object.fromEntries(new URLSearchParams(location.search)),
+    ...values,
+  });
 
 export const go = (address) => state.navigate(address);
 
@@ -31,7 +36,9 @@ export async function post(route, values, signal) {
   let response;
   try {
     response = await fetch(new URL(`/api/${route}`, location.origin), {
-      method: "POST", signal, body: JSON.stringify({ source: parameter("source"), ...values }),
+      method: "POST",
+      signal,
+      body: JSON.stringify({ source: parameter("source"), ...values }),
       headers: { "X-Gossamer-Action": "yes", "Content-Type": "application/json" },
     });
   } catch (error) {
@@ -45,7 +52,10 @@ export async function post(route, values, signal) {
 
 export const api = async (route, values = {}, signal = undefined) => (await post(route, values, signal)).json();
 
-export const sleep = (ms) => new Promise((resolve) => { setTimeout(resolve, ms); });
+export const sleep = (ms) =>
+  new Promise((resolve) => {
+    setTimeout(resolve, ms);
+  });
 
 // Returns a function that runs `step`, and repeats it while it returns true. A new run cancels the previous one.
 export function poller(signal, step, onError, intervalMs = 600) {

@@ -9,7 +9,13 @@ import { keysView } from "./keys.js";
 import { memoryView } from "./memory.js";
 import { recoveryView } from "./recovery.js";
 
-const VIEWS = { keys: keysView, memory: memoryView, console: consoleView, channels: channelsView, recovery: recoveryView };
+const VIEWS = {
+  keys: keysView,
+  memory: memoryView,
+  console: consoleView,
+  channels: channelsView,
+  recovery: recoveryView,
+};
 const TOPOLOGIES = { cluster: "cluster", sentinel: "Sentinel group", replication: "with replicas" };
 const main = document.getElementById("view");
 let shown = {};
@@ -23,21 +29,44 @@ function drawHeader(name) {
   }
   const current = source();
   const topology = current.shards ? `cluster of ${plural(current.shards, "shard")}` : TOPOLOGIES[current.topology];
-  const details = current.kind === "live" ? [current.server, topology].filter(Boolean).join(", ")
-    : current.frozen_ms > 0 && `as of ${time(current.frozen_ms)}`;
-  refill(document.getElementById("source"),
-    h("strong", { title: current.name }, current.name.replace(/^.*\/(?=[^/]+\/?$)/, "")), h("span.quiet", {}, details),
+  const details =
+    current.kind === "live"
+      ? [current.server, topology].filter(Boolean).join(", ")
+      : current.frozen_ms > 0 && `as of ${time(current.frozen_ms)}`;
+  refill(
+    document.getElementById("source"),
+    h("strong", { title: current.name }, current.name.replace(/^.*\/(?=[^/]+\/?$)/, "")),
+    h("span.quiet", {}, details),
     current.writable ? badge("Changes allowed", 35) : badge("Read-only"),
-    state.overview.backup && ["keys", "memory", "console"].includes(name)
-      && segments("Data set", [["", "Live"], ["backup", "Backup"]], parameter("source") ?? "", (each) => go(amended({ source: each }))));
+    state.overview.backup &&
+      ["keys", "memory", "console"].includes(name) &&
+      segments(
+        "Data set",
+        [
+          ["", "Live"],
+          ["backup", "Backup"],
+        ],
+        parameter("source") ?? "",
+        (each) => go(amended({ source: each })),
+      ),
+  );
 }
 
 // Waits until a file or a backup is loaded. Returns whether it is.
 async function loaded(which, signal) {
   while (!signal.aborted && state.overview[which]?.ready === false) {
     const { name, error, loaded_keys: keys, loaded_share: share } = state.overview[which];
-    fill(main, h("h1.visually-hidden", {}, "Loading"), error ? notice(error, "error")
-      : empty(`Loading ${name}`, h("progress", { "aria-label": "Loading", value: share }), `${plural(keys, "key")} so far`));
+    fill(
+      main,
+      h("h1.visually-hidden", {}, "Loading"),
+      error
+        ? notice(error, "error")
+        : empty(
+            `Loading ${name}`,
+            h("progress", { "aria-label": "Loading", value: share }),
+            `${plural(keys, "key")} so far`,
+          ),
+    );
     if (error) return false;
     await sleep(200);
     state.overview = await api("overview");
@@ -59,7 +88,7 @@ async function show() {
     state.overview ??= await api("overview");
     drawHeader(name);
     const usesBackup = name === "recovery" || source() === state.overview.backup;
-    if (!await loaded(usesBackup ? "backup" : "main", own.controller.signal)) return;
+    if (!(await loaded(usesBackup ? "backup" : "main", own.controller.signal))) return;
     drawHeader(name);
     fill(main, h("h1.visually-hidden", {}, title));
     own.update = VIEWS[name](main, own.controller.signal);
@@ -75,12 +104,21 @@ state.navigate = (address) => {
 addEventListener("popstate", show);
 addEventListener("click", (event) => {
   const anchor = event.target.closest("a[href]");
-  if (!anchor || event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || !(anchor.pathname.slice(1) in VIEWS)) return;
+  if (
+    !anchor ||
+    event.defaultPrevented ||
+    event.ctrlKey ||
+    event.metaKey ||
+    event.shiftKey ||
+    !(anchor.pathname.slice(1) in VIEWS)
+  )
+    return;
   event.preventDefault();
   go(anchor.pathname + anchor.search);
 });
 addEventListener("keydown", (event) => {
-  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog")) return;
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog"))
+    return;
   event.preventDefault();
   main.querySelector(".search")?.focus();
 });

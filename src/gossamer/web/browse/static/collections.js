@@ -7,35 +7,69 @@ import { patternOf } from "./pattern.js";
 import { cellView, inspect, preview } from "./viewer.js";
 
 const COLUMNS = {
-  hash: [["Field", ".data"], ["Value", ".data"]],
-  list: [["Index", ".narrow"], ["Element", ".data"]],
-  array: [["Index", ".narrow"], ["Element", ".data"]],
+  hash: [
+    ["Field", ".data"],
+    ["Value", ".data"],
+  ],
+  list: [
+    ["Index", ".narrow"],
+    ["Element", ".data"],
+  ],
+  array: [
+    ["Index", ".narrow"],
+    ["Element", ".data"],
+  ],
   set: [["Member", ".data"]],
-  zset: [["Member", ".data"], ["Score", ".numeric"]],
-  stream: [["Entry", ".narrow"], ["Fields", ".data"]],
-  vectorset: [["Element", ".data"], ["Attributes", ".data"]],
+  zset: [
+    ["Member", ".data"],
+    ["Score", ".numeric"],
+  ],
+  stream: [
+    ["Entry", ".narrow"],
+    ["Fields", ".data"],
+  ],
+  vectorset: [
+    ["Element", ".data"],
+    ["Attributes", ".data"],
+  ],
 };
-const ORDERS = { list: ["From the head", "From the tail"], zset: ["Lowest first", "Highest first"], stream: ["Oldest first", "Newest first"] };
+const ORDERS = {
+  list: ["From the head", "From the tail"],
+  zset: ["Lowest first", "Highest first"],
+  stream: ["Oldest first", "Newest first"],
+};
 const READ_ALONE = ["hash", "list", "array"];
 
 function cells({ target }, type, { name, values, omitted }) {
   if (type === "stream") {
-    const fields = values.map((cell, index) => h(index % 2 ? "span" : "span.quiet", {}, index % 2 ? cellView(cell, values[index - 1].text) : preview(cell)));
-    return [[h("div.mono", {}, name.text), h("div.quiet", {}, time(name.text.split("-")[0]))],
-      [h("div.entry-fields", {}, fields), omitted > 0 && h("p.quiet", {}, `${plural(omitted, "more field")}`)]];
+    const fields = values.map((cell, index) =>
+      h(index % 2 ? "span" : "span.quiet", {}, index % 2 ? cellView(cell, values[index - 1].text) : preview(cell)),
+    );
+    return [
+      [h("div.mono", {}, name.text), h("div.quiet", {}, time(name.text.split("-")[0]))],
+      [h("div.entry-fields", {}, fields), omitted > 0 && h("p.quiet", {}, `${plural(omitted, "more field")}`)],
+    ];
   }
   if (type === "vectorset") {
-    return [button(preview(name), () => inspect(name.text, () => api("value/vector", { ...target, name })), ".link", { title: "Show the vector" }),
-      cellView(values[0], name.text)];
+    return [
+      button(preview(name), () => inspect(name.text, () => api("value/vector", { ...target, name })), ".link", {
+        title: "Show the vector",
+      }),
+      cellView(values[0], name.text),
+    ];
   }
-  const load = READ_ALONE.includes(type) ? (confirmed) => api("value/element", { ...target, type, name, confirmed }) : undefined;
+  const load = READ_ALONE.includes(type)
+    ? (confirmed) => api("value/element", { ...target, type, name, confirmed })
+    : undefined;
   return [cellView(name, "Element"), ...values.map((cell) => cellView(cell, name.text, load))];
 }
 
 function actions(view, type, row) {
   const label = (verb) => ({ "aria-label": `${verb} ${row.name.text.slice(0, 100)}` });
   const shownVersion = type === "hash" ? undefined : row.version; // a field has a name; an index only has its value
-  const edit = READ_ALONE.includes(type) ? () => editElement(view.target, type, row.name, view.changed, shownVersion) : () => editShown(view.target, type, row, view.changed);
+  const edit = READ_ALONE.includes(type)
+    ? () => editElement(view.target, type, row.name, view.changed, shownVersion)
+    : () => editShown(view.target, type, row, view.changed);
   return [
     !["stream", "vectorset"].includes(type) && button("Edit", edit, ".small", label("Edit")),
     button("Remove", () => removeElement(view.target, type, row, view.changed), ".small.danger", label("Remove")),
@@ -43,37 +77,74 @@ function actions(view, type, row) {
 }
 
 export function collectionView(view, { type, rows, next, length, groups }) {
-  const hasTtls = rows.some((row) => row.ttl_ms), { writable } = source();
+  const hasTtls = rows.some((row) => row.ttl_ms),
+    { writable } = source();
   const columns = [...COLUMNS[type], hasTtls && ["TTL", ".numeric"], writable && ["", ".narrow"]].filter(Boolean);
   const lines = rows.map((row) => [
-    ...cells(view, type, row), ...(hasTtls ? [row.ttl_ms ? duration(row.ttl_ms) : ""] : []), writable && actions(view, type, row)]);
+    ...cells(view, type, row),
+    ...(hasTtls ? [row.ttl_ms ? duration(row.ttl_ms) : ""] : []),
+    writable && actions(view, type, row),
+  ]);
   const onsubmit = (event) => {
     event.preventDefault();
     view.choice.filter = event.target.elements[0].value;
     view.restart({ pattern: patternOf(view.choice.filter) });
   };
   const isFiltered = Boolean(view.request.pattern);
-  const summary = isFiltered ? `${plural(rows.length, "match", "matches")} on this page${next ? "; the search is not finished" : ""}`
+  const summary = isFiltered
+    ? `${plural(rows.length, "match", "matches")} on this page${next ? "; the search is not finished" : ""}`
     : `${count(rows.length)} of ${count(length ?? rows.length)}`;
   return [
     groups?.length > 0 && [h("h3", {}, "Consumer groups"), groupTable(view.target, groups), h("h3", {}, "Entries")],
-    h("form.bar", { onsubmit },
-      ["hash", "set", "zset"].includes(type) ? h("input.mono.grow", {
-        type: "search", "aria-label": "Filter elements", placeholder: `Filter ${type === "hash" ? "fields" : "members"}`, value: view.choice.filter ?? "",
-      }) : null,
-      type in ORDERS && !isFiltered && segments("Order", ORDERS[type].map((text, index) => [index > 0, text]), view.request.descending ?? false,
-        (descending) => view.restart({ descending })),
-      writable && !["array", "vectorset"].includes(type) && button("Add", () => addElement(view.target, type, view.changed)),
-      h("div.trailing", {}, view.pager(next, summary))),
+    h(
+      "form.bar",
+      { onsubmit },
+      ["hash", "set", "zset"].includes(type)
+        ? h("input.mono.grow", {
+            type: "search",
+            "aria-label": "Filter elements",
+            placeholder: `Filter ${type === "hash" ? "fields" : "members"}`,
+            value: view.choice.filter ?? "",
+          })
+        : null,
+      type in ORDERS &&
+        !isFiltered &&
+        segments(
+          "Order",
+          ORDERS[type].map((text, index) => [index > 0, text]),
+          view.request.descending ?? false,
+          (descending) => view.restart({ descending }),
+        ),
+      writable &&
+        !["array", "vectorset"].includes(type) &&
+        button("Add", () => addElement(view.target, type, view.changed)),
+      h("div.trailing", {}, view.pager(next, summary)),
+    ),
     table("Elements", columns, lines),
   ];
 }
 
 function groupTable(target, groups) {
-  const columns = [["Group", ".data"], ["Consumers", ".numeric"], ["Pending", ".numeric"], ["Lag", ".numeric"], ["Last delivered", ".numeric"]];
-  return table("Consumer groups", columns, groups.map((group) => [
-    button(group.name || "(empty name)", () => showGroup(target, group.name), ".link.accent", { title: "Show consumers and pending entries" }),
-    group.consumers, group.pending, group.lag || "unknown", group["last-delivered-id"]]));
+  const columns = [
+    ["Group", ".data"],
+    ["Consumers", ".numeric"],
+    ["Pending", ".numeric"],
+    ["Lag", ".numeric"],
+    ["Last delivered", ".numeric"],
+  ];
+  return table(
+    "Consumer groups",
+    columns,
+    groups.map((group) => [
+      button(group.name || "(empty name)", () => showGroup(target, group.name), ".link.accent", {
+        title: "Show consumers and pending entries",
+      }),
+      group.consumers,
+      group.pending,
+      group.lag || "unknown",
+      group["last-delivered-id"],
+    ]),
+  );
 }
 
 function showGroup(target, group) {
@@ -81,13 +152,36 @@ function showGroup(target, group) {
   const show = async (position) => {
     try {
       const found = await api("value/group", { ...target, group, position });
-      refill(body, h("h3", {}, plural(found.consumer_count, "consumer")),
-        table("Consumers", [["Consumer", ".data"], ["Pending", ".numeric"], ["Idle", ".numeric"]],
-          found.consumers.map((each) => [each.name, each.pending, duration(Number(each.idle))])),
+      refill(
+        body,
+        h("h3", {}, plural(found.consumer_count, "consumer")),
+        table(
+          "Consumers",
+          [
+            ["Consumer", ".data"],
+            ["Pending", ".numeric"],
+            ["Idle", ".numeric"],
+          ],
+          found.consumers.map((each) => [each.name, each.pending, duration(Number(each.idle))]),
+        ),
         h("h3", {}, "Pending entries"),
-        table("Pending entries", [["Entry", ".data"], ["Consumer", ".data"], ["Idle", ".numeric"], ["Deliveries", ".numeric"]],
-          found.pending.map(([id, consumer, idle, deliveries]) => [id, consumer, duration(Number(idle)), deliveries])),
-        h("div.bar", {}, position && button("First", () => show("")), found.next && button("Next", () => show(found.next))));
+        table(
+          "Pending entries",
+          [
+            ["Entry", ".data"],
+            ["Consumer", ".data"],
+            ["Idle", ".numeric"],
+            ["Deliveries", ".numeric"],
+          ],
+          found.pending.map(([id, consumer, idle, deliveries]) => [id, consumer, duration(Number(idle)), deliveries]),
+        ),
+        h(
+          "div.bar",
+          {},
+          position && button("First", () => show("")),
+          found.next && button("Next", () => show(found.next)),
+        ),
+      );
     } catch (error) {
       fill(body, notice(error.message, "error"));
     }

@@ -3,67 +3,161 @@ import { amended, api, database, link, parameter, source } from "./api.js";
 import { button, empty, fill, h, notice, table } from "./dom.js";
 import { count } from "./format.js";
 
-const EXCHANGES_MAX = 100, SUGGESTIONS_MAX = 8;
+const EXCHANGES_MAX = 100,
+  SUGGESTIONS_MAX = 8;
 // These last as long as the page, so they survive a visit to another view. Nothing is stored: commands may hold secrets.
-const lines = [], logs = new Map(), databases = new Map();
+const lines = [],
+  logs = new Map(),
+  databases = new Map();
 
 function replyView([kind, content]) {
-  if (kind !== "array") return h(`pre.is-${kind}`, {}, kind === "string" && !content.includes("\n") ? `"${content}"` : content);
+  if (kind !== "array")
+    return h(`pre.is-${kind}`, {}, kind === "string" && !content.includes("\n") ? `"${content}"` : content);
   if (!content.length) return h("pre.quiet", {}, "(empty array)");
-  return h("div", {}, content.map((each, index) => h("div.reply-item", {}, h("span.mono.quiet", {}, `${index + 1})`), replyView(each))));
+  return h(
+    "div",
+    {},
+    content.map((each, index) => h("div.reply-item", {}, h("span.mono.quiet", {}, `${index + 1})`), replyView(each))),
+  );
 }
 
 function resultTable({ total, columns, rows, has_keys: hasKeys }) {
-  const cells = rows.map((row) => row.map((text, index) => (hasKeys && !index ? h("a", { href: link("keys", { key: text, keydb: 0 }) }, text) : text)));
-  return [h("p.quiet", {}, hasKeys ? `${count(rows.length)} of ${total} results` : `${count(rows.length)} rows`),
-    rows.length > 0 && table("Results", columns.map((name) => [name || " ", ".data"]), cells)];
+  const cells = rows.map((row) =>
+    row.map((text, index) =>
+      hasKeys && !index ? h("a", { href: link("keys", { key: text, keydb: 0 }) }, text) : text,
+    ),
+  );
+  return [
+    h("p.quiet", {}, hasKeys ? `${count(rows.length)} of ${total} results` : `${count(rows.length)} rows`),
+    rows.length > 0 &&
+      table(
+        "Results",
+        columns.map((name) => [name || " ", ".data"]),
+        cells,
+      ),
+  ];
 }
 
-const helpView = (command) => [h("code", {}, h("strong", {}, command.name), ` ${command.syntax}`),
-  h("p.quiet", {}, `${command.summary} ${command.complexity}`)];
+const helpView = (command) => [
+  h("code", {}, h("strong", {}, command.name), ` ${command.syntax}`),
+  h("p.quiet", {}, `${command.summary} ${command.complexity}`),
+];
 
 export function consoleView(main, signal) {
-  let commands = [], indexes = [], suggestions = [], chosen = -1, historyIndex = lines.length;
+  let commands = [],
+    indexes = [],
+    suggestions = [],
+    chosen = -1,
+    historyIndex = lines.length;
   // The last SELECT in the log holds, also after Back has led to an address with another database.
   let db = databases.get(source()) ?? database() ?? 0;
-  if (!logs.has(source())) logs.set(source(), h("div.card.log.scroll", { role: "log", "aria-label": "Replies", tabindex: 0 }));
+  if (!logs.has(source()))
+    logs.set(source(), h("div.card.log.scroll", { role: "log", "aria-label": "Replies", tabindex: 0 }));
   const log = logs.get(source());
   const list = h("ul.card", { id: "suggestions", role: "listbox", "aria-label": "Completions", hidden: true });
-  const help = h("div", { id: "help" }), label = h("label.mono.quiet", { for: "command" });
+  const help = h("div", { id: "help" }),
+    label = h("label.mono.quiet", { for: "command" });
   const input = h("input.search.mono", {
-    id: "command", role: "combobox", "aria-label": "Command", "aria-controls": "suggestions", "aria-expanded": "false",
-    "aria-autocomplete": "list", "aria-describedby": "help", autocomplete: "off", autocapitalize: "off", spellcheck: "false",
-    placeholder: "Type a command", value: parameter("command") ?? "", oninput: () => suggest(), onkeydown, onblur: () => suggest(false),
+    id: "command",
+    role: "combobox",
+    "aria-label": "Command",
+    "aria-controls": "suggestions",
+    "aria-expanded": "false",
+    "aria-autocomplete": "list",
+    "aria-describedby": "help",
+    autocomplete: "off",
+    autocapitalize: "off",
+    spellcheck: "false",
+    placeholder: "Type a command",
+    value: parameter("command") ?? "",
+    oninput: () => suggest(),
+    onkeydown,
+    onblur: () => suggest(false),
   });
-  const onsubmit = (event) => { event.preventDefault(); submit(input.value.trim()); };
-  main.append(log, h("form.bar.prompt", { onsubmit }, list, label, input, h("button.primary", { type: "submit" }, "Run"),
-    button("Clear", welcome)), help);
+  const onsubmit = (event) => {
+    event.preventDefault();
+    submit(input.value.trim());
+  };
+  main.append(
+    log,
+    h(
+      "form.bar.prompt",
+      { onsubmit },
+      list,
+      label,
+      input,
+      h("button.primary", { type: "submit" }, "Run"),
+      button("Clear", welcome),
+    ),
+    help,
+  );
 
   function welcome() {
-    const examples = ["DBSIZE", "INFO memory", "HELP ZRANGE", ...indexes.slice(0, 5).map((name) => `FT.SEARCH ${name} *`)];
-    fill(log, empty(source().writable ? "Console" : "Read-only console",
-      [h("kbd", {}, "Tab"), " completes, and ", h("kbd", {}, "↑"), " recalls earlier commands. Search queries are shown as tables."],
-      examples.map((line) => [button(line, () => submit(line), ".small"), " "])));
+    const examples = [
+      "DBSIZE",
+      "INFO memory",
+      "HELP ZRANGE",
+      ...indexes.slice(0, 5).map((name) => `FT.SEARCH ${name} *`),
+    ];
+    fill(
+      log,
+      empty(
+        source().writable ? "Console" : "Read-only console",
+        [
+          h("kbd", {}, "Tab"),
+          " completes, and ",
+          h("kbd", {}, "↑"),
+          " recalls earlier commands. Search queries are shown as tables.",
+        ],
+        examples.map((line) => [button(line, () => submit(line), ".small"), " "]),
+      ),
+    );
   }
 
-  const commandOf = (text) => commands.findLast((each) => `${text.trimStart().toUpperCase()} `.startsWith(`${each.name} `));
+  const commandOf = (text) =>
+    commands.findLast((each) => `${text.trimStart().toUpperCase()} `.startsWith(`${each.name} `));
 
   function candidates(text) {
-    const typed = text.trimStart().toUpperCase(), command = commandOf(text);
-    const names = commands.filter((each) => typed && each.name.startsWith(typed) && (each.name !== typed) && (typed.includes(" ") || !each.name.includes(" ")));
-    if (names.length || !command) return names.map((each) => ({ line: `${each.name} `, text: each.name, detail: each.summary }));
-    const word = text.slice(text.lastIndexOf(" ") + 1), before = text.slice(0, text.length - word.length);
+    const typed = text.trimStart().toUpperCase(),
+      command = commandOf(text);
+    const names = commands.filter(
+      (each) =>
+        typed &&
+        each.name.startsWith(typed) &&
+        each.name !== typed &&
+        (typed.includes(" ") || !each.name.includes(" ")),
+    );
+    if (names.length || !command)
+      return names.map((each) => ({ line: `${each.name} `, text: each.name, detail: each.summary }));
+    const word = text.slice(text.lastIndexOf(" ") + 1),
+      before = text.slice(0, text.length - word.length);
     const wantsIndex = command.name.startsWith("FT.") && before.trim().toUpperCase() === command.name;
     const words = wantsIndex ? indexes : word && before ? command.options : [];
-    return words.filter((each) => each.toUpperCase().startsWith(word.toUpperCase()) && each !== word)
+    return words
+      .filter((each) => each.toUpperCase().startsWith(word.toUpperCase()) && each !== word)
       .map((each) => ({ line: `${before}${each} `, text: each, detail: wantsIndex ? "search index" : "" }));
   }
 
   function suggest(isOpen = true) {
     suggestions = isOpen ? candidates(input.value).slice(0, SUGGESTIONS_MAX) : [];
-    fill(list, suggestions.map((each, index) => h("li", {
-      id: `suggestion-${index}`, role: "option", onmousedown: (event) => { event.preventDefault(); accept(index); },
-    }, h("code", {}, each.text), h("span.quiet", {}, each.detail))));
+    fill(
+      list,
+      suggestions.map((each, index) =>
+        h(
+          "li",
+          {
+            id: `suggestion-${index}`,
+            role: "option",
+            onmousedown: (event) => {
+              event.preventDefault();
+              accept(index);
+            },
+          },
+          h("code", {}, each.text),
+          h("span.quiet", {}, each.detail),
+        ),
+      ),
+    );
     list.hidden = !suggestions.length;
     input.setAttribute("aria-expanded", !list.hidden);
     choose(-1);
@@ -85,12 +179,17 @@ export function consoleView(main, signal) {
 
   function onkeydown(event) {
     const step = { ArrowUp: -1, ArrowDown: 1 }[event.key];
-    if (step && suggestions.length) choose((Math.max(chosen, step < 0 ? 0 : -1) + step + suggestions.length) % suggestions.length);
+    if (step && suggestions.length)
+      choose((Math.max(chosen, step < 0 ? 0 : -1) + step + suggestions.length) % suggestions.length);
     else if (step) {
       historyIndex = Math.max(0, Math.min(historyIndex + step, lines.length));
       input.value = lines[historyIndex] ?? "";
       suggest(false);
-    } else if (suggestions.length && ((event.key === "Tab" && !event.shiftKey) || (event.key === "Enter" && chosen >= 0))) accept(Math.max(chosen, 0));
+    } else if (
+      suggestions.length &&
+      ((event.key === "Tab" && !event.shiftKey) || (event.key === "Enter" && chosen >= 0))
+    )
+      accept(Math.max(chosen, 0));
     else if (event.key === "Escape") suggest(false);
     else return;
     event.preventDefault();
@@ -104,15 +203,20 @@ export function consoleView(main, signal) {
   }
 
   function localReply(line) {
-    const [first, ...rest] = line.toUpperCase().split(/\s+/), topic = rest.join(" ");
+    const [first, ...rest] = line.toUpperCase().split(/\s+/),
+      topic = rest.join(" ");
     if (first === "SELECT" && /^\d{1,9}$/.test(topic)) {
       useDatabase(Number(topic));
       return h("pre.is-status", {}, `Commands now go to database ${db}.`);
     }
     if (first !== "HELP") return null;
-    const found = commands.filter((each) => `${each.name} `.startsWith(`${topic} `) || `@${each.group}`.toUpperCase() === topic);
+    const found = commands.filter(
+      (each) => `${each.name} `.startsWith(`${topic} `) || `@${each.group}`.toUpperCase() === topic,
+    );
     const groups = [...new Set(commands.map((each) => `@${each.group}`))].sort().join(" ");
-    return found.length ? found.map((each) => h("div", {}, helpView(each))) : h("p", {}, `Type HELP and a command, or a group: ${groups}`);
+    return found.length
+      ? found.map((each) => h("div", {}, helpView(each)))
+      : h("p", {}, `Type HELP and a command, or a group: ${groups}`);
   }
 
   async function run(request, result, elapsed) {
@@ -120,10 +224,28 @@ export function consoleView(main, signal) {
     try {
       const answer = await api("console", request);
       elapsed.textContent = `${answer.elapsed_ms.toFixed(1)} ms`;
-      fill(result, answer.replies.map((each) => [each.node && h("p.quiet", {}, each.node), each.table ? resultTable(each.table) : replyView(each.reply)]));
+      fill(
+        result,
+        answer.replies.map((each) => [
+          each.node && h("p.quiet", {}, each.node),
+          each.table ? resultTable(each.table) : replyView(each.reply),
+        ]),
+      );
     } catch (error) {
-      const again = () => { input.focus(); run({ ...request, confirmed: true }, result, elapsed); };
-      fill(result, error.needsConfirmation ? notice(`${error.message} It is sent to database ${request.db} of ${source().name}.`, "warning", button("Run anyway", again, ".small")) : h("pre.is-error", {}, error.message));
+      const again = () => {
+        input.focus();
+        run({ ...request, confirmed: true }, result, elapsed);
+      };
+      fill(
+        result,
+        error.needsConfirmation
+          ? notice(
+              `${error.message} It is sent to database ${request.db} of ${source().name}.`,
+              "warning",
+              button("Run anyway", again, ".small"),
+            )
+          : h("pre.is-error", {}, error.message),
+      );
     }
     result.parentNode.scrollIntoView({ block: "start" });
   }
@@ -137,8 +259,17 @@ export function consoleView(main, signal) {
     if (line.toUpperCase() === "CLEAR") return welcome();
     log.querySelector(".empty")?.remove();
     if (log.children.length >= EXCHANGES_MAX) log.firstChild.remove();
-    const local = localReply(line), result = h("div.result", {}, local), elapsed = h("span.quiet");
-    log.append(h("div.exchange.stack", {}, h("div.bar.title", {}, h("code.command.grow", {}, line.slice(0, 2000)), elapsed), result));
+    const local = localReply(line),
+      result = h("div.result", {}, local),
+      elapsed = h("span.quiet");
+    log.append(
+      h(
+        "div.exchange.stack",
+        {},
+        h("div.bar.title", {}, h("code.command.grow", {}, line.slice(0, 2000)), elapsed),
+        result,
+      ),
+    );
     log.lastChild.scrollIntoView({ block: "start" });
     if (!local) run({ line, db, source: parameter("source") }, result, elapsed);
   }
@@ -147,10 +278,13 @@ export function consoleView(main, signal) {
   if (!log.firstChild) welcome();
   log.scrollTop = log.scrollHeight;
   input.focus();
-  api("console/commands", {}, signal).then((answer) => {
-    ({ commands, indexes } = answer);
-    input.dataset.ready = "";
-    if (log.querySelector(".empty")) welcome();
-    suggest(document.activeElement === input);
-  }, (error) => signal.aborted || fill(help, notice(error.message, "error")));
+  api("console/commands", {}, signal).then(
+    (answer) => {
+      ({ commands, indexes } = answer);
+      input.dataset.ready = "";
+      if (log.querySelector(".empty")) welcome();
+      suggest(document.activeElement === input);
+    },
+    (error) => signal.aborted || fill(help, notice(error.message, "error")),
+  );
 }

@@ -23,11 +23,14 @@ export function fill(element, ...children) {
 
 // The same, but the focus returns to the control with the same address or text.
 export function refill(element, ...children) {
-  const identity = (control) => control.getAttribute("aria-label") ?? control.getAttribute("href") ?? control.textContent;
+  const identity = (control) =>
+    control.getAttribute("aria-label") ?? control.getAttribute("href") ?? control.textContent;
   const focused = element.contains(document.activeElement) && identity(document.activeElement);
   const offsets = [...element.querySelectorAll(".scroll")].map((each) => each.scrollTop);
   fill(element, ...children);
-  element.querySelectorAll(".scroll").forEach((each, index) => { each.scrollTop = offsets[index] ?? 0; });
+  element.querySelectorAll(".scroll").forEach((each, index) => {
+    each.scrollTop = offsets[index] ?? 0;
+  });
   if (focused === false) return;
   const controls = [...element.querySelectorAll("a, button:enabled, input, [tabindex]")];
   (controls.find((each) => identity(each) === focused) ?? element).focus({ preventScroll: true });
@@ -39,33 +42,63 @@ export const button = (text, onclick, classes = "", attributes = {}) =>
 export const notice = (text, kind = "", ...more) =>
   h(`p.notice${kind && `.${kind}`}`, { role: kind === "error" ? "alert" : null }, text, more);
 
-export const empty = (title, ...lines) => h("div.empty", {}, h("h2", {}, title), lines.map((line) => h("p", {}, line)));
+export const empty = (title, ...lines) =>
+  h(
+    "div.empty",
+    {},
+    h("h2", {}, title),
+    lines.map((line) => h("p", {}, line)),
+  );
 
 export const properties = (pairs) =>
-  h("dl", {}, pairs.filter((pair) => pair && pair[1]).map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))));
+  h(
+    "dl",
+    {},
+    pairs.filter((pair) => pair?.[1]).map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
+  );
 
 export function select(label, options, value, onchange) {
-  const element = h("select", { "aria-label": label, onchange: () => onchange?.(element.value) },
-    options.map(([each, text]) => h("option", { value: each }, text)));
+  const element = h(
+    "select",
+    { "aria-label": label, onchange: () => onchange?.(element.value) },
+    options.map(([each, text]) => h("option", { value: each }, text)),
+  );
   element.value = value;
   return element;
 }
 
 export function segments(label, options, value, onchange) {
-  const buttons = options.map(([each, text]) => button(text, () => {
-    buttons.forEach((other, index) => other.setAttribute("aria-pressed", options[index][0] === each));
-    onchange(each);
-  }, "", { "aria-pressed": String(each === value) }));
+  const buttons = options.map(([each, text]) =>
+    button(
+      text,
+      () => {
+        buttons.forEach((other, index) => other.setAttribute("aria-pressed", options[index][0] === each));
+        onchange(each);
+      },
+      "",
+      { "aria-pressed": String(each === value) },
+    ),
+  );
   return h("div.segments", { role: "group", "aria-label": label }, buttons);
 }
 
 // A column is [title, classes]; a row is a list of cells.
 export function table(label, columns, rows) {
   const head = columns.map(([title, classes = ""]) =>
-    h(`th${classes}`, { scope: "col" }, title || h("span.visually-hidden", {}, "Actions")));
-  const body = rows.map((cells) => h("tr", {}, columns.map(([, classes = ""], index) => h(`td${classes}`, {}, cells[index]))));
-  return h("div.scroll", { role: "group", "aria-label": label, tabindex: 0 },
-    h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body)));
+    h(`th${classes}`, { scope: "col" }, title || h("span.visually-hidden", {}, "Actions")),
+  );
+  const body = rows.map((cells) =>
+    h(
+      "tr",
+      {},
+      columns.map(([, classes = ""], index) => h(`td${classes}`, {}, cells[index])),
+    ),
+  );
+  return h(
+    "div.scroll",
+    { role: "group", "aria-label": label, tabindex: 0 },
+    h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body)),
+  );
 }
 
 let toastTimer;
@@ -88,15 +121,31 @@ export function dialog(title, content, { action, submit, danger = false } = {}) 
     confirm.disabled = true;
     fill(errors);
     try {
-      if (await submit() !== false) element.close();
+      if ((await submit()) !== false) element.close();
     } catch (error) {
       fill(errors, notice(error.message, "error"));
       confirm.disabled = false;
     }
   };
   const onkeydown = (event) => action && event.key === "Enter" && (event.ctrlKey || event.metaKey) && onsubmit(event);
-  const element = h("dialog", { "aria-label": title, onclose: () => { element.remove(); closed.abort(); } },
-    h("form.stack", { onsubmit, onkeydown }, h("h2", {}, title), content, errors, h("div.bar.buttons", {}, cancel, confirm)));
+  const element = h(
+    "dialog",
+    {
+      "aria-label": title,
+      onclose: () => {
+        element.remove();
+        closed.abort();
+      },
+    },
+    h(
+      "form.stack",
+      { onsubmit, onkeydown },
+      h("h2", {}, title),
+      content,
+      errors,
+      h("div.bar.buttons", {}, cancel, confirm),
+    ),
+  );
   document.body.append(element);
   element.showModal();
   return { element, confirm, cancel, errors, signal: closed.signal };

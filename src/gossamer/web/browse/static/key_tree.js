@@ -3,15 +3,27 @@ import { amended, state } from "./api.js";
 import { fill, h, toast } from "./dom.js";
 import { badge, count, duration, keyText, size, typeBadge } from "./format.js";
 
-const PAGE_ROWS = 100, ROWS_MAX = 1000, OPEN_MAX = 60;
+const PAGE_ROWS = 100,
+  ROWS_MAX = 1000,
+  OPEN_MAX = 60;
 
 export function keyTree(refresh) {
   const list = h("div", { role: "tree", "aria-label": "Keys", id: "keys", hidden: true, onkeydown, onfocusin });
   const message = h("div.empty", { hidden: true });
-  const heading = h("div.row.heading", { "aria-hidden": "true" },
-    h("span.name", {}, "Name"), h("span.column", {}, "Keys / TTL"), h("span.column", {}, "Memory"));
+  const heading = h(
+    "div.row.heading",
+    { "aria-hidden": "true" },
+    h("span.name", {}, "Name"),
+    h("span.column", {}, "Keys / TTL"),
+    h("span.column", {}, "Memory"),
+  );
   const element = h("section.card", { "aria-label": "Key list" }, heading, list, message);
-  let root = "", open = new Map(), closed = new Set(), rows = new Map(), selectedId = null, revealsSelected = false;
+  let root = "",
+    open = new Map(),
+    closed = new Set(),
+    rows = new Map(),
+    selectedId = null,
+    revealsSelected = false;
 
   const idOf = (row) => ("key" in row ? `key ${row.db} ${row.key}` : `folder ${row.prefix}`);
   const firstPage = (prefix) => ({ prefix, limit: PAGE_ROWS });
@@ -45,37 +57,59 @@ export function keyTree(refresh) {
     const element = rowElement(idOf(row), depth, true, row.too_long ? tooLong : null);
     element.address = row.too_long ? null : { key: row.key, keydb: row.db };
     const ttl = row.ttl_ms === null ? "" : duration(row.ttl_ms);
-    setContent(element, [name, row.type, row.memory_bytes, ttl, showsDb], typeBadge(row.type),
-      h("span.name.mono", { title: row.key.slice(0, 1000) }, name.slice(0, 300) || keyText(row.key)), showsDb && badge(`db ${row.db}`),
-      h("span.column", {}, ttl), h("span.column", {}, size(row.memory_bytes)));
+    setContent(
+      element,
+      [name, row.type, row.memory_bytes, ttl, showsDb],
+      typeBadge(row.type),
+      h("span.name.mono", { title: row.key.slice(0, 1000) }, name.slice(0, 300) || keyText(row.key)),
+      showsDb && badge(`db ${row.db}`),
+      h("span.column", {}, ttl),
+      h("span.column", {}, size(row.memory_bytes)),
+    );
     return element;
   }
 
   function folderRow(row, name, depth) {
     const element = rowElement(idOf(row), depth, false, () => toggle(row.prefix));
     element.setAttribute("aria-expanded", open.has(row.prefix));
-    setContent(element, row, h("span.name.mono", {}, name.slice(0, 300)), h("span.column", {}, count(row.keys)),
-      h("span.column", {}, size(row.memory_bytes || null)));
+    setContent(
+      element,
+      row,
+      h("span.name.mono", {}, name.slice(0, 300)),
+      h("span.column", {}, count(row.keys)),
+      h("span.column", {}, size(row.memory_bytes || null)),
+    );
     return element;
   }
 
   function pageRow(text, folder, depth, page) {
-    const element = rowElement(`${text} ${folder.prefix}`, depth, false, () => { open.set(folder.prefix, page); refresh(); });
+    const element = rowElement(`${text} ${folder.prefix}`, depth, false, () => {
+      open.set(folder.prefix, page);
+      refresh();
+    });
     element.classList.add("more");
     setContent(element, text, text);
     return element;
   }
 
   function build(prefix, depth, pages, showsDb) {
-    const folder = open.get(prefix), page = pages.get(prefix);
+    const folder = open.get(prefix),
+      page = pages.get(prefix);
     if (!folder || !page) return [];
     const built = page.rows.flatMap((row) => {
-      const full = row.key ?? row.prefix, name = prefix === root && "key" in row ? full : full.slice(prefix.length);
+      const full = row.key ?? row.prefix,
+        name = prefix === root && "key" in row ? full : full.slice(prefix.length);
       if ("key" in row) return keyRow(row, name, depth, showsDb);
-      return [folderRow(row, name, depth), ...(row.prefix === prefix ? [] : build(row.prefix, depth + 1, pages, showsDb))];
+      return [
+        folderRow(row, name, depth),
+        ...(row.prefix === prefix ? [] : build(row.prefix, depth + 1, pages, showsDb)),
+      ];
     });
     if (folder.start) built.unshift(pageRow("Back to the first", folder, depth, firstPage(prefix)));
-    const more = folder.limit < ROWS_MAX ? { ...folder, limit: folder.limit + 3 * PAGE_ROWS } : { ...firstPage(prefix), start: page.next };
+    const more =
+      folder.limit < ROWS_MAX
+        ? { ...folder, limit: folder.limit + 3 * PAGE_ROWS }
+        : { ...firstPage(prefix), start: page.next };
     return page.next ? [...built, pageRow("Show more", folder, depth, more)] : built;
   }
 
@@ -86,7 +120,10 @@ export function keyTree(refresh) {
     }
     const selected = rows.get(selectedId);
     if (!list.contains(document.activeElement)) makeTabStop(selected ?? list.firstChild);
-    if (selected && revealsSelected) { selected.scrollIntoView({ block: "nearest" }); revealsSelected = false; }
+    if (selected && revealsSelected) {
+      selected.scrollIntoView({ block: "nearest" });
+      revealsSelected = false;
+    }
   }
 
   function makeTabStop(row) {
@@ -99,15 +136,31 @@ export function keyTree(refresh) {
   }
 
   function onkeydown(event) {
-    const row = event.target, expanded = row.getAttribute("aria-expanded");
-    const all = [...list.children], index = all.indexOf(row), level = (each) => Number(each.getAttribute("aria-level"));
+    const row = event.target,
+      expanded = row.getAttribute("aria-expanded");
+    const all = [...list.children],
+      index = all.indexOf(row),
+      level = (each) => Number(each.getAttribute("aria-level"));
     const move = (to) => () => all[Math.max(0, Math.min(to, all.length - 1))].focus();
     const click = () => row.click();
     const action = {
-      ArrowDown: move(index + 1), ArrowUp: move(index - 1), PageDown: move(index + 15), PageUp: move(index - 15),
-      Home: move(0), End: move(all.length), Enter: click, " ": click,
+      ArrowDown: move(index + 1),
+      ArrowUp: move(index - 1),
+      PageDown: move(index + 15),
+      PageUp: move(index - 15),
+      Home: move(0),
+      End: move(all.length),
+      Enter: click,
+      " ": click,
       ArrowRight: expanded === "true" ? move(index + 1) : click,
-      ArrowLeft: expanded === "true" ? click : () => all.slice(0, index).findLast((each) => level(each) < level(row))?.focus(),
+      ArrowLeft:
+        expanded === "true"
+          ? click
+          : () =>
+              all
+                .slice(0, index)
+                .findLast((each) => level(each) < level(row))
+                ?.focus(),
     }[event.key];
     if (!action || event.altKey || event.ctrlKey || event.metaKey) return;
     event.preventDefault();
@@ -143,16 +196,23 @@ export function keyTree(refresh) {
       const built = build(root, 0, pages, scan.databases.length > 1);
       // New keys must not move a row away from under the pointer.
       if (!reorders && scan.state === "running" && list.matches(":hover") && list.children.length > 1) return false;
-      const focused = [...list.children].indexOf(document.activeElement), kept = new Set(built);
+      const focused = [...list.children].indexOf(document.activeElement),
+        kept = new Set(built);
       for (const row of [...list.children]) if (!kept.has(row)) row.remove();
-      built.forEach((row, index) => { if (list.children[index] !== row) list.insertBefore(row, list.children[index]); });
+      built.forEach((row, index) => {
+        if (list.children[index] !== row) list.insertBefore(row, list.children[index]);
+      });
       if (focused >= 0 && !list.contains(document.activeElement)) built[Math.min(focused, built.length - 1)]?.focus();
       rows = new Map(built.map((row) => [row.rowId, row]));
       list.hidden = !built.length;
       message.hidden = built.length > 0;
-      fill(message, scan.state === "complete" ? "No keys found" : scan.state === "running" ? "Searching…" : "No keys so far");
+      fill(
+        message,
+        scan.state === "complete" ? "No keys found" : scan.state === "running" ? "Searching…" : "No keys so far",
+      );
       markSelected();
-      const only = listings.map((page) => page.rows.length === 1 && page.rows[0].prefix)
+      const only = listings
+        .map((page) => page.rows.length === 1 && page.rows[0].prefix)
         .find((prefix) => prefix && !open.has(prefix) && !closed.has(prefix));
       if (!only || open.size >= OPEN_MAX) return false;
       open.set(only, firstPage(only));

@@ -17,8 +17,11 @@ export function databaseSelect() {
       const current = database();
       for (const each of [...databases, current ?? 0]) known.add(each);
       if (element.length !== known.size + 1) {
-        fill(element, h("option", { value: "all" }, "All databases"),
-          [...known].sort((a, b) => a - b).map((each) => h("option", { value: each }, `Database ${each}`)));
+        fill(
+          element,
+          h("option", { value: "all" }, "All databases"),
+          [...known].sort((a, b) => a - b).map((each) => h("option", { value: each }, `Database ${each}`)),
+        );
       }
       element.value = current ?? "all";
       element.hidden = known.size < 2 && !current;
@@ -27,37 +30,74 @@ export function databaseSelect() {
 }
 
 export function keysView(main, signal) {
-  const filter = () => ({ pattern: patternOf(parameter("match") ?? ""), db: database(), type: parameter("type"), ttl: parameter("ttl") });
-  const folder = () => (parameter("match") ? "" : parameter("prefix") ?? "");
-  const selected = () => (parameter("key") === null ? null : { key: parameter("key"), db: Number(parameter("keydb") ?? database() ?? 0) });
+  const filter = () => ({
+    pattern: patternOf(parameter("match") ?? ""),
+    db: database(),
+    type: parameter("type"),
+    ttl: parameter("ttl"),
+  });
+  const folder = () => (parameter("match") ? "" : (parameter("prefix") ?? ""));
+  const selected = () =>
+    parameter("key") === null ? null : { key: parameter("key"), db: Number(parameter("keydb") ?? database() ?? 0) };
   const progress = progressLine();
   const tree = keyTree(() => refresh(false, true));
   const pane = h("section.card.padded", { id: "value", "aria-label": "Value", tabindex: -1 });
   const search = h("input.search.mono", {
-    type: "search", "aria-label": "Filter keys", placeholder: "Part of a name, or a pattern such as user:*",
-    spellcheck: "false", autocomplete: "off", autocapitalize: "off",
-    oninput: () => { clearTimeout(search.timer); search.timer = setTimeout(applySearch, 400); },
-    onkeydown: (event) => { if (event.key === "ArrowDown") { event.preventDefault(); tree.focus(); } },
+    type: "search",
+    "aria-label": "Filter keys",
+    placeholder: "Part of a name, or a pattern such as user:*",
+    spellcheck: "false",
+    autocomplete: "off",
+    autocapitalize: "off",
+    oninput: () => {
+      clearTimeout(search.timer);
+      search.timer = setTimeout(applySearch, 400);
+    },
+    onkeydown: (event) => {
+      if (event.key === "ArrowDown") {
+        event.preventDefault();
+        tree.focus();
+      }
+    },
   });
-  const types = select("Type", [["", "All types"], ...Object.entries(TYPES).map(([type, [, name]]) => [type, name])], "",
-    (type) => go(amended({ type })));
-  const ttls = select("TTL", [["", "Any TTL"], ["expiring", "With a TTL"], ...TTLS.filter(([name]) => name !== "expired")], "",
-    (ttl) => go(amended({ ttl })));
-  const databases = databaseSelect(), layout = h("span"), scope = h("span");
+  const types = select(
+    "Type",
+    [["", "All types"], ...Object.entries(TYPES).map(([type, [, name]]) => [type, name])],
+    "",
+    (type) => go(amended({ type })),
+  );
+  const ttls = select(
+    "TTL",
+    [["", "Any TTL"], ["expiring", "With a TTL"], ...TTLS.filter(([name]) => name !== "expired")],
+    "",
+    (ttl) => go(amended({ ttl })),
+  );
+  const databases = databaseSelect(),
+    layout = h("span"),
+    scope = h("span");
 
   function applySearch() {
     clearTimeout(search.timer);
-    if (!signal.aborted && search.value !== (parameter("match") ?? "")) go(amended({ match: search.value, prefix: null }));
+    if (!signal.aborted && search.value !== (parameter("match") ?? ""))
+      go(amended({ match: search.value, prefix: null }));
   }
 
-  const refresh = poller(signal, async (own, fresh = false, reorders = false, renew = false) => {
-    const folders = tree.openFolders();
-    const answer = await api("keys", { ...filter(), flat: parameter("layout") === "list", folders, fresh, renew }, own);
-    showScan(progress, answer.scan, refresh);
-    databases.update(answer.scan.databases);
-    if (tree.show(folders, answer, reorders || fresh)) refresh(false, true);
-    return answer.scan.state === "running";
-  }, (error) => progress.fail(error));
+  const refresh = poller(
+    signal,
+    async (own, fresh = false, reorders = false, renew = false) => {
+      const folders = tree.openFolders();
+      const answer = await api(
+        "keys",
+        { ...filter(), flat: parameter("layout") === "list", folders, fresh, renew },
+        own,
+      );
+      showScan(progress, answer.scan, refresh);
+      databases.update(answer.scan.databases);
+      if (tree.show(folders, answer, reorders || fresh)) refresh(false, true);
+      return answer.scan.state === "running";
+    },
+    (error) => progress.fail(error),
+  );
 
   const changed = () => refresh(false, true);
   function deletion() {
@@ -65,32 +105,73 @@ export function keysView(main, signal) {
     return { ...filter(), pattern: folder() ? `${globLiteral(folder())}*` : filter().pattern };
   }
   main.append(
-    h("form.bar", { role: "search", onsubmit: (event) => { event.preventDefault(); applySearch(); } },
-      scope, search, types, ttls, databases, layout,
+    h(
+      "form.bar",
+      {
+        role: "search",
+        onsubmit: (event) => {
+          event.preventDefault();
+          applySearch();
+        },
+      },
+      scope,
+      search,
+      types,
+      ttls,
+      databases,
+      layout,
       source().writable && [
         button("New key", () => newKey(database() ?? 0, folder(), changed)),
-        button("Delete matching…", () => deleteMatching(deletion(), () => { shownKey = undefined; changed(); update(); }), ".danger"),
-      ]),
-    progress.element, h("div.panes", {}, tree.element, pane));
+        button(
+          "Delete matching…",
+          () =>
+            deleteMatching(deletion(), () => {
+              shownKey = undefined;
+              changed();
+              update();
+            }),
+          ".danger",
+        ),
+      ],
+    ),
+    progress.element,
+    h("div.panes", {}, tree.element, pane),
+  );
 
   let shownFilter, shownKey, shownLayout, paneController;
   signal.addEventListener("abort", () => paneController?.abort());
 
   function update() {
-    const prefix = folder(), key = selected(), chosenLayout = parameter("layout") ?? "";
+    const prefix = folder(),
+      key = selected(),
+      chosenLayout = parameter("layout") ?? "";
     const identity = JSON.stringify([filter(), prefix, chosenLayout]);
     if (identity !== shownFilter) {
       shownFilter = identity;
       search.value = parameter("match") ?? "";
       types.value = parameter("type") ?? "";
       ttls.value = parameter("ttl") ?? "";
-      fill(scope, prefix && button(`In ${prefix} ✕`, () => go(amended({ prefix: null })), "", { title: "Show all keys" }));
+      fill(
+        scope,
+        prefix && button(`In ${prefix} ✕`, () => go(amended({ prefix: null })), "", { title: "Show all keys" }),
+      );
       scope.hidden = !prefix;
       tree.reset(prefix, chosenLayout === "list" ? null : key?.key);
       refresh(false, true, true);
     }
     if (chosenLayout !== shownLayout && !layout.contains(document.activeElement)) {
-      fill(layout, segments("Layout", [["", "Tree"], ["list", "List"]], chosenLayout, (each) => go(amended({ layout: each }))));
+      fill(
+        layout,
+        segments(
+          "Layout",
+          [
+            ["", "Tree"],
+            ["list", "List"],
+          ],
+          chosenLayout,
+          (each) => go(amended({ layout: each })),
+        ),
+      );
     }
     shownLayout = chosenLayout;
     main.classList.toggle("has-key", key !== null);
@@ -100,7 +181,16 @@ export function keysView(main, signal) {
     paneController?.abort();
     paneController = new AbortController();
     if (key) showValue(pane, key, paneController.signal, changed);
-    else fill(pane, empty("Select a key", [h("kbd", {}, "/"), " filters, the arrow keys move, and ", h("kbd", {}, "Enter"), " opens."]));
+    else
+      fill(
+        pane,
+        empty("Select a key", [
+          h("kbd", {}, "/"),
+          " filters, the arrow keys move, and ",
+          h("kbd", {}, "Enter"),
+          " opens.",
+        ]),
+      );
   }
   update();
   return update;

@@ -13,23 +13,59 @@ const EDITABLE_BYTES = 1 << 20;
 // `target` is {key, db}. `onChange` is called after the key was changed.
 export function showValue(pane, target, signal, onChange) {
   const view = {
-    target, request: {}, positions: [""], choice: {},
-    load: poller(signal, async (own) => {
-      const value = await api("value", { ...target, ...view.request, position: view.positions.at(-1) }, own);
-      refill(pane, h("div.stack", {}, head(view, value), body(view, value)));
-      pane.dataset.key = target.key;
-    }, (error) => {
-      Object.assign(view, { request: {}, positions: [""] }); // so that Reload starts from a valid page
-      fill(pane, h("div.stack", {}, head(view, { type: "none" }), notice(error.message, "error")));
-    }),
-    changed() { onChange(); view.load(); },
+    target,
+    request: {},
+    positions: [""],
+    choice: {},
+    load: poller(
+      signal,
+      async (own) => {
+        const value = await api("value", { ...target, ...view.request, position: view.positions.at(-1) }, own);
+        refill(pane, h("div.stack", {}, head(view, value), body(view, value)));
+        pane.dataset.key = target.key;
+      },
+      (error) => {
+        Object.assign(view, { request: {}, positions: [""] }); // so that Reload starts from a valid page
+        fill(pane, h("div.stack", {}, head(view, { type: "none" }), notice(error.message, "error")));
+      },
+    ),
+    changed() {
+      onChange();
+      view.load();
+    },
     // Goes to the first page of another order, filter or path.
-    restart(request) { Object.assign(view.request, request); view.positions = [""]; view.load(); },
+    restart(request) {
+      Object.assign(view.request, request);
+      view.positions = [""];
+      view.load();
+    },
     pager(next, text, [back, forward] = ["Previous", "Next"]) {
       const isPaged = next || view.positions.length > 1;
-      return h("div.bar", {}, h("span.quiet.grow", {}, text), isPaged && [
-        button(back, () => { view.positions.pop(); view.load(); }, "", { disabled: view.positions.length < 2 }),
-        button(forward, () => { view.positions.push(next); view.load(); }, "", { disabled: !next })]);
+      return h(
+        "div.bar",
+        {},
+        h("span.quiet.grow", {}, text),
+        isPaged && [
+          button(
+            back,
+            () => {
+              view.positions.pop();
+              view.load();
+            },
+            "",
+            { disabled: view.positions.length < 2 },
+          ),
+          button(
+            forward,
+            () => {
+              view.positions.push(next);
+              view.load();
+            },
+            "",
+            { disabled: !next },
+          ),
+        ],
+      );
     },
     onChange,
   };
@@ -41,35 +77,100 @@ export function showValue(pane, target, signal, onChange) {
 }
 
 function head(view, value) {
-  const { target } = view, exists = value.type !== "none";
-  const copy = () => navigator.clipboard.writeText(target.key).then(() => toast("The name was copied."), (error) => toast(error.message));
-  const comparison = link("recovery", { match: globLiteral(target.key), db: target.db, key: target.key, keydb: target.db });
-  const leave = (key) => { view.onChange(); go(amended({ key })); };
-  const length = value.length === null || !exists ? null : value.type === "string" ? ["Length", `${count(value.length)} bytes`] : ["Elements", count(value.length)];
-  return h("div.stack.value-head", {},
-    h("div.bar.title", {}, h("a.button.back", { href: amended({ key: null, keydb: null }) }, "‹ Keys"),
-      exists && typeBadge(value.type), h("h2.key-name.grow", {}, keyText(target.key))),
-    exists && properties([
-      ["TTL", value.ttl_ms === null ? "none" : duration(value.ttl_ms, 3)], length, ["Memory", size(value.memory_bytes)],
-      source().kind === "live" && ["Encoding", value.encoding], ["Database", String(target.db)], ["Node", value.node]]),
-    h("div.bar", {},
-      button("Reload", () => view.load()), navigator.clipboard && button("Copy name", copy),
-      value.type === "string" && h("a.button", { href: link("download", target), download: target.key.replace(/[^\w.-]+/g, "_").slice(0, 100) || "value" }, "Download"),
-      state.overview.backup && h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
-      exists && source().writable && h("div.bar.trailing", {},
-        button("Set TTL", () => setTtl(target, value.ttl_ms, view.changed)), button("Rename", () => renameKey(target, leave)),
-        button("Delete", () => deleteKey(target, () => leave(null)), ".danger"))));
+  const { target } = view,
+    exists = value.type !== "none";
+  const copy = () =>
+    navigator.clipboard.writeText(target.key).then(
+      () => toast("The name was copied."),
+      (error) => toast(error.message),
+    );
+  const comparison = link("recovery", {
+    match: globLiteral(target.key),
+    db: target.db,
+    key: target.key,
+    keydb: target.db,
+  });
+  const leave = (key) => {
+    view.onChange();
+    go(amended({ key }));
+  };
+  const length =
+    value.length === null || !exists
+      ? null
+      : value.type === "string"
+        ? ["Length", `${count(value.length)} bytes`]
+        : ["Elements", count(value.length)];
+  return h(
+    "div.stack.value-head",
+    {},
+    h(
+      "div.bar.title",
+      {},
+      h("a.button.back", { href: amended({ key: null, keydb: null }) }, "‹ Keys"),
+      exists && typeBadge(value.type),
+      h("h2.key-name.grow", {}, keyText(target.key)),
+    ),
+    exists &&
+      properties([
+        ["TTL", value.ttl_ms === null ? "none" : duration(value.ttl_ms, 3)],
+        length,
+        ["Memory", size(value.memory_bytes)],
+        source().kind === "live" && ["Encoding", value.encoding],
+        ["Database", String(target.db)],
+        ["Node", value.node],
+      ]),
+    h(
+      "div.bar",
+      {},
+      button("Reload", () => view.load()),
+      navigator.clipboard && button("Copy name", copy),
+      value.type === "string" &&
+        h(
+          "a.button",
+          { href: link("download", target), download: target.key.replace(/[^\w.-]+/g, "_").slice(0, 100) || "value" },
+          "Download",
+        ),
+      state.overview.backup &&
+        h("a.button", { href: comparison, title: "Compare the backup with the live system" }, "Compare"),
+      exists &&
+        source().writable &&
+        h(
+          "div.bar.trailing",
+          {},
+          button("Set TTL", () => setTtl(target, value.ttl_ms, view.changed)),
+          button("Rename", () => renameKey(target, leave)),
+          button("Delete", () => deleteKey(target, () => leave(null)), ".danger"),
+        ),
+    ),
+  );
 }
 
 function body(view, value) {
-  if (value.type === "none") return empty("This key does not exist", "It may have expired, or been deleted or renamed.");
+  if (value.type === "none")
+    return empty("This key does not exist", "It may have expired, or been deleted or renamed.");
   const details = value.properties && properties(value.properties);
-  if (value.confirm) return [details, notice(value.confirm, "warning", button("Load anyway", () => view.restart({ confirmed: true }), ".small"))];
+  if (value.confirm)
+    return [
+      details,
+      notice(
+        value.confirm,
+        "warning",
+        button("Load anyway", () => view.restart({ confirmed: true }), ".small"),
+      ),
+    ];
   if (value.type === "string") return [details, stringView(view, value)];
   if (value.rows) return [details, collectionView(view, value)];
   if (value.path) return jsonView(view, value);
   if (value.samples) return seriesView(view, value, details);
-  if (value.table) return [details, table("Contents", value.table[0].map((title) => [title, ".data"]), value.table.slice(1))];
+  if (value.table)
+    return [
+      details,
+      table(
+        "Contents",
+        value.table[0].map((title) => [title, ".data"]),
+        value.table.slice(1),
+      ),
+    ];
   return details ?? h("p.quiet", {}, "This type has no contents that can be listed. Query it in the console.");
 }
 
@@ -80,30 +181,72 @@ function stringView(view, value) {
     view.positions.push(event.target.elements[0].value);
     view.load();
   };
-  const rawFooter = (value.next || value.offset > 0) && h("form.bar.byte-range", { onsubmit: jump },
-    h("input", { type: "number", min: 0, max: value.length - 1, required: true, "aria-label": "Go to byte", placeholder: "Go to byte" }),
-    h("div.grow", {}, view.pager(value.next, `Bytes ${count(value.offset)} to ${count(end)} of ${count(value.length)}`)));
-  const tools = source().writable && value.length <= EDITABLE_BYTES && button("Edit", () => editElement(view.target, "string", null, view.changed));
+  const rawFooter =
+    (value.next || value.offset > 0) &&
+    h(
+      "form.bar.byte-range",
+      { onsubmit: jump },
+      h("input", {
+        type: "number",
+        min: 0,
+        max: value.length - 1,
+        required: true,
+        "aria-label": "Go to byte",
+        placeholder: "Go to byte",
+      }),
+      h(
+        "div.grow",
+        {},
+        view.pager(value.next, `Bytes ${count(value.offset)} to ${count(end)} of ${count(value.length)}`),
+      ),
+    );
+  const tools =
+    source().writable &&
+    value.length <= EDITABLE_BYTES &&
+    button("Edit", () => editElement(view.target, "string", null, view.changed));
   return bytesView(value, view.choice, { tools, rawFooter });
 }
 
 function jsonView(view, value) {
-  const onsubmit = (event) => { event.preventDefault(); view.restart({ path: event.target.elements[0].value || "$" }); };
+  const onsubmit = (event) => {
+    event.preventDefault();
+    view.restart({ path: event.target.elements[0].value || "$" });
+  };
   const open = (path) => () => view.restart({ path });
   return [
-    h("form.bar", { onsubmit }, h("input.mono.grow", { "aria-label": "JSON path", value: value.path, spellcheck: "false" }),
+    h(
+      "form.bar",
+      { onsubmit },
+      h("input.mono.grow", { "aria-label": "JSON path", value: value.path, spellcheck: "false" }),
       value.path !== "$" && button("Root", open("$")),
-      source().writable && value.decoded && button("Edit", () => editElement(view.target, value.type, { text: value.path }, view.changed))),
-    value.decoded ? decodedView(value.decoded) : [
-      table("Children", [["Member", ".data"]], value.children.map(({ name, path }) => [button(name, open(path), ".link")])),
-      view.pager(value.next, `${count(value.child_count)} in all. This value is too large to show at once.`)],
+      source().writable &&
+        value.decoded &&
+        button("Edit", () => editElement(view.target, value.type, { text: value.path }, view.changed)),
+    ),
+    value.decoded
+      ? decodedView(value.decoded)
+      : [
+          table(
+            "Children",
+            [["Member", ".data"]],
+            value.children.map(({ name, path }) => [button(name, open(path), ".link")]),
+          ),
+          view.pager(value.next, `${count(value.child_count)} in all. This value is too large to show at once.`),
+        ],
   ];
 }
 
 function seriesView(view, value, details) {
   const rows = value.samples.map(([at, sample]) => [time(at), at, sample]).reverse();
   return [
-    chart(value.samples), view.pager(value.next, `${count(rows.length)} samples`, ["Newer", "Older"]), details,
-    h("details", {}, h("summary", {}, "Samples"), table("Samples", [["Time"], ["Timestamp", ".data"], ["Value", ".data"]], rows)),
+    chart(value.samples),
+    view.pager(value.next, `${count(rows.length)} samples`, ["Newer", "Older"]),
+    details,
+    h(
+      "details",
+      {},
+      h("summary", {}, "Samples"),
+      table("Samples", [["Time"], ["Timestamp", ".data"], ["Value", ".data"]], rows),
+    ),
   ];
 }
