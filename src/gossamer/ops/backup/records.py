@@ -45,6 +45,7 @@ class ShardRecord:
     stored_bytes: int = 0
     sha256: str = ""
     is_parsed: bool = True  # false for an RDB version that was unknown; `keys` is then from INFO
+    clock_lead_ms: int = 0  # how far the server's clock was ahead of the times in this backup
 
     def key_count(self) -> int:
         return sum(self.keys.values())
@@ -99,6 +100,9 @@ class Manifest:
         body = asdict(self)
         if not self.order_ms:
             del body["order_ms"]  # earlier releases refuse fields that they do not know
+        for shard in body["shards"]:
+            if not shard["clock_lead_ms"]:
+                del shard["clock_lead_ms"]
         if key is not None:
             body["mac"] = mac_of(key, canonical(body))
         return json.dumps(body, indent=1).encode() + b"\n"
