@@ -17,7 +17,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-__all__: Final = ["match"]
+__all__: Final = ["ends_with_star", "match"]
 
 _STAR: Final = 42
 _QUESTION: Final = 63
@@ -72,6 +72,27 @@ def match(pattern: bytes, data: bytes, nocase: bool) -> bool:
     while at < pattern_size and pattern[at] == _STAR:
         at += 1
     return at == pattern_size
+
+
+def ends_with_star(pattern: bytes) -> bool:
+    """Whether the pattern ends with a `*` that is neither escaped nor inside a class."""
+    last: i64 = len(pattern) - 1
+    at: i64 = 0
+    in_class = False
+    while at < last:
+        element: i64 = pattern[at]
+        if element == _BACKSLASH:
+            at += 1
+        elif not in_class:
+            in_class = element == _CLASS_OPEN
+            if in_class and pattern[at + 1] == _CARET:
+                at += 1
+        elif element == _CLASS_CLOSE:
+            in_class = False
+        elif pattern[at + 1] == _MINUS:
+            at += 2
+        at += 1
+    return at == last and not in_class and pattern[at] == _STAR
 
 
 def _lower(code: i64) -> i64:

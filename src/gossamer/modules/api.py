@@ -25,7 +25,7 @@ from gossamer.resp.errors import WRONGTYPE
 
 __all__: Final = [
     "NOTIFY_MODULE", "AuxCodec", "Codec", "CommandError", "Database", "FieldReader", "FieldWriter", "Keyspace",
-    "ModuleState", "ModuleValue", "Session", "Value", "is_live", "lookup", "may_access_prefix", "may_read_key",
+    "ModuleState", "ModuleValue", "Session", "Value", "is_live", "lookup", "may_access_prefixes", "may_read_key",
     "has_foreign_replica", "module_state", "require_all_slots", "save", "slot_is_split", "store_again", "stored",
 ]  # fmt: skip
 
@@ -153,8 +153,8 @@ def has_foreign_replica(session: Session) -> bool:
     return running is not None and running.needs_replica_support
 
 
-def selectors_of(session: Session) -> list[Selector] | None:
-    """The ACL selectors that allow the running command here; None if the client is not restricted."""
+def selectors_of(session: Session, argv: list[bytes], db_index: int) -> list[Selector] | None:
+    """The ACL selectors that allow the running request in a database; None if the client is not restricted."""
     if (
         not isinstance(session, Caller)
         or session.flags & CLIENT_ACL_RESTRICTED == 0
@@ -165,19 +165,22 @@ def selectors_of(session: Session) -> list[Selector] | None:
     return [
         each
         for each in session.user.all_selectors()
-        if (each.allows_command(running, []) or running in each.first_arguments)
-        and (each.databases is None or int(session.db.index) in each.databases)
+        if each.allows_command(running, argv) and (each.databases is None or db_index in each.databases)
     ]
 
 
-def may_read_key(session: Session, key: bytes) -> bool:
-    """Whether the user may read a key that is not among the arguments."""
-    selectors = selectors_of(session)
+def may_read_key(session: Session, argv: list[bytes], key: bytes) -> bool:
+    """Whether the request may read a key that is not among its arguments."""
+    selectors = selectors_of(session, argv, int(session.db.index))
     return selectors is None or any([each.allows_key(key, ("access",)) for each in selectors])
 
 
-def may_access_prefix(session: Session, prefix: bytes, for_write: bool) -> bool:
-    """Whether the user may read, or also write, every key with a prefix."""
-    selectors = selectors_of(session)
+def may_access_prefixes(
+    session: Session, argv: list[bytes], db_index: int, prefixes: list[bytes], for_write: bool
+) -> bool:
+    """Whether one selector lets the request read, or also write, all keys with these prefixes in a database."""
+    selectors = selectors_of(session, argv, db_index)
+    if selectors is None:
+        return True
     needed = READ_WRITE if for_write else READ
-    return selectors is None or any([each.allows_prefix(prefix, needed) for each in selectors])
+    return any([all([each.allows_prefix(prefix, needed) for prefix in prefixes]) for each in selectors])

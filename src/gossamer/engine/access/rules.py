@@ -18,7 +18,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import GossamerError
-from gossamer.base.glob import match
+from gossamer.base.glob import ends_with_star, match
 from gossamer.base.intrinsics import same_bytes
 from gossamer.commands.key_positions import KeyReference
 from gossamer.commands.table import (
@@ -187,11 +187,8 @@ class Selector:
         """Whether every key with that prefix is allowed: some pattern matches the prefix and ends in `*`."""
         for pattern in self.patterns:
             glob = pattern.glob
-            is_open = (
-                glob.endswith(b"*") and not glob.endswith(b"\\*") and glob.rfind(b"[") <= glob.rfind(b"]")
-            )
             if (
-                is_open
+                ends_with_star(glob)
                 and pattern.permission & needed == needed
                 and (glob == b"*" or match(glob, prefix, False))
             ):
@@ -392,7 +389,9 @@ class Selector:
         parts: list[bytes] = []
         keys = self.keys_text()
         if keys:
-            parts.append(keys)
+            patterns = keys.split(b" ")
+            # No pattern may follow `~*`, so its equivalent is written there.
+            parts += [b"%RW~*" if each == b"~*" else each for each in patterns[:-1]] + patterns[-1:]
         if not self.all_channels:
             parts.append(b"resetchannels")
         channels = self.channels_text()

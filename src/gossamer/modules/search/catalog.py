@@ -9,7 +9,7 @@ from gossamer.commands.session import Session
 from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
-from gossamer.modules.api import ModuleState, may_access_prefix, module_state, require_all_slots
+from gossamer.modules.api import ModuleState, may_access_prefixes, module_state, require_all_slots
 from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.schema import VECTOR, Schema, load_part
@@ -206,34 +206,41 @@ def catalog_of(session: Session) -> Catalog:
     return catalog
 
 
-def check_access(session: Session, schema: Schema, for_write: bool) -> None:
-    for prefix in schema.prefixes:
-        if not may_access_prefix(session, prefix, for_write):
-            raise CommandError(
-                b"NOPERM User does not have the required permissions for the keys of the index"
-            )
+def may_access(session: Session, argv: list[bytes], schema: Schema, for_write: bool) -> bool:
+    """Using an index needs the right to read all its keys, which are in database 0; changing it, also to write them."""
+    return may_access_prefixes(session, argv, 0, schema.prefixes, for_write)
 
 
-def find_index(session: Session, name: bytes, unknown: bytes) -> Index:
-    """An index by its name or alias, even an incomplete one."""
-    index = catalog_of(session).find(name)
+def check_access(session: Session, argv: list[bytes], schema: Schema, for_write: bool) -> None:
+    if not may_access(session, argv, schema, for_write):
+        raise CommandError(b"NOPERM User does not have the required permissions for the keys of the index")
+
+
+def find_index(
+    session: Session, argv: list[bytes], unknown: bytes, at: int = 1, for_write: bool = False
+) -> Index:
+    """The index, even an incomplete one, whose name or alias is argv[at]."""
+    index = catalog_of(session).find(argv[at])
     if index is None:
         raise CommandError(unknown)
-    check_access(session, index.schema, False)
+    check_access(session, argv, index.schema, for_write)
     index.uses += 1
     index.used_ms = session.state.now_ms
     return index
 
 
-def waits_for_index(session: Session, name: bytes, words: list[bytes] | None = None) -> bool:
+def waits_for_index(
+    session: Session, argv: list[bytes], words: list[bytes] | None = None, at: int = 1
+) -> bool:
     """Block the client until the background scan has indexed what the command needs; True if it was blocked.
 
     The command must then return, and is run again later. `words` are a query and its options. Raises CommandError if
     they name a field that is still being indexed and the client cannot wait.
     """
-    index = catalog_of(session).find(name)
+    index = catalog_of(session).find(argv[at])
     if index is None or not index.building:
         return False
+    check_access(session, argv, index.schema, False)
     if not index.lacks_documents:
         if not words or not index.pending_fields:
             return False
@@ -246,7 +253,7 @@ def waits_for_index(session: Session, name: bytes, words: list[bytes] | None = N
     if session.deny_blocking:
         if index.lacks_documents:
             return False  # open_index() refuses
-        raise still_building(name)
+        raise still_building(argv[at])
     session.block([], 0)
     session.block_polls = True
     return True
@@ -260,14 +267,14 @@ def still_building(name: bytes) -> CommandError:
     return CommandError(b"TRYAGAIN Index " + name + b" is still being built, and this command cannot wait")
 
 
-def open_index(session: Session, name: bytes) -> Index:
+def open_index(session: Session, argv: list[bytes], at: int = 1) -> Index:
     """Look up an index for a query. Raises CommandError if it does not yet cover every key."""
     require_all_slots(session, b"FT.SEARCH or any other query of an index")
-    index = find_index(session, name, name + b": no such index")
+    index = find_index(session, argv, argv[at] + b": no such index", at)
     if session.db.index != 0:
         raise CommandError(b"Cannot query an index on db != 0")
     if index.lacks_documents:
         index.build(session.db, COMMAND_WORK)
         if is_building(index):
-            raise still_building(name)
+            raise still_building(argv[at])
     return index

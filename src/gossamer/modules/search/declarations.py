@@ -29,16 +29,20 @@ def _keyless(name: str, handler: str, arity: int, flags: str, syntax: str, summa
     return command("ft." + name, handler, arity, flags, "search", (), syntax, summary)
 
 
+def _drop(name: str, syntax: str, summary: str) -> ModuleCommand:
+    return command("ft." + name, "management:drop", -2, "write", "search dangerous", (), syntax, summary)
+
+
 # fmt: off
 _INDEX_COMMANDS = (
     _keyless("create", "management:create", -5, _ADDS, _CREATE, "Creates an index."),
     _keyless("_createifnx", "management:create", -5, _ADDS, _CREATE, "Creates an index unless it exists."),
     _keyless("alter", "management:alter", -5, _ADDS, _ALTER, "Adds fields to an index."),
     _keyless("_alterifnx", "management:alter", -5, _ADDS, _ALTER, "Adds the fields that an index lacks."),
-    _keyless("dropindex", "management:drop", -2, "write", "index [DD]", "Drops an index; with DD, also its documents."),
-    _keyless("_dropindexifx", "management:drop", -2, "write", "index [DD]", "Drops an index if it exists."),
-    _keyless("drop", "management:drop", -2, "write", "index [KEEPDOCS]", "Drops an index and its documents."),
-    _keyless("_dropifx", "management:drop", -2, "write", "index [KEEPDOCS]", "FT.DROP if the index exists."),
+    _drop("dropindex", "index [DD]", "Drops an index; with DD, also its documents."),
+    _drop("_dropindexifx", "index [DD]", "Drops an index if it exists."),
+    _drop("drop", "index [KEEPDOCS]", "Drops an index and its documents."),
+    _drop("_dropifx", "index [KEEPDOCS]", "FT.DROP if the index exists."),
     command("ft.del", "management:delete_document", -3, "write", "search", (KeySpec("RM delete", index=2),),
             "index key [DD]", "Deletes a document."),
     _keyless("aliasadd", "management:alias_add", 3, _ADDS, "alias index", "Gives an index another name."),

@@ -29,7 +29,7 @@ _STARS = {syntax.PREFIX: b"%b*", syntax.SUFFIX: b"*%b", syntax.INFIX: b"*%b*"}
 def explain(session: Session, argv: list[bytes]) -> None:
     request = Request(catalog_of(session))
     request.parse(argv)
-    index = find_index(session, argv[1], argv[1] + b": no such index")
+    index = find_index(session, argv, argv[1] + b": no such index")
     planner = Planner(index, request.options, UNSCORED)
     node = parse_query(index, argv[2], request.options)
     for extra in request.options.filters:

@@ -3,9 +3,16 @@
 import math
 from typing import Any
 
-from gossamer.modules.api import CommandError, Session, may_access_prefix, module_state
+from gossamer.modules.api import CommandError, Session, module_state
 from gossamer.modules.search.aggregate.cursors import Cursors
-from gossamer.modules.search.catalog import catalog_of, find_index, open_index, waits_for_index
+from gossamer.modules.search.catalog import (
+    catalog_of,
+    check_access,
+    find_index,
+    may_access,
+    open_index,
+    waits_for_index,
+)
 from gossamer.modules.search.definition import FIELD_FLAGS, INDEX_FLAGS
 from gossamer.modules.search.fields import Failures
 from gossamer.modules.search.index import Index
@@ -91,7 +98,7 @@ def _sizes(index: Index) -> dict[str, Any]:
 
 
 def info(session: Session, argv: list[bytes]) -> None:
-    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    index = find_index(session, argv, UNKNOWN_INDEX)
     schema = index.schema
     keys = session.keyspace.databases[0].shown_size()
     entries = {
@@ -129,7 +136,7 @@ def list_indexes(session: Session, argv: list[bytes]) -> None:
     names = [
         name
         for name, index in catalog_of(session).indexes.items()
-        if all(may_access_prefix(session, prefix, False) for prefix in index.schema.prefixes)
+        if may_access(session, argv, index.schema, False)
     ]
     session.reply.set(len(names))
     for name in names:
@@ -137,18 +144,18 @@ def list_indexes(session: Session, argv: list[bytes]) -> None:
 
 
 def list_aliases(session: Session, argv: list[bytes]) -> None:
-    aliases = alias_target(session, argv[1]).schema.aliases
+    aliases = alias_target(session, argv, False).schema.aliases
     session.reply.set(len(aliases))
     session.reply.bulks(aliases)
 
 
 def tag_values(session: Session, argv: list[bytes]) -> None:
-    field = find_index(session, argv[1], b"Unknown Index name").schema.by_name.get(argv[2])
+    field = find_index(session, argv, b"Unknown Index name").schema.by_name.get(argv[2])
     if field is None:
         raise CommandError(b"No such field")
-    if waits_for_index(session, argv[1], [b"", argv[2]]):
+    if waits_for_index(session, argv, [b"", argv[2]]):
         return
-    part = open_index(session, argv[1]).fields[field.number]
+    part = open_index(session, argv).fields[field.number]
     if part.tags is None:
         raise CommandError(b"Not a tag field")
     values = part.tag_values(part.tags)
@@ -157,7 +164,7 @@ def tag_values(session: Session, argv: list[bytes]) -> None:
 
 
 def synonym_dump(session: Session, argv: list[bytes]) -> None:
-    synonyms = find_index(session, argv[1], UNKNOWN_INDEX).schema.synonyms
+    synonyms = find_index(session, argv, UNKNOWN_INDEX).schema.synonyms
     session.reply.map(len(synonyms))
     for word, groups in synonyms.items():
         session.reply.bulk(word)
@@ -165,9 +172,9 @@ def synonym_dump(session: Session, argv: list[bytes]) -> None:
 
 
 def get_documents(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv[1]):
+    if waits_for_index(session, argv):
         return
-    index = open_index(session, argv[1])
+    index = open_index(session, argv)
     if argv[0].upper() == b"FT.MGET":
         session.reply.array(len(argv) - 2)
     for key in argv[2:]:
@@ -182,6 +189,9 @@ def debug(session: Session, argv: list[bytes]) -> None:
     if argv[1].upper() != b"TTL" or len(argv) != 3:
         raise CommandError(b"FT.DEBUG supports only `TTL index`")
     index = catalog_of(session).find(argv[2])
-    if index is None or not index.schema.temporary_s:
-        raise CommandError(UNKNOWN_INDEX if index is None else b"Index is not temporary")
+    if index is None:
+        raise CommandError(UNKNOWN_INDEX)
+    check_access(session, argv, index.schema, False)
+    if not index.schema.temporary_s:
+        raise CommandError(b"Index is not temporary")
     session.reply.integer(max(0, index.schema.temporary_s + (index.used_ms - session.state.now_ms) // 1000))

@@ -43,6 +43,14 @@ def _revise(session: Session, index: Index, rescan: bool) -> None:
         index.build(session.keyspace.databases[0], COMMAND_WORK)
 
 
+def _check_name(session: Session, argv: list[bytes]) -> None:
+    """Giving the name argv[1] another meaning is a change of each index that has it as its name or alias."""
+    catalog = catalog_of(session)
+    for name in (argv[1], catalog.aliases.get(argv[1])):
+        if name in catalog.indexes:
+            check_access(session, argv, catalog.indexes[name].schema, True)
+
+
 def create(session: Session, argv: list[bytes]) -> None:
     require_all_slots(session, argv[0].upper())
     if session.db.index != 0:
@@ -51,7 +59,8 @@ def create(session: Session, argv: list[bytes]) -> None:
     if argv[1] in catalog.indexes:
         return _refuse(session, argv, b"Index already exists")
     schema = parse_schema(argv)
-    check_access(session, schema, schema.temporary_s > 0)
+    check_access(session, argv, schema, schema.temporary_s > 0)
+    _check_name(session, argv)
     index = catalog.create(schema, False)
     index.lacks_documents = b"SKIPINITIALSCAN" not in schema.flags
     _revise(session, index, index.lacks_documents)
@@ -59,7 +68,7 @@ def create(session: Session, argv: list[bytes]) -> None:
 
 
 def alter(session: Session, argv: list[bytes]) -> None:
-    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    index = find_index(session, argv, UNKNOWN_INDEX, for_write=True)
     args = Arguments(argv, 2)
     rescan = not args.accept(b"SKIPINITIALSCAN")
     if not args.accept(b"SCHEMA"):
@@ -85,7 +94,7 @@ def _delete(session: Session, key: bytes) -> int:
 
 def delete_document(session: Session, argv: list[bytes]) -> None:
     """FT.DEL. As in Redis, the key is deleted with or without DD."""
-    find_index(session, argv[1], b"Unknown Index name")
+    find_index(session, argv, b"Unknown Index name")
     if b" ".join(argv[3:]).upper() not in (b"", b"DD"):
         raise CommandError(b"Unknown argument `%b`" % argv[-1][:128])
     session.reply.integer(_delete(session, argv[2]))
@@ -96,61 +105,62 @@ def drop(session: Session, argv: list[bytes]) -> None:
     catalog = catalog_of(session)
     if catalog.find(argv[1]) is None:
         return _refuse(session, argv, b"Unknown Index name")
-    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    index = find_index(session, argv, UNKNOWN_INDEX, for_write=True)
     option = b" ".join(argv[2:]).upper()
     if option not in (b"", b"DD", b"KEEPDOCS", b"_FORCEKEEPDOCS"):
         raise CommandError(b"Unknown argument `%b`" % option[:128])
     deletes_by_default = b"INDEX" not in argv[0].upper() or index.schema.temporary_s > 0
     if option == b"DD" or (deletes_by_default and not option):
-        check_access(session, index.schema, True)
         if session.state.is_replaying():
             index.build(session.db, 2**62)
-        elif waits_for_index(session, argv[1]):
+        elif waits_for_index(session, argv):
             return None
-        for key in list(open_index(session, argv[1]).documents.ids):
+        for key in list(open_index(session, argv).documents.ids):
             _delete(session, key)
     catalog.drop(index)
     return _done(session, drop_command(index))
 
 
-def alias_target(session: Session, name: bytes) -> Index:
-    if name not in catalog_of(session).indexes:
+def alias_target(session: Session, argv: list[bytes], for_write: bool) -> Index:
+    """The index that the last argument names."""
+    if argv[-1] not in catalog_of(session).indexes:
         raise CommandError(b"Unknown index name (or name is an alias itself)")
-    return find_index(session, name, UNKNOWN_INDEX)
+    return find_index(session, argv, UNKNOWN_INDEX, len(argv) - 1, for_write)
 
 
-def _set_alias(session: Session, alias: bytes, target: Index | None) -> None:
-    aliases = catalog_of(session).aliases
+def _set_alias(session: Session, argv: list[bytes], target: Index | None) -> None:
+    _check_name(session, argv)
+    catalog = catalog_of(session)
+    alias, aliases = argv[1], catalog.aliases
     if alias in aliases:
-        alias_target(session, aliases[alias]).schema.aliases.remove(alias)
-        del aliases[alias]
+        catalog.indexes[aliases.pop(alias)].schema.aliases.remove(alias)
     if target is not None:
         target.schema.aliases.append(alias)
         aliases[alias] = target.schema.name
 
 
 def alias_add(session: Session, argv: list[bytes]) -> None:
-    target = alias_target(session, argv[2])
+    target = alias_target(session, argv, True)
     if argv[1] in catalog_of(session).aliases:
         return _refuse(session, argv, b"Alias already exists")
-    _set_alias(session, argv[1], target)
+    _set_alias(session, argv, target)
     return _done(session, [b"FT._ALIASADDIFNX", *argv[1:]])
 
 
 def alias_update(session: Session, argv: list[bytes]) -> None:
-    _set_alias(session, argv[1], alias_target(session, argv[2]))
+    _set_alias(session, argv, alias_target(session, argv, True))
     _done(session, argv)
 
 
 def alias_delete(session: Session, argv: list[bytes]) -> None:
     if argv[1] not in catalog_of(session).aliases:
         return _refuse(session, argv, b"Alias does not exist")
-    _set_alias(session, argv[1], None)
+    _set_alias(session, argv, None)
     return _done(session, [b"FT._ALIASDELIFX", argv[1]])
 
 
 def synonym_update(session: Session, argv: list[bytes]) -> None:
-    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    index = find_index(session, argv, UNKNOWN_INDEX, for_write=True)
     args = Arguments(argv, 3)
     rescan = not args.accept(b"SKIPINITIALSCAN")
     for word in argv[args.at :]:

@@ -74,7 +74,7 @@ def profile(session: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"The QUERY keyword is expected")
     if kind == b"AGGREGATE" and b"WITHCURSOR" in [word.upper() for word in argv[args.at + 1 :]]:
         raise CommandError(b"FT.PROFILE does not support cursor")
-    if waits_for_index(session, argv[1], argv[4:]):
+    if waits_for_index(session, argv, argv[4:]):
         return
     run = search if kind == b"SEARCH" else load_part("aggregate.command").aggregate
     reply, catalog, clock = session.reply, catalog_of(session), session.engine.loop_state.clock

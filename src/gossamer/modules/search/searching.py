@@ -21,11 +21,11 @@ _LOAD_STEPS: Final = 50
 
 
 def search(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv[1], argv[2:]):
+    if waits_for_index(session, argv, argv[2:]):
         return
     request = Request(catalog_of(session))
     request.parse(argv)
-    index = open_index(session, argv[1])
+    index = open_index(session, argv)
     if request.highlighter is not None and b"NOHL" in index.schema.flags:
         raise CommandError(b"Cannot use highlight/summarize because the index has NOOFFSETS or NOHL")
     scored = request.count > 0 and (request.with_scores or request.sort_by is None)

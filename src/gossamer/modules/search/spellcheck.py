@@ -60,9 +60,9 @@ def _frequency(planner: Planner, word: bytes, scope: Scope) -> int:
 
 
 def spellcheck(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv[1], argv[2:]):
+    if waits_for_index(session, argv, argv[2:]):
         return
-    index = open_index(session, argv[1])
+    index = open_index(session, argv)
     options = QueryOptions(catalog_of(session))
     distance, included, excluded = _parse(session, Arguments(argv, 3), options)
     planner = Planner(index, options, UNSCORED)

@@ -180,19 +180,19 @@ def _matching(index: DatabaseIndex, expressions: list[bytes]) -> list[bytes]:
 
 
 def select(
-    session: Session, command: bytes, expressions: list[bytes] | None, strict: bool
+    session: Session, argv: list[bytes], expressions: list[bytes] | None, strict: bool
 ) -> dict[bytes, bytes]:
     """The labels of the series that match (None: all with labels), in order of their keys.
 
     A series that the user may not read is left out, or is an error if `strict`.
     """
-    require_all_slots(session, command.upper())
+    require_all_slots(session, argv[0].upper())
     index = module_state(session, LabelIndex).complete(session.db)
     found: dict[bytes, bytes] = {}
     for key in sorted(list(index.labels) if expressions is None else _matching(index, expressions)):
         if not is_live(session.db, key) or session.db.found_type_name(key) != SERIES.name:
             continue
-        if may_read_key(session, key):
+        if may_read_key(session, argv, key):
             found[key] = index.labels[key]
         elif strict:
             raise CommandError(b"NOPERM TSDB: the filter matches a key that this user may not read")

@@ -89,7 +89,7 @@ class LabelChoice:
 
 
 def queryindex(session: Session, argv: list[bytes]) -> None:
-    keys = list(select(session, argv[0], argv[1:], False))
+    keys = list(select(session, argv, argv[1:], False))
     session.reply.set(len(keys))
     session.reply.bulks(keys)
 
@@ -104,7 +104,7 @@ def querylabels(session: Session, argv: list[bytes]) -> None:
         raise failure(b"unknown argument, expected FILTER")
     if at + 1 == len(argv):
         raise failure(b"FILTER given with no filter expressions")
-    selected = select(session, argv[0], argv[at + 1 :] or None, False)
+    selected = select(session, argv, argv[at + 1 :] or None, False)
     labels = {label for each in selected.values() for label in label_pairs(each)}
     found = {name for name, _ in labels} if at == 2 else {value for name, value in labels if name == argv[2]}
     session.reply.set(len(found))
@@ -120,7 +120,7 @@ def mget(session: Session, argv: list[bytes]) -> None:
     latest = _parse_flag(options, b"LATEST")
     if options:
         refuse_option(session, options[0])
-    selected = select(session, argv[0], argv[at + 1 :], True)
+    selected = select(session, argv, argv[at + 1 :], True)
     begin_entries(session.reply, len(selected))
     for key, labels in selected.items():
         begin_entry(session.reply, key, 2)
@@ -183,7 +183,7 @@ def mrange(session: Session, argv: list[bytes], reverse: bool = False) -> None:
         raise failure(b"EXCLUDEEMPTY is not allowed with GROUPBY")
     choice = LabelChoice(options)
     query = RangeQuery(session, argv[1:3] + options, reverse)
-    selected = select(session, argv[0], filters, True)
+    selected = select(session, argv, filters, True)
     reply = session.reply
     if grouping:
         _reply_groups(reply, query, choice, selected, grouping)

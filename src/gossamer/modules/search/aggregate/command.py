@@ -15,9 +15,9 @@ from gossamer.resp.writer import ReplyWriter
 
 
 def aggregate(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv[1], argv[2:]):
+    if waits_for_index(session, argv, argv[2:]):
         return
-    index = open_index(session, argv[1])
+    index = open_index(session, argv)
     options = QueryOptions(catalog_of(session))
     plan = Plan(argv, options, session.rng.below)
     result = run_query(session, index, argv[2], options, plan.adds_scores)
@@ -57,9 +57,9 @@ def cursor(session: Session, argv: list[bytes]) -> None:
     page_rows = positive(args, b"COUNT") if action == b"READ" and args.accept(b"COUNT") else 0
     if args.more():
         raise CommandError(b"Unknown argument `%b`" % argv[args.at][:64])
-    if waits_for_index(session, argv[2]):
+    if waits_for_index(session, argv, at=2):
         return
-    index = open_index(session, argv[2])
+    index = open_index(session, argv, at=2)
     cursors = module_state(session, Cursors)
     collected = cursors.collect()
     found = cursors.open.get(number)
