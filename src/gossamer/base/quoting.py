@@ -9,7 +9,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-__all__: Final = ["quote", "split_arguments"]
+__all__: Final = ["one_line", "quote", "quote_if_needed", "split_arguments"]
 
 _DOUBLE: Final = 34
 _SINGLE: Final = 39
@@ -31,6 +31,9 @@ _PRINTED: Final[list[bytes]] = [
 _PLAIN: Final[bytes] = bytes([code for code in range(32, 127) if code not in _ESCAPES])
 _PIECE_BYTES: Final = 1 << 16  # keeps a huge value from becoming a list of millions of parts
 _CONTROLS: Final[dict[int, int]] = {110: 10, 114: 13, 116: 9, 98: 8, 97: 7}
+_UNQUOTED: Final[bytes] = bytes([code for code in range(33, 127) if code not in (_DOUBLE, _SINGLE)])
+# What str.splitlines() splits at. redis-py reads INFO and CLIENT LIST with it.
+_LINE_BREAKS: Final[list[bytes]] = [each.encode() for each in "\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029"]
 
 
 def quote(data: bytes) -> bytes:
@@ -45,6 +48,23 @@ def quote(data: bytes) -> bytes:
         at += _PIECE_BYTES
     pieces.append(b'"')
     return b"".join(pieces)
+
+
+def quote_if_needed(word: bytes) -> bytes:
+    """`word` in a form that split_arguments() reads as one argument, without quotes if it needs none."""
+    return word if word and not word.translate(None, _UNQUOTED) else quote(word)
+
+
+def one_line(text: bytes, filler: bytes) -> bytes:
+    """`text` with `filler` in place of each line break, for line formats that have no quoting."""
+    size: i64 = len(text)
+    at: i64 = 0
+    while at < size and 32 <= text[at] < 128:
+        at += 1
+    if at < size:
+        for line_break in _LINE_BREAKS:
+            text = text.replace(line_break, filler)
+    return text
 
 
 def split_arguments(line: bytes, concatenates: bool = False) -> list[bytes] | None:

@@ -365,11 +365,17 @@ class Config:
     # -- helpers for commands -----------------------------------------------------------------------------
 
     def sensitive_positions(self, argv: list[bytes]) -> list[int]:
-        """The positions of the arguments of a CONFIG SET that the slow log and MONITOR must not show."""
+        """The positions of the arguments of a CONFIG SET that the slow log and MONITOR must not show.
+
+        An unknown name hides all that follows, as it may be a misspelled secret directive. Unless it is the first
+        name, it is hidden too: it may be the second word of a password.
+        """
         positions: list[int] = []
-        for index in range(2, len(argv) - 1, 2):
+        for index in range(2, len(argv), 2):
             directive = self.find(argv[index])
-            if directive is not None and directive.flags & SENSITIVE:
+            if directive is None:
+                return positions + list(range(max(index, 3), len(argv)))
+            if directive.flags & SENSITIVE and index + 1 < len(argv):
                 positions.append(index + 1)
         return positions
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import ConfigError
-from gossamer.base.quoting import quote, split_arguments
+from gossamer.base.quoting import quote, quote_if_needed, split_arguments
 from gossamer.base.text_files import plain_text
 from gossamer.config.config import (
     Config,
@@ -259,7 +259,7 @@ class Loader:
         current = config.values[directive.name]
         if directive.flags & MULTIPLE and len(words) == 1:
             words = split_words(words[0])
-        if directive.flags & MULTIPLE and any(word.startswith(b"#") for word in words):
+        if directive.flags & MULTIPLE and any(word.startswith(b"#") for word in words[1:]):
             raise ConfigError(BAD_DIRECTIVE)  # a trailing comment, which `bind` would read as addresses
         value = directive.parse(words, current, config.compat)
         if directive.name == "compat" and value != current:
@@ -359,7 +359,8 @@ def rewritten(config: Config, old: bytes, everything: bool = False) -> bytes:
         page.done(name)
     if config.user_lines is not None:
         for line in config.user_lines():
-            page.put(b"user", line, True)
+            # These are lines of an ACL file, in which quotes are ordinary characters.
+            page.put(b"user", b" ".join([quote_if_needed(word) for word in line.split(b" ")]), True)
         page.done(b"user")
     if config.sentinel_lines is not None:
         for key, line in config.sentinel_lines.rows():

@@ -13,7 +13,7 @@ from typing import Final
 from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
 from gossamer.base.numbers import NotAnInteger, NotANumber, is_int64, parse_double, to_int64
-from gossamer.base.quoting import quote
+from gossamer.base.quoting import quote, quote_if_needed
 from gossamer.keyspace.events import NOTIFY_ALL, NOTIFY_ARRAY, format_event_classes, parse_event_classes
 from gossamer.rdb.format import VERSION_LAST
 
@@ -433,6 +433,8 @@ class Addresses(Directive):
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         if len(words) > BIND_MAX:
             raise ConfigError("Too many bind addresses specified.")
+        if any([word.startswith(b"#") for word in words]):
+            raise ConfigError("An address can't start with '#'")
         return () if words == [b""] else tuple(words)
 
     def spell(self, value: object) -> bytes:
@@ -440,7 +442,8 @@ class Addresses(Directive):
         return b" ".join(value)
 
     def rows(self, value: object, compat: Compat) -> list[bytes]:
-        return [self.spell(value) or b'""']
+        assert isinstance(value, tuple)
+        return [b" ".join([quote_if_needed(address) for address in value]) or b'""']
 
 
 class OomScoreValues(Directive):
@@ -537,4 +540,5 @@ class PrimaryAddress(Directive):
         return b"%s %d" % (value[0], value[1]) if value else b""
 
     def rows(self, value: object, compat: Compat) -> list[bytes]:
-        return [self.spell(value)] if value else []
+        assert isinstance(value, tuple)
+        return [b"%s %d" % (quote_if_needed(value[0]), value[1])] if value else []

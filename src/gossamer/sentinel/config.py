@@ -19,7 +19,8 @@ from typing import Final
 
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import ConfigError
-from gossamer.base.quoting import quote, split_arguments
+from gossamer.base.numbers import INT64_MAX
+from gossamer.base.quoting import quote, quote_if_needed
 from gossamer.config.config import SentinelLines
 from gossamer.config.file import FileError
 from gossamer.config.hints import unknown_name
@@ -76,10 +77,6 @@ _ALIASES: Final = {
     b"known-slave": b"known-replica",
     b"primary-reboot-down-after-period": b"master-reboot-down-after-period",
 }
-_PLAIN: Final = frozenset(
-    b"!#$%&()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\\]^_`abcdefghijklmnopqrstuvwxyz{|}~"
-)
-_LOOSE_INTEGER_DIGITS: Final = 18
 
 
 class SentinelConfig(SentinelLines):
@@ -305,15 +302,8 @@ def leading_integer(word: bytes) -> int:
     sign = word[:1] if word[:1] in (b"-", b"+") else b""
     digits = word[len(sign) :]
     size = len(digits) - len(digits.lstrip(b"0123456789"))
-    number = int(digits[: min(size, _LOOSE_INTEGER_DIGITS)] or b"0")
+    number = min(int(digits[: min(size, 20)] or b"0"), INT64_MAX)
     return -number if sign == b"-" else number
-
-
-def word_of(value: bytes) -> bytes:
-    """A word as it is written in a line: quoted only if it could not be read back without quotes."""
-    if value and _PLAIN.issuperset(value) and split_arguments(value) == [value]:
-        return value
-    return quote(value)
 
 
 class Rows:
@@ -324,12 +314,12 @@ class Rows:
 
     def put(self, name: bytes, word: bytes, is_quoted: bool = False) -> None:
         """Add a row for a global setting of the Sentinel."""
-        text = word if is_quoted else word_of(word)
+        text = word if is_quoted else quote_if_needed(word)
         self.rows.append((b"sentinel " + name, b"sentinel " + name + b" " + text))
 
     def put_of(self, primary: Instance, name: bytes, *words: bytes) -> None:
         """Add a row for a per-primary directive."""
-        texts = [word_of(word) for word in (primary.name, *words)]
+        texts = [quote_if_needed(word) for word in (primary.name, *words)]
         self.rows.append((key_of(name, primary.name), b" ".join([b"sentinel", name, *texts])))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gossamer.base.quoting import one_line
 from gossamer.sentinel.core import SentinelCore
 from gossamer.sentinel.instances import OBJECTIVELY_DOWN, SUBJECTIVELY_DOWN, Instance
 
@@ -39,4 +40,4 @@ def sentinel_lines(core: SentinelCore, now_ms: int) -> list[bytes]:
                 len(primary.sentinels) + 1,
             )
         )
-    return lines
+    return [one_line(line, b"_") for line in lines]

@@ -17,6 +17,7 @@ from typing import Final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_VERBOSE, LOG_WARNING, EventLog
+from gossamer.base.quoting import one_line
 
 NOTHING: Final = 4  # valid only as a `loglevel`
 
@@ -60,11 +61,11 @@ def format_line(
     stamp = format_timestamp(now_s, stamps)
     text = message.encode("utf-8", "surrogateescape")[: LINE_MAX_BYTES - 1]
     if style == b"legacy":
-        return f"{pid}:{role} {stamp} {_MARKS[level]} ".encode() + text + b"\n"
+        return f"{pid}:{role} {stamp} {_MARKS[level]} ".encode() + one_line(text, b" ") + b"\n"
     severity = list(LEVELS)[level].decode()
     if style == b"logfmt":
         head = f'pid={pid} role={_ROLES[role]} timestamp="{stamp}" level={severity} message="'
-        return head.encode() + text.translate(bytes.maketrans(b'"\r\n', b"'  ")) + b'"\n'
+        return head.encode() + one_line(text, b" ").replace(b'"', b"'") + b'"\n'
     import json
 
     fields = {"pid": pid, "role": _ROLES[role], "timestamp": stamp, "level": severity}
@@ -142,7 +143,8 @@ class Log(EventLog):
             import syslog
 
             priorities = (syslog.LOG_DEBUG, syslog.LOG_INFO, syslog.LOG_NOTICE, syslog.LOG_WARNING)
-            syslog.syslog(priorities[level], text.replace("\0", " "))
+            line = one_line(text.encode("utf-8", "replace"), b" ").replace(b"\0", b" ")
+            syslog.syslog(priorities[level], line.decode())
 
     def raw(self, text: str) -> None:
         """Lines without a prefix (the logo)."""

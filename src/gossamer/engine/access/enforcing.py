@@ -39,6 +39,9 @@ RULES_CHANGED: Final = (
     b"is no longer allowed for the following reason: "
 )
 REDACTED: Final = b"(redacted)"
+# Commands that take another request as arguments, and where it begins.
+INNER_REQUEST: Final = {b"acl|dryrun": 3, b"command|getkeys": 2, b"command|getkeysandflags": 2}
+TAKES_PASSWORDS: Final = (b"auth", b"hello", b"migrate", b"acl", b"config", b"sentinel")
 
 
 # -- refusals ------------------------------------------------------------------------------------------------
@@ -169,24 +172,31 @@ def without_secrets(command: Command, argv: list[bytes], compat: Compat) -> list
     """The request with secrets redacted, for the slow log and MONITOR."""
     name = command.full_name
     if name == b"auth":
-        return [argv[0], *[REDACTED] * (len(argv) - 1)]
+        return redacted_from(argv, 1)
     if name == b"acl|setuser" or (name in (b"acl|getuser", b"acl|deluser") and compat.redacts_acl_user_names):
-        return [*argv[:2], *[REDACTED] * (len(argv) - 2)]
+        return redacted_from(argv, 2)
     if name == b"hello" or name == b"migrate":
-        return without_options(argv, 2 if name == b"hello" else 6)
+        return without_options(argv, name == b"migrate")
+    inner = INNER_REQUEST.get(name, len(argv))
+    if inner < len(argv) and argv[inner].lower() in TAKES_PASSWORDS:
+        return redacted_from(argv, inner + 1)
     return argv
 
 
-def without_options(argv: list[bytes], start: int) -> list[bytes]:
-    """The request with the values of its AUTH and AUTH2 options redacted."""
+def redacted_from(argv: list[bytes], start: int) -> list[bytes]:
+    return argv[:start] + [REDACTED] * (len(argv) - start)
+
+
+def without_options(argv: list[bytes], is_migrate: bool) -> list[bytes]:
+    """HELLO or MIGRATE with the values of its AUTH and AUTH2 options redacted, even if the request is malformed."""
     shown = list(argv)
-    for position in range(start, len(argv)):
-        word = argv[position].lower()
-        if word == b"keys":
+    for position in range(4 if is_migrate else 1, len(argv)):  # after MIGRATE's key
+        if is_migrate and shown[position].lower() == b"keys":
             break
+        word = argv[position].lower()
         if word not in (b"auth", b"auth2"):
             continue
-        values = 1 if word == b"auth" and start == 6 else 2
+        values = 1 if word == b"auth" and is_migrate else 2
         for hidden in range(position + 1, min(position + 1 + values, len(argv))):
             shown[hidden] = REDACTED
     return shown

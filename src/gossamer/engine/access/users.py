@@ -273,7 +273,8 @@ class User:
         words = self.flags()
         words += [b"#" + digest for digest in self.passwords]
         words.append(self.root.text())
-        words += [b"(" + selector.text() + b")" for selector in self.selectors]
+        # `) ` would end a selector early, so a tab follows a pattern that ends with a parenthesis.
+        words += [b"(" + selector.text().replace(b") ", b")\t") + b")" for selector in self.selectors]
         return b" ".join(words)
 
 
@@ -415,7 +416,7 @@ class Acl:
         return [self.users[name] for name in sorted(self.users)]
 
     def lines(self) -> list[bytes]:
-        """Every user as a line of an ACL file, or of a configuration file."""
+        """Every user as a line of an ACL file."""
         return [b"user " + user.name + b" " + user.text() for user in self.sorted_users()]
 
     # -- ACL files ----------------------------------------------------------------------------------------

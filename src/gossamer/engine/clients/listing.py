@@ -7,6 +7,7 @@ from mypy_extensions import i64
 
 from gossamer.base.intrinsics import write_number, write_span
 from gossamer.base.numbers import write_decimal
+from gossamer.base.quoting import one_line
 from gossamer.engine.client import CLIENT_CAPA_REDIRECT, CLIENT_NO_TOUCH, Client
 from gossamer.engine.clients.eviction import client_bytes, request_bytes
 
@@ -130,7 +131,7 @@ def write_client(out: BytesWriter, client: Client, now_us: i64) -> None:
         write_count(out, b" watch=", len(client.watches))
     write_buffers(out, client)
     write_text(out, b" cmd=", command)
-    write_text(out, b" user=", client.user.name)
+    write_text(out, b" user=", one_line(client.user.name, b"_"))
     write_count(out, b" redir=", i64(-1) if client.tracking is None else client.tracking.redirect)
     write_count(out, b" resp=", client.reply.protocol)
     if compat.since_72:

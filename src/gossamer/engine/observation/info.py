@@ -6,6 +6,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.numbers import write_decimal
+from gossamer.base.quoting import one_line
 from gossamer.commands.table import Command
 from gossamer.engine.access.users import (
     DENIED_AUTHENTICATION,
@@ -46,7 +47,7 @@ from gossamer.engine.observation.info_values import (
 from gossamer.engine.observation.statistics import measured_calls, percentile_us
 
 ACTIVE_CLIENT_US: Final = 512_000
-SAFE_IN_INFO: Final = bytes.maketrans(b"#:\n\r", b"____")  # for error codes invented by scripts
+SAFE_IN_INFO: Final = bytes.maketrans(b"#:", b"__")  # for error codes invented by scripts
 
 
 @final
@@ -374,9 +375,8 @@ def write_section(out: BytesWriter, engine: Engine, section: bytes, info_fields:
         write_latencystats(out, engine)
     elif section == b"errorstats":
         for word in sorted(engine.statistics.errors):
-            write_count(
-                out, b"errorstat_%b:count=" % word.translate(SAFE_IN_INFO), engine.statistics.errors[word]
-            )
+            code = one_line(word.translate(SAFE_IN_INFO), b"_")
+            write_count(out, b"errorstat_%b:count=" % code, engine.statistics.errors[word])
             out.write(b"\r\n")
     elif section == b"keyspace":
         write_keyspace(out, engine)

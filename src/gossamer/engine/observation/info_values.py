@@ -16,6 +16,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.decimals import write_padded
 from gossamer.base.intrinsics import address_of, is_interpreted, truncated, write_number, write_span
 from gossamer.base.numbers import format_int, write_decimal
+from gossamer.base.quoting import one_line
 from gossamer.engine.observation.info_fields import SECTIONS, fields_of, section_of_field
 
 SECTION_BITS: Final = {name: 2**place for place, name in enumerate(SECTIONS)}
@@ -176,7 +177,8 @@ class InfoFields:
                 write_span(out, line.prefix, 0, len(line.prefix))
                 value = line.slot.value
                 if isinstance(value, bytes):
-                    write_span(out, value, 0, len(value))
+                    text = one_line(value, b"_")
+                    write_span(out, text, 0, len(text))
                 elif 0 <= value < 10:
                     write_number(out, 1, 48 + i64(value))
                 elif -(1 << 61) < value < 1 << 61:
@@ -196,7 +198,7 @@ class InfoFields:
             text = self.get(name)
             if not isinstance(text, bytes):
                 return
-            out.write(name + b":" + text + b"\r\n")
+            out.write(name + b":" + one_line(text, b"_") + b"\r\n")
             number += 1
 
 

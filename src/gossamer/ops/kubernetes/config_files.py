@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from gossamer.base.quoting import quote
+from gossamer.base.quoting import quote_if_needed
 from gossamer.ops.common.targets import Tls
 from gossamer.ops.kubernetes.credentials import Users
 from gossamer.ops.kubernetes.release import ReleaseError, words_of
@@ -22,15 +22,14 @@ Directive = Sequence[str | int]
 
 def lines(directives: Iterable[Directive]) -> str:
     def spell(word: str | int) -> str:
-        quoted = quote(str(word).encode("utf-8", "surrogateescape")).decode()
-        return str(word) if quoted == f'"{word}"' and word != "" and not {" ", "'"} & set(quoted) else quoted
+        return quote_if_needed(str(word).encode("utf-8", "surrogateescape")).decode()
 
     return "".join(" ".join(map(spell, words)) + "\n" for words in directives)
 
 
 def checked(text: str, file: str, own: Sequence[Directive]) -> str:
     """Check and return the user's directives. Raises ReleaseError for one that the pod would override."""
-    for words in filter(None, map(words_of, text.splitlines())):
+    for words in filter(None, map(words_of, text.split("\n"))):
         name = words[0].lower()
         if name in RESERVED and [name, *words[1:]] not in [list(map(str, each)) for each in own]:
             raise ReleaseError(f"{file}: `{name}` is set by the pod; remove it")
@@ -62,7 +61,7 @@ def sentinel_state(previous: str, group: str) -> tuple[str, list[Directive]]:
     """From a Sentinel's previous file: the primary, and the lines for the Sentinel's ID, epochs and known instances."""
     primary = ""
     state: list[Directive] = []
-    for words in map(words_of, previous.splitlines()):
+    for words in map(words_of, previous.split("\n")):
         if len(words) < 3 or words[0] != "sentinel":
             continue
         if words[1] == "monitor" and words[2] == group:
@@ -76,6 +75,8 @@ def sentinel_file(template: str, primary: str, own: Sequence[Directive]) -> str:
     def with_primary(line: str) -> str:
         words = words_of(line)
         is_monitor = [word.lower() for word in words[:2]] == ["sentinel", "monitor"]
-        return lines([[primary if word == "PRIMARY" else word for word in words]]) if is_monitor else line
+        return (
+            lines([[primary if word == "PRIMARY" else word for word in words]]) if is_monitor else line + "\n"
+        )
 
-    return "".join(map(with_primary, checked(template, "sentinel.conf", own).splitlines(True))) + lines(own)
+    return "".join(map(with_primary, checked(template, "sentinel.conf", own).split("\n")[:-1])) + lines(own)

@@ -8,6 +8,7 @@ release's own user: the ACL user with which the pods of one Helm release log in 
 from __future__ import annotations
 
 import hashlib
+import re
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -39,7 +40,7 @@ def login_rules(passwords: Sequence[str]) -> list[str]:
 
 def rule_words(rules: str) -> list[str]:
     """Split ACL rules at blanks. A rule cannot contain a blank, so quotes are ordinary characters."""
-    return rules.split()
+    return re.findall(r"\S+", rules, re.ASCII)
 
 
 class Credentials:

@@ -108,14 +108,14 @@ class Release:
 
     def group(self) -> str:
         """The name under which the Sentinels know the primary."""
-        for words in map(words_of, self.config_text("sentinel.conf").splitlines()):
+        for words in map(words_of, self.config_text("sentinel.conf").split("\n")):
             if len(words) == 6 and [word.lower() for word in words[:2]] == ["sentinel", "monitor"]:
                 return words[2]
         raise ReleaseError("sentinel.conf lacks the line `sentinel monitor NAME PRIMARY PORT QUORUM`")
 
     def durability(self) -> str:
         """The value of the `durability` directive in server.conf."""
-        lines = map(words_of, self.config_text("server.conf").lower().splitlines())
+        lines = map(words_of, self.config_text("server.conf").lower().split("\n"))
         return ["async", *(words[1] for words in lines if len(words) == 2 and words[0] == "durability")][-1]
 
     def secret(self, key: str) -> str:

@@ -22,7 +22,7 @@ from gossamer.base.quoting import quote
 from gossamer.ops.shell import command_help
 from gossamer.ops.shell.command_help import typed_words
 
-SECRETS: Final = ("auth", "requirepass", "masterauth", "acl setuser", "hello", "migrate", "key-file-pass")
+SECRETS: Final = ("auth", "requirepass", "setuser", "hello", "migrate", "key-file-pass", "sentinel-pass")
 
 Look = Callable[[bytes, bytes], list[bytes]]  # (prefix, hash key or b"") -> the matching keys or fields
 
@@ -106,12 +106,12 @@ class LineHistory(History):
 
     def load_history_strings(self) -> Iterable[str]:
         try:
-            return self.path.read_text("utf-8", "replace").splitlines()[::-1]
+            return [line.decode("utf-8", "replace") for line in self.path.read_bytes().splitlines()[::-1]]
         except OSError:
             return []
 
     def store_string(self, string: str) -> None:
-        if any(secret in " ".join(string.lower().split()) for secret in SECRETS):
+        if any(secret in string.lower() for secret in SECRETS):
             return
         try:
             with open(

@@ -6,8 +6,9 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from gossamer.cluster.core import Core
 from gossamer.cluster.gossip import is_name
-from gossamer.cluster.nodes import BUS_PORT_DISTANCE, State
+from gossamer.cluster.nodes import BUS_PORT_DISTANCE
 from gossamer.cluster.quorum import name_voters
 from gossamer.cluster.routing import ENDPOINT_HOSTNAME, ENDPOINT_IP, ENDPOINT_UNKNOWN, Router
 from gossamer.cluster.wire import NO_FAILOVER, SUPPORTS_LIGHT
@@ -51,19 +52,20 @@ def apply_settings(config: Config, router: Router) -> None:
     settings.migration_lag_bytes = config.settings.slot_migration_max_failover_repl_bytes
     if "cluster-slot-migration-handoff-max-lag-bytes" in config.names:
         settings.migration_lag_bytes = config.settings.cluster_slot_migration_handoff_max_lag_bytes
-    settings.announced_ip = config.settings.cluster_announce_ip
+    settings.announced_ip = announced(config, router.core, "cluster-announce-ip")
     names = config.settings.cluster_voters
     name_voters(state, names.split(b",") if names else [], router.core.now_ms)
     settings.log_level = LEVELS[config.settings.loglevel]
     router.endpoint_type = ENDPOINTS[config.settings.cluster_preferred_endpoint_type]
     router.bus_is_encrypted = config.settings.tls_cluster
     router.usage.switch(config.settings.cluster_slot_stats_enabled)
-    announce(config, state)
+    announce(config, router.core)
     router.core.state_check_due = True
 
 
-def announce(config: Config, state: State) -> None:
+def announce(config: Config, core: Core) -> None:
     """Set the address details that this node announces to others."""
+    state = core.state
     myself = state.myself
     plain: i64 = config.settings.cluster_announce_port or config.settings.port
     encrypted: i64 = config.settings.cluster_announce_tls_port or config.settings.tls_port
@@ -75,19 +77,28 @@ def announce(config: Config, state: State) -> None:
         myself.ip = state.settings.announced_ip
     myself.hostname = config.settings.cluster_announce_hostname
     if config.compat.since_72:
-        myself.human_name = config.settings.cluster_announce_human_nodename
+        myself.human_name = announced(config, core, "cluster-announce-human-nodename")
     if config.compat.announces_client_ips:
         myself.flags |= SUPPORTS_LIGHT
         myself.client_ipv4 = config.settings.cluster_announce_client_ipv4
         myself.client_ipv6 = config.settings.cluster_announce_client_ipv6
     myself.client_port = config.settings.cluster_announce_client_port
     myself.client_tls_port = config.settings.cluster_announce_client_tls_port
-    zone = config.settings.availability_zone
-    myself.zone = zone if config.compat.announces_ports_and_zone and is_name(zone) else b""
+    if config.compat.announces_ports_and_zone:
+        myself.zone = announced(config, core, "availability-zone")
     if config.settings.cluster_replica_no_failover:
         myself.flags |= NO_FAILOVER
     else:
         myself.flags &= ~NO_FAILOVER
+
+
+def announced(config: Config, core: Core, name: str) -> bytes:
+    """The value of a directive, or nothing if it would corrupt nodes.conf, which has no quoting."""
+    value = config.text(name)
+    if is_name(value):
+        return value
+    core.event_log.warning(f"'{name}' is not announced: its value contains a blank, a quote or a comma")
+    return b""
 
 
 def bus_port(config: Config) -> i64:
