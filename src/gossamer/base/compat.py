@@ -174,6 +174,9 @@ class Compat:
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.evicts_eval_scripts: bool =        row(".   .   x   x   x   x   x", at)
         self.lua_server_api: bool =             row(".   .   .   .   .   x   x", at)
+        self.lua_os_clock: bool =               row(".   .   x   x   x   x   x", at)
+        self.cjson_marks_arrays: bool =         row(".   .   .   .   x   .   .", at)
+        self.acl_check_cmd_checks_arity: bool = row(".   .   .   .   x   .   .", at)
         self.shows_log_level: bool =             row(".   .   x   x   x   x   x", at)
         self.pluggable_script_engines: bool =   row(".   .   .   .   .   .   x", at)
         self.script_error_names_script: bool =  row("x   x   x   x   x   x   .", at)

@@ -11,6 +11,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.decimals import plain_double
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import upper
+from gossamer.base.limits import Limits
 from gossamer.base.numbers import NotANumber, parse_double
 from gossamer.commands.arguments import integer_argument, refuses_notation
 from gossamer.commands.session import Session
@@ -336,7 +337,20 @@ def zrangestore(session: Session, argv: list[bytes]) -> None:
     if zset is not None:
         request.resolve(zset, session.limits.compat)
         zset.collect(request.start, request.count, members, scores)
+        if request.bounds.kind != BY_RANK or len(members) <= session.limits.zset_max_listpack_entries:
+            unsign_packed_zeros(members, scores, request.reverse, session.limits)
     store_result(session, argv[1], members, scores, b"zrangestore")
+
+
+def unsign_packed_zeros(members: list[bytes], scores: list[float], reverse: bool, limits: Limits) -> None:
+    """Redis adds the members one by one, and a score of -0 becomes 0 while the result is still a listpack."""
+    count: i64 = len(members)
+    for added in range(min(count, limits.zset_max_listpack_entries)):
+        at: i64 = count - 1 - added if reverse else added
+        if len(members[at]) > limits.zset_max_listpack_value:
+            return
+        if scores[at] == 0.0:
+            scores[at] = 0.0
 
 
 def store_result(

@@ -58,6 +58,9 @@ def lua_constants(compat: Compat) -> bytes:
         words += [b"VALKEY_VERSION_NUM=" + version_number(compat.version)]
     words.append(b"level_word:log" if compat.shows_log_level else b"level_word:debug")  # for error messages
     words.append(b"set_repl_wants:one" if compat.since_72 else b"set_repl_wants:two")
+    for feature in ("lua_os_clock", "cjson_marks_arrays", "pluggable_script_engines"):
+        if compat.has(feature):
+            words.append(b"has:" + feature.encode())
     return b" ".join(words)
 
 
@@ -139,6 +142,10 @@ class LuaHost:
         raise NotImplementedError
 
     def sha1(self, text: bytes) -> bytes:
+        raise NotImplementedError
+
+    def double_text(self, number: object) -> bytes:
+        """The digits of a `{double=number}` reply."""
         raise NotImplementedError
 
     def tick(self) -> int:
@@ -241,6 +248,7 @@ class LuaSandbox:
             host.set_replication,
             host.register,
             host.accepts,
+            host.double_text,
             constants,
             for_functions,
             *bridge_arguments,

@@ -21,6 +21,7 @@ enum { GC_COLLECT = 2, GC_COUNT = 3, HOOK_COUNT = 8, ALL_RESULTS = -1 };
     API(int, gc, (lua_State *, int, int)) \
     API(lua_Hook, gethook, (lua_State *)) \
     API(int, gethookmask, (lua_State *)) \
+    API(int, getmetatable, (lua_State *, int)) \
     API(int, gettop, (lua_State *)) \
     API(int, next, (lua_State *, int)) \
     API(int, rawequal, (lua_State *, int, int)) \

@@ -132,10 +132,6 @@ static PyObject *ask(lua_State *L, Bridge *bridge, int count)
         } else if (type == TYPE_NUMBER && is_whole(lua.tonumber(L, i + 1))) {
             char buffer[DIGITS_MAX], *digits = digits_of((long long)lua.tonumber(L, i + 1), buffer);
             word = PyBytes_FromStringAndSize(digits, buffer + DIGITS_MAX - digits);
-        } else if (type == TYPE_NUMBER && fabs(lua.tonumber(L, i + 1)) < 1e15) {
-            char *digits = PyOS_double_to_string(lua.tonumber(L, i + 1), 'g', 17, 0, NULL);
-            word = digits == NULL ? NULL : PyBytes_FromString(digits);
-            PyMem_Free(digits);
         } else {
             break;
         }

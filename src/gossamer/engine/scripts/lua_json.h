@@ -237,7 +237,8 @@ static int add_json_table(lua_State *L, Buffer *out, int table, int depth_left)
 {
     Shape shape;
     int top = lua.gettop(L);
-    if (depth_left <= 0 || !shape_of(L, table, &shape))
+    /* A metatable may mark the table as an array. */
+    if (depth_left <= 0 || lua.getmetatable(L, table) || !shape_of(L, table, &shape))
         return 0;
     int is_array = shape.fields == NULL && shape.count > 0;
     if (!add_byte(out, is_array ? '[' : '{'))

@@ -17,6 +17,7 @@ from gossamer.base.clock import Clock
 from gossamer.base.digests import sha1
 from gossamer.base.errors import CommandError
 from gossamer.base.limits import Limits
+from gossamer.base.numbers import format_double
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.table import DENYOOM, NOSCRIPT, WRITE, Command
 from gossamer.config.config import bounded
@@ -186,6 +187,10 @@ class EngineLuaHost(LuaHost):
         except Exception as bug:
             self.scripts.backends.log.bug("compiling a script", bug)
             return False, b"internal error"
+
+    def double_text(self, number: object) -> bytes:
+        assert isinstance(number, (int, float))
+        return format_double(float(number), self.scripts.limits.compat)
 
     def may_use_signals(self) -> bool:
         return self.scripts.may_use_signals
@@ -432,11 +437,13 @@ class Scripts:
         for argument in arguments:
             if isinstance(argument, bytes):
                 argv.append(argument)
-            elif isinstance(argument, int) and not isinstance(argument, bool):
-                plain = -(10**17) < argument < 10**17 or self.limits.compat.since_72
-                argv.append(b"%d" % argument if plain else b"%.17g" % argument)
             elif isinstance(argument, float):
-                argv.append(b"%.17g" % argument)
+                argv.append(format_double(argument, self.limits.compat))
+            elif isinstance(argument, int) and not isinstance(argument, bool):
+                is_small = -(10**15) < argument < 10**15
+                argv.append(
+                    b"%d" % argument if is_small else format_double(float(argument), self.limits.compat)
+                )
             else:
                 return self.refused(self.spelled(BAD_ARGUMENTS))
         return argv
@@ -545,15 +552,16 @@ class Scripts:
 
     def check_acl(self, arguments: tuple[object, ...]) -> bytes:
         """redis.acl_check_cmd: whether the caller's user may run the command."""
-        argv = [
-            word if isinstance(word, bytes) else str(word).encode()
-            for word in arguments
-            if isinstance(word, bytes | int | float)
-        ]
-        command = self.commands.find(argv) if argv else None
-        if command is None or len(argv) != len(arguments):
+        argv = self.words_of(arguments)
+        if isinstance(argv, bytes):
+            return argv
+        command = self.commands.find(argv)
+        if command is None:
             api = b"server" if self.limits.compat.lua_server_api else b"redis"
             return b"-ERR Invalid command passed to " + api + b".acl_check_cmd()\r\n"
+        if len(argv) != command.arity and not 0 < -command.arity <= len(argv):
+            if self.limits.compat.acl_check_cmd_checks_arity:
+                return b"-ERR Wrong number of args for redis.acl_check_cmd()\r\n"
         running = self.running
         assert running is not None
         denied = refusal_in_script(self.acl, running.caller, command, argv, self.client.db.index, False)

@@ -359,7 +359,7 @@ end
 
 -- Which arguments to check before a valid format string goes straight to the library: they must be strings or
 -- numbers (LuaJIT alone would accept other types), and there must be enough of them. Values above BOTH encode a
--- number of consecutive arguments.
+-- number of consecutive arguments. The value is negated for a format with %f.
 local TEXTS = { string = true, number = true }
 local NONE, FIRST, SECOND, BOTH = 0, 1, 2, 2.5
 local sound_formats, sound_count = {}, 0
@@ -411,6 +411,9 @@ end
 function bounds.string.format(...)
   local pattern, first, second = ...
   local checked, kind = sound_formats[pattern], nil
+  if checked and checked < 0 then
+    checked = not conversions.has_tiny(...) and -checked
+  end
   if checked == SECOND then
     kind = type(second)
   elseif checked == FIRST then
@@ -428,13 +431,14 @@ function bounds.string.format(...)
     wrong(1, "format", "string", count, pattern)
   end
   checked = check_format(pattern, count, ...)
-  if find(pattern, "%%[-+ #%d.]*q") then
-    return format(conversions.quoted(...))
+  local is_fixed = find(pattern, "%%[-+ #%d.]*f")
+  if find(pattern, "%%[-+ #%d.]*q") or is_fixed and conversions.has_tiny(...) then
+    return format(conversions.for_format(...))
   elseif type(pattern) == "string" and #pattern < 200 then
     if sound_count >= 500 then
       sound_formats, sound_count = {}, 0
     end
-    sound_formats[pattern], sound_count = checked, sound_count + 1
+    sound_formats[pattern], sound_count = is_fixed and -checked or checked, sound_count + 1
   end
   return format(...)
 end

@@ -2,16 +2,25 @@
 -- keys are positive integers is an array (rejected if too sparse); any other is an object.
 
 local ordered, worked, -- from bounds.lua
-  codecs = ... -- from lua_json.h, where it was built
+  codecs, -- from lua_json.h, where it was built
+  protect, release_has = ... -- from sandbox.lua
 local quick_decode, quick_encode = codecs.json_decode, codecs.json_encode
 local byte, char, concat, find, floor, format, gsub, sub =
   string.byte, string.char, table.concat, string.find, math.floor, string.format, string.gsub, string.sub
 local error, lower, next, pcall, select, tonumber, tostring, type =
   error, string.lower, next, pcall, select, tonumber, tostring, type
+local metatable_of, rawequal, rawget, setmetatable, unpack = debug.getmetatable, rawequal, rawget, setmetatable, unpack
 
 local new_buffer, new_table = require("string.buffer").new, require("table.new")
 
-local null = newproxy()
+local null = newproxy(true)
+metatable_of(null).__metatable = false
+metatable_of(null).__tostring = function()
+  return "userdata: (nil)"
+end
+
+-- The metatable that keeps a decoded array an array, even if it is empty.
+local ARRAY = release_has("cjson_marks_arrays") and protect({ __is_cjson_array = true })
 local FAILED_STEPS = 1e4 -- work charged for a failed encoding
 
 local ESCAPES = { ['"'] = '\\"', ["\\"] = "\\\\", ["/"] = "\\/", ["\b"] = "\\b", ["\f"] = "\\f", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
@@ -21,7 +30,7 @@ for code = 0, 31 do
 end
 ESCAPES["\127"] = "\\u007f"
 
-local settings = {
+local DEFAULTS = {
   sparse_convert = false,
   sparse_ratio = 2,
   sparse_safe = 10,
@@ -31,7 +40,9 @@ local settings = {
   keep_buffer = true,
   encode_invalid = false,
   decode_invalid = true,
+  marks_arrays = false,
 }
+local settings -- those of the instance that is encoding or decoding; neither runs any code of the script
 
 -- Encoding ----------------------------------------------------------------------------------------------------
 
@@ -124,19 +135,24 @@ local function encode_table(t, out, depth)
   if depth > settings.encode_depth then
     error(format("Cannot serialise, excessive nesting (%d)", depth), 0)
   end
-  local length = array_length(t)
+  local metatable = ARRAY and metatable_of(t)
+  local is_marked = metatable and (rawequal(metatable, ARRAY) or rawget(metatable, "__is_cjson_array"))
+  local length = is_marked and #t or array_length(t)
   worked(10) -- a table may be referenced many times
   if length > 0 then
     out:put("[")
-    encode_value(t[1], out, depth)
+    encode_value(rawget(t, 1), out, depth)
     for i = 2, length do
       if i % 16384 == 0 then
         worked(16384)
       end
       out:put(",")
-      encode_value(t[i], out, depth)
+      encode_value(rawget(t, i), out, depth)
     end
     out:put("]")
+    return
+  elseif is_marked then
+    out:put("[]")
     return
   end
   out:put("{")
@@ -303,6 +319,10 @@ local function found(kind, value)
   return kind == "T_ERROR" and value or kind
 end
 
+local function new_array()
+  return settings.marks_arrays and setmetatable({}, ARRAY) or {}
+end
+
 local read_value
 
 local function deeper(depth, at)
@@ -341,7 +361,7 @@ end
 
 local function read_array(text, at, depth, begin)
   deeper(depth, begin)
-  local array = {}
+  local array = new_array()
   local kind, value, place, stop = token(text, at)
   if kind == "T_ARR_END" then
     return array, stop
@@ -442,7 +462,7 @@ local function plain_object(text, at, depth)
 end
 
 local function plain_array(text, at, depth)
-  local array, count = {}, 0
+  local array, count = new_array(), 0
   local code = byte(text, at)
   while SPACES[code] do
     at = at + 1
@@ -521,8 +541,6 @@ end
 
 -- The library -------------------------------------------------------------------------------------------------
 
-local cjson = { _NAME = "cjson", _VERSION = "2.1.0", null = null }
-
 local function only_argument(name, ...)
   if select("#", ...) ~= 1 then
     error(format("bad argument #1 to '%s' (expected 1 argument)", name), 3)
@@ -530,27 +548,30 @@ local function only_argument(name, ...)
 end
 
 local SPARE_MAX = 65536 -- largest buffer kept for reuse
-local spare -- reusable buffer; a metamethod may re-enter
+local spare -- reusable buffer
 
-function cjson.encode(...)
-  only_argument("encode", ...)
-  local quick = quick_encode and settings.precision == 14 and quick_encode((...), null, settings.encode_depth)
-  if quick then
-    worked(#quick)
-    return quick
+local function encoder(own)
+  return function(...)
+    settings = own
+    only_argument("encode", ...)
+    local quick = quick_encode and settings.precision == 14 and quick_encode((...), null, settings.encode_depth)
+    if quick then
+      worked(#quick)
+      return quick
+    end
+    local out = spare or new_buffer()
+    spare = nil
+    local ok, problem = pcall(encode_value, (...), out, 0)
+    worked(ok and #out or FAILED_STEPS)
+    if not ok then
+      error(problem, 2)
+    end
+    local text = out:get()
+    if #text <= SPARE_MAX then
+      spare = out
+    end
+    return text
   end
-  local out = spare or new_buffer()
-  spare = nil
-  local ok, problem = pcall(encode_value, (...), out, 0)
-  worked(ok and #out or FAILED_STEPS)
-  if not ok then
-    error(problem, 2)
-  end
-  local text = out:get()
-  if #text <= SPARE_MAX then
-    spare = out
-  end
-  return text
 end
 
 local function decode(text)
@@ -564,102 +585,118 @@ local function decode(text)
   return value
 end
 
-function cjson.decode(...)
-  only_argument("decode", ...)
-  local text = ...
-  if type(text) == "number" then
-    text = tostring(text)
-  elseif type(text) ~= "string" then
-    error(format("bad argument #1 to 'decode' (string expected, got %s)", type(text)), 2)
-  end
-  local quick = quick_decode and quick_decode(text, null, settings.decode_depth)
-  if quick then
+local function decoder(own)
+  return function(...)
+    settings = own
+    only_argument("decode", ...)
+    local text = ...
+    if type(text) == "number" then
+      text = tostring(text)
+    elseif type(text) ~= "string" then
+      error(format("bad argument #1 to 'decode' (string expected, got %s)", type(text)), 2)
+    end
+    local quick = quick_decode and not own.marks_arrays and quick_decode(text, null, settings.decode_depth)
+    if quick then
+      worked(#text)
+      return quick
+    end
+    if #text >= 2 and (byte(text, 1) == 0 or byte(text, 2) == 0) then
+      error("JSON parser does not support UTF-16 or UTF-32", 2)
+    end
+    local zero = find(text, "\0", 1, true)
+    if zero then
+      text = sub(text, 1, zero - 1) -- the C library stops at a NUL
+    end
     worked(#text)
-    return quick
-  end
-  if #text >= 2 and (byte(text, 1) == 0 or byte(text, 2) == 0) then
-    error("JSON parser does not support UTF-16 or UTF-32", 2)
-  end
-  local zero = find(text, "\0", 1, true)
-  if zero then
-    text = sub(text, 1, zero - 1) -- the C library stops at a NUL
-  end
-  worked(#text)
-  local ok, value = pcall(plain_decode, text)
-  if ok and settings.decode_invalid then
+    local ok, value = pcall(plain_decode, text)
+    if ok and settings.decode_invalid then
+      return value
+    end
+    ok, value = pcall(decode, text)
+    if not ok then
+      error(value, 2)
+    end
     return value
   end
-  ok, value = pcall(decode, text)
-  if not ok then
-    error(value, 2)
-  end
-  return value
 end
 
-local function whole(name, place, value, low, high)
-  local number = tonumber(value)
-  if number == nil then
-    error(format("bad argument #%d to '%s' (number expected, got %s)", place, name, type(value)), 3)
-  elseif number < low or number > high then
-    error(format("bad argument #%d to '%s' (expected integer between %d and %d)", place, name, low, high), 3)
-  end
-  return floor(number)
-end
-
-local function whole_setting(name, field, low, high)
-  cjson[name] = function(value)
-    if value ~= nil then
-      settings[field] = whole(name, 1, value, low, high)
+-- A setting's parser returns the new value, or nil and the reason.
+local function whole(low, high)
+  return function(value)
+    local number = tonumber(value)
+    if number == nil then
+      return nil, "number expected, got " .. type(value)
+    elseif not (number >= low and floor(number) <= high) then
+      return nil, format("expected integer between %d and %d", low, high)
     end
-    return settings[field]
+    return floor(number)
   end
 end
 
-whole_setting("encode_max_depth", "encode_depth", 1, 2147483647)
-whole_setting("decode_max_depth", "decode_depth", 1, 2147483647)
-whole_setting("encode_number_precision", "precision", 1, 14)
-
-function cjson.encode_keep_buffer(value)
-  if value ~= nil then
-    settings.keep_buffer = value and value ~= "off"
+local function switch(third_word)
+  return function(value)
+    if type(value) == "boolean" or value == third_word then
+      return value
+    elseif value == "on" or value == "off" then
+      return value == "on"
+    elseif type(value) == "string" or type(value) == "number" then
+      return nil, format("invalid option '%s'", value)
+    end
+    return nil, "string expected, got " .. type(value)
   end
-  return settings.keep_buffer
 end
 
-function cjson.encode_invalid_numbers(value)
-  if value ~= nil then
-    settings.encode_invalid = value == "null" and "null" or value == true or value == "on"
+-- By function: the setting and the parser of each argument.
+local INT_MAX = 2147483647
+local SETTERS = {
+  encode_max_depth = { { "encode_depth", whole(1, INT_MAX) } },
+  decode_max_depth = { { "decode_depth", whole(1, INT_MAX) } },
+  encode_number_precision = { { "precision", whole(1, 14) } },
+  encode_keep_buffer = { { "keep_buffer", switch() } },
+  encode_invalid_numbers = { { "encode_invalid", switch("null") } },
+  decode_invalid_numbers = { { "decode_invalid", switch() } },
+  encode_sparse_array = { { "sparse_convert", switch() }, { "sparse_ratio", whole(0, INT_MAX) }, { "sparse_safe", whole(0, INT_MAX) } },
+  decode_array_with_array_mt = ARRAY and { { "marks_arrays", switch() } } or nil,
+}
+
+local function setter(own, name, arguments)
+  return function(...)
+    if select("#", ...) > #arguments then
+      error(format("bad argument #%d to '%s' (found too many arguments)", #arguments + 1, name), 2)
+    end
+    local values = { ... }
+    for place = 1, #arguments do
+      local field, parse = unpack(arguments[place])
+      if values[place] ~= nil then
+        local value, reason = parse(values[place])
+        if reason then
+          error(format("bad argument #%d to '%s' (%s)", place, name, reason), 2)
+        end
+        own[field] = value
+      end
+      values[place] = own[field]
+    end
+    return unpack(values, 1, #arguments)
   end
-  return settings.encode_invalid
 end
 
-function cjson.decode_invalid_numbers(value)
-  if value ~= nil then
-    settings.decode_invalid = value == true or value == "on"
+-- An instance of the library. It shares nothing that a script can change with the others.
+local function new()
+  local own = {}
+  for name, value in next, DEFAULTS do
+    own[name] = value
   end
-  return settings.decode_invalid
-end
-
-function cjson.encode_sparse_array(convert, ratio, safe)
-  if convert ~= nil then
-    settings.sparse_convert = convert == true or convert == "on"
+  local cjson = { _NAME = "cjson", _VERSION = "2.1.0", null = null, new = new }
+  cjson.encode, cjson.decode = encoder(own), decoder(own)
+  for name, arguments in next, SETTERS do
+    cjson[name] = setter(own, name, arguments)
   end
-  if ratio ~= nil then
-    settings.sparse_ratio = whole("encode_sparse_array", 2, ratio, 0, 2147483647)
-  end
-  if safe ~= nil then
-    settings.sparse_safe = whole("encode_sparse_array", 3, safe, 0, 2147483647)
-  end
-  return settings.sparse_convert, settings.sparse_ratio, settings.sparse_safe
-end
-
-function cjson.new()
   return cjson
 end
 
 if quick_encode then -- a trace would end at the call into C
-  jit.off(cjson.encode)
-  jit.off(cjson.decode)
+  jit.off(encoder, true)
+  jit.off(decoder, true)
 end
 
-return cjson
+return new()

@@ -62,14 +62,31 @@ end
 
 local ESCAPES = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\\n", ["\r"] = "\\r", ["\0"] = "\\000" }
 
--- The arguments of a valid call of string.format, with %s and a quoted string in place of each %q.
-function conversions.quoted(pattern, ...)
+-- LuaJIT's %f prints wrong digits for some numbers that are so small that every precision shows only zeros.
+local function is_tiny(value)
+  local number = tonumber(value)
+  return number and number < 1e-100 and number > -1e-100 and number ~= 0
+end
+
+function conversions.has_tiny(...)
+  for i = 2, select("#", ...) do
+    if is_tiny((select(i, ...))) then
+      return true
+    end
+  end
+end
+
+-- The arguments of a valid call of string.format, with %s and a quoted string in place of each %q, and zero in place
+-- of a tiny number for %f.
+function conversions.for_format(pattern, ...)
   local values, place = { ... }, 0
   pattern = gsub(pattern, "%%[-+ #%d.]*(.)", function(letter)
     place = letter == "%" and place or place + 1
     if letter == "q" then
       values[place] = '"' .. gsub(values[place], '["\\\n\r%z]', ESCAPES) .. '"'
       return "%s"
+    elseif letter == "f" and is_tiny(values[place]) then
+      values[place] = values[place] * 0
     end
   end)
   return pattern, unpack(values, 1, place)

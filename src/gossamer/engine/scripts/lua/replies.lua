@@ -1,8 +1,9 @@
--- Conversion between RESP bytes and Lua values. Pure functions, independent of the sandbox.
+-- Conversion between RESP bytes and Lua values. Independent of the sandbox.
 --
 --   decode(bytes, at)                                        a value, and where the next reply begins
 --   encode(value, out, depth, protocol, script_protocol)     appends the reply for a value to the list `out`
 --   fits(value, accepts)                                     whether accepts(bytes) agrees as that reply grows
+--   print_doubles_with(printer)                              sets how fractions are printed, which depends on the release
 
 jit.off(true, true)
 local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
@@ -101,6 +102,15 @@ local function flat(text)
   return (gsub(text, "[\r\n]", " "))
 end
 
+-- The text of an error ends at the first NUL, and has no final line breaks.
+local function error_text(text)
+  local last = (find(text, "\0", 1, true) or #text + 1) - 1
+  while last > 0 and (byte(text, last) == 10 or byte(text, last) == 13) do
+    last = last - 1
+  end
+  return sub(text, 1, last)
+end
+
 local function integer(number)
   if number ~= number or number >= 9223372036854775808 or number < -9223372036854775808 then
     return "-9223372036854775808"
@@ -108,17 +118,16 @@ local function integer(number)
   return format("%.0f", (number < 0 and -floor(-number) or floor(number)) + 0) -- never -0
 end
 
+local double_text
+local function print_doubles_with(printer)
+  double_text = printer
+end
+
 local function double(number)
-  if number ~= number then
-    return "nan"
-  elseif number == 1 / 0 then
-    return "inf"
-  elseif number == -1 / 0 then
-    return "-inf"
-  elseif number == floor(number) and number > -1e17 and number < 1e17 then
+  if number == floor(number) and number > -1e17 and number < 1e17 then
     return format("%.0f", number)
   end
-  return format("%.17g", number)
+  return double_text(number)
 end
 
 local encode
@@ -127,7 +136,7 @@ local encode
 local function encode_special(value, out, depth, protocol, script_protocol)
   local field = rawget(value, "err")
   if type(field) == "string" then
-    out[#out + 1] = "-" .. flat(field) .. "\r\n"
+    out[#out + 1] = "-" .. flat(error_text(field)) .. "\r\n"
     return true
   end
   field = rawget(value, "ok")
@@ -140,6 +149,24 @@ local function encode_special(value, out, depth, protocol, script_protocol)
     local text = double(field)
     out[#out + 1] = protocol == 3 and "," .. text .. "\r\n" or "$" .. #text .. "\r\n" .. text .. "\r\n"
     return true
+  end
+  field = rawget(value, "big_number")
+  if type(field) == "string" then
+    local text = gsub(field, "[\r\n]", " ")
+    out[#out + 1] = protocol == 3 and "(" .. text .. "\r\n" or "$" .. #text .. "\r\n" .. text .. "\r\n"
+    return true
+  end
+  field = rawget(value, "verbatim_string")
+  if type(field) == "table" then
+    local kind, text = rawget(field, "format"), rawget(field, "string")
+    if type(kind) == "string" and type(text) == "string" then
+      if protocol == 3 then
+        out[#out + 1] = "=" .. #text + 4 .. "\r\n" .. sub(kind .. "   ", 1, 3) .. ":" .. text .. "\r\n"
+      else
+        out[#out + 1] = "$" .. #text .. "\r\n" .. text .. "\r\n"
+      end
+      return true
+    end
   end
   field = rawget(value, "map")
   if type(field) == "table" then
@@ -165,24 +192,6 @@ local function encode_special(value, out, depth, protocol, script_protocol)
     end
     out[head] = (protocol == 3 and "~" or "*") .. count .. "\r\n"
     return true
-  end
-  field = rawget(value, "big_number")
-  if type(field) == "string" then
-    local text = flat(field)
-    out[#out + 1] = protocol == 3 and "(" .. text .. "\r\n" or "$" .. #text .. "\r\n" .. text .. "\r\n"
-    return true
-  end
-  field = rawget(value, "verbatim_string")
-  if type(field) == "table" then
-    local kind, text = rawget(field, "format"), rawget(field, "string")
-    if type(kind) == "string" and type(text) == "string" then
-      if protocol == 3 then
-        out[#out + 1] = "=" .. #text + 4 .. "\r\n" .. sub(kind .. "   ", 1, 3) .. ":" .. text .. "\r\n"
-      else
-        out[#out + 1] = "$" .. #text .. "\r\n" .. text .. "\r\n"
-      end
-      return true
-    end
   end
   return false
 end
@@ -252,6 +261,14 @@ local function fits(value, accepts)
     if type(text) == "string" or type(rawget(item, "double")) == "number" then
       return type(text) ~= "string" or add(text, depth)
     end
+    local verbatim = rawget(item, "verbatim_string")
+    text = rawget(item, "big_number")
+    if type(text) ~= "string" and type(verbatim) == "table" and type(rawget(verbatim, "format")) == "string" then
+      text = rawget(verbatim, "string")
+    end
+    if type(text) == "string" then
+      return add(text, depth)
+    end
     if type(map) == "table" or type(set) == "table" then
       local is_map = type(map) == "table"
       for key, inner in next, is_map and map or set do
@@ -260,11 +277,6 @@ local function fits(value, accepts)
         end
       end
       return true
-    end
-    local verbatim = rawget(item, "verbatim_string")
-    text = rawget(item, "big_number") or type(verbatim) == "table" and rawget(verbatim, "string")
-    if type(text) == "string" then
-      return add(text, depth)
     end
     local at = 1
     while rawget(item, at) ~= nil do
@@ -278,4 +290,4 @@ local function fits(value, accepts)
   return add(value, 0)
 end
 
-return decode, encode, fits
+return decode, encode, fits, error_text, print_doubles_with

@@ -16,11 +16,11 @@ jit.off(true, true)
 jit.opt.start("callunroll=12", "recunroll=3", "hotloop=30", "hotexit=4", "tryside=20", "maxsnap=1000", "maxtrace=4000")
 jit.opt.start("sizemcode=256", "maxmcode=4096") -- KB
 local no_machine_code = jit.off
-local decode, encode, fits, -- from replies.lua
+local decode, encode, fits, error_text, print_doubles_with, -- from replies.lua
   bounds, -- from bounds.lua
   memory_max_bytes, verdicts, -- error messages, indexed by host_tick's result
   host_source, host_call, host_call_many, host_call_joined, host_log, host_sha1, host_tick, host_acl, host_setresp, host_set_repl, host_register,
-  host_accepts,
+  host_accepts, host_double_text,
   constants, for_functions,
   bridge_call, bridge_pcall, bridge_encode, breathe, bridge, codecs = ... -- from lua_bridge.c; false if not built
 local error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall =
@@ -51,6 +51,15 @@ local function keep_reserve(more_bytes)
       error("not enough memory", 0)
     end
   end
+end
+
+print_doubles_with(function(number)
+  keep_reserve()
+  return host_double_text(number)
+end)
+
+local function release_has(feature)
+  return find(constants, "has:" .. feature, 1, true) ~= nil
 end
 
 -- Read-only tables --------------------------------------------------------------------------------------------
@@ -451,10 +460,10 @@ function server.sha1hex(...)
 end
 
 function server.log(...)
-  local level = ...
+  local level = tonumber((...))
   if select("#", ...) < 2 then
     error({ err = "ERR " .. (server.SERVER_NAME and "server" or "redis") .. ".log() requires two arguments or more." })
-  elseif type(level) ~= "number" then
+  elseif not level then
     error({ err = "ERR First argument must be a number (log level)." })
   elseif not (level > -1 and level < 4) then
     error({ err = "ERR Invalid " .. gmatch(constants, "level_word:(%a+)")() .. " level." })
@@ -483,6 +492,7 @@ function server.error_reply(...)
   if select("#", ...) ~= 1 or type(text) ~= "string" then
     return { err = ARGUMENTS }
   end
+  text = error_text(text)
   if sub(text, 1, 1) == "-" then
     text = sub(text, 2)
   end
@@ -500,7 +510,7 @@ function server.setresp(...)
   if select("#", ...) ~= 1 then
     error({ err = "ERR " .. (server.SERVER_NAME and "server" or "redis") .. ".setresp() requires one argument." })
   end
-  local version = tonumber((...))
+  local version = floor(tonumber((...)) or 0)
   if version ~= 2 and version ~= 3 then
     error({ err = "ERR RESP version must be 2 or 3." })
   end
@@ -551,6 +561,8 @@ local api = protect(server)
 sandbox.redis = api
 if server.SERVER_NAME then
   sandbox.server = api
+end
+if release_has("lua_os_clock") then
   sandbox.os = protect({ clock = os.clock })
 end
 
@@ -590,6 +602,7 @@ end
 
 if not for_functions then
   sandbox.__redis__err__handler = describe
+  sandbox.__server__err__handler = release_has("pluggable_script_engines") and describe or nil
 end
 
 local is_reply_limited = false
@@ -627,7 +640,8 @@ local function answer(protocol, ok, value)
   end
   local text, source, line, is_counted = "ERR unknown error", nil, nil, false
   if type(value) == "table" then -- not after an out-of-memory error
-    text = type(rawget(value, "err")) == "string" and rawget(value, "err") or text
+    local given = rawget(value, "err")
+    text = (type(given) == "string" or type(given) == "number") and tostring(given) or text
     source, line = rawget(value, "source"), rawget(value, "line")
     is_counted = rawget(value, "ignore_error_stats_update") == true
   elseif type(value) == "string" then
@@ -869,7 +883,7 @@ end
 
 -- Add a library to the sandbox. Its chunk returns a table, and may use all of Lua to build it.
 local function add_library(name, chunk)
-  sandbox[name] = protect(chunk(bounds.ordered, bounds.worked, codecs or {}))
+  sandbox[name] = protect(chunk(bounds.ordered, bounds.worked, codecs or {}, protect, release_has))
 end
 
 -- Final step: empty the runtime's real globals, which no script should ever see.
