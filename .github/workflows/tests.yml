@@ -1,4 +1,4 @@
-# The checks and the suite in both build modes: the same script as on any Debian 12.
+# The stages of .ci/run, side by side. Lint needs no peers and no compiled build, so it answers first.
 name: tests
 
 on:
@@ -11,18 +11,22 @@ permissions:
   contents: read
 
 jobs:
-  suite:
+  lint:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container:
-      image: debian:12
-      # The partition and pod tests create network namespaces; daemonized servers need a parent that reaps them.
-      options: --privileged --init
+    timeout-minutes: 15
     steps:
-      - run: apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@v4
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v5
         with:
-          init-shell: none
-      - run: bash .ci/run
+          python-version: "3.11"
+          cache: pip
+      - run: make check docs
+
+  stage:
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [installs, sanitizer, interpreted, compiled]
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: bash .ci/run ${{ matrix.stage }}
