@@ -75,7 +75,8 @@ def restore(arguments: Arguments) -> int:
     from gossamer.ops.data.sources import is_server
 
     options = options_of(arguments, arguments.backup, arguments.target)
-    options.replaces, options.allows_loss = arguments.replace, arguments.allow_loss
+    options.replaces, options.allows_loss = arguments.replace or arguments.exact, arguments.allow_loss
+    options.is_exact = arguments.exact
     options.if_empty, options.if_backup_exists = arguments.if_empty, arguments.if_backup_exists
     options.dry_run, options.scans = arguments.dry_run, arguments.scan
     if options.scans and not is_server(arguments.backup):
@@ -129,11 +130,17 @@ OPTIONS: Final = (
         "drop-all also removes the TTLs of hash fields",
     ),
     flag("--replace", help="overwrite existing keys; with --follow, restart an interrupted copy"),
+    flag(
+        "--exact",
+        help="make the target equal to the source: overwrite existing keys, and delete all others",
+        not_with="--follow --if-empty",
+        needs="function|delete",
+    ),
     flag("--allow-loss", help="succeed even if the target evicts keys or cannot hold everything"),
     flag("--scan", help="read a live source by SCAN and DUMP; not a point-in-time snapshot"),
     flag(
         "--allow-shrink",
-        help="accept a backup that has lost over half of its keys, or writes lost in a restart",
+        help="restore although the source was emptied, or lost writes in a restart",
     ),
     flag("--if-empty", help="do nothing if the target holds data"),
     flag("--if-backup-exists", help="do nothing if there is no backup"),

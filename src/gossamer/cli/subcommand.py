@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import argparse
 import enum
+import os
+import re
 import textwrap
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -93,7 +95,14 @@ class Subcommand:
         """Parse the arguments after the subcommand's name. Raises UsageError."""
         parser = self.parser()
         parse = parser.parse_args if "--" in argv else parser.parse_intermixed_args  # the latter drops "--"
-        return self.bind(vars(parse(argv)))
+        try:
+            return self.bind(vars(parse(argv)))
+        except UsageError as error:
+            if re.match("unrecognized arguments: [^-]", str(error)) and sum(map(os.path.isfile, argv)) > 1:
+                raise UsageError(
+                    f"{error}; name several files by a pattern in quotes, as in 'shard-*.rdb'"
+                ) from None
+            raise
 
     def bind(self, values: dict[str, object]) -> Arguments:
         """Add the defaults to the given values, and check their combination. Raises UsageError."""

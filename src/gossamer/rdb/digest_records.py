@@ -36,8 +36,8 @@ _LONG_DIGEST_BYTES: Final = 25
 
 # kind, content, fields, counters, consumers, expiry
 DigestFields = tuple[int, int, dict[int, int], int, int, int]
-# database, key, the source's digest, the target's, and the source's part
-Mismatch = tuple[int, bytes, DigestFields | None, DigestFields | None, int]
+# database, key, the source's digest, the target's, the source's part, and the target's
+Mismatch = tuple[int, bytes, DigestFields | None, DigestFields | None, int, int]
 
 
 @final
@@ -174,7 +174,7 @@ class Join:
             slot = (slot + 1) & self.mask
         return -1
 
-    def sample_shifts(self, samples: list[list[int]], limit: i64) -> None:
+    def sample_shifts(self, samples: list[list[int]], their_leads_ms: list[int], limit: i64) -> None:
         """Sample how much later keys expire in the target than in the source: up to `limit` for each source part."""
         theirs: i64 = 0
         while theirs < len(self.target):
@@ -184,13 +184,16 @@ class Join:
                 our_ms = read_i64_le(self.source, ours + _EXPIRY)
                 deltas = samples[load(self.source, ours + _PART, 4)]
                 if our_ms >= 0 and len(deltas) < limit:
-                    deltas.append(their_ms - our_ms)
+                    their_lead_ms = their_leads_ms[load(self.target, theirs + _PART, 4)]
+                    deltas.append(int(their_ms - our_ms) - their_lead_ms)
             theirs += load(self.target, theirs, 4)
 
-    def mismatches(self, shifts_ms: list[int], tolerance_ms: i64) -> list[Mismatch]:
+    def mismatches(
+        self, our_leads_ms: list[int], their_leads_ms: list[int], tolerance_ms: i64
+    ) -> list[Mismatch]:
         """The keys that are not known to be equal. A negative tolerance ignores the expiry times of keys.
 
-        Expiry times match if they are the same, or if they differ by `shifts_ms[part]` within the tolerance.
+        Expiry times match if they are the same, or within the tolerance after subtracting the lead of each one's part.
         """
         source = self.source
         target = self.target
@@ -199,7 +202,7 @@ class Join:
         while theirs < len(target):
             self.count += 1
             ours = self._pair(theirs)
-            if ours < 0 or not self._is_equal(ours, theirs, shifts_ms, tolerance_ms):
+            if ours < 0 or not self._is_equal(ours, theirs, our_leads_ms, their_leads_ms, tolerance_ms):
                 found.append(
                     (
                         int(load(target, theirs + _DATABASE, 4)),
@@ -207,6 +210,7 @@ class Join:
                         None if ours < 0 else _digest_at(source, ours),
                         _digest_at(target, theirs),
                         0 if ours < 0 else int(load(source, ours + _PART, 4)),
+                        int(load(target, theirs + _PART, 4)),
                     )
                 )
             theirs += load(target, theirs, 4)
@@ -217,11 +221,13 @@ class Join:
             if ours >= 0:
                 db_index = int(load(source, ours + _DATABASE, 4))
                 part = int(load(source, ours + _PART, 4))
-                found.append((db_index, _key_at(source, ours), _digest_at(source, ours), None, part))
+                found.append((db_index, _key_at(source, ours), _digest_at(source, ours), None, part, 0))
             slot += 1
         return found
 
-    def _is_equal(self, ours: i64, theirs: i64, shifts_ms: list[int], tolerance_ms: i64) -> bool:
+    def _is_equal(
+        self, ours: i64, theirs: i64, our_leads_ms: list[int], their_leads_ms: list[int], tolerance_ms: i64
+    ) -> bool:
         size = load(self.source, ours, 4)
         if size != load(self.target, theirs, 4):
             return False
@@ -233,5 +239,7 @@ class Join:
             return True
         if our_ms < 0 or their_ms < 0:
             return False
-        shift_ms: i64 = shifts_ms[load(self.source, ours + _PART, 4)]
+        our_lead_ms: i64 = our_leads_ms[load(self.source, ours + _PART, 4)]
+        their_lead_ms: i64 = their_leads_ms[load(self.target, theirs + _PART, 4)]
+        shift_ms = their_lead_ms - our_lead_ms
         return shift_ms - tolerance_ms <= their_ms - our_ms <= shift_ms + tolerance_ms

@@ -1,16 +1,21 @@
 """Writes keys to an RDB file from a server's replies: DUMP or MGET for the value, PEXPIRETIME for the expiry."""
 
+from typing import Final
+
 from mypy_extensions import i64
 
 from gossamer.base.intrinsics import write_span
 from gossamer.rdb.format import OPCODE_EXPIRE_TIME_MS, PAYLOAD_FOOTER_BYTES, TYPE_STRING
 from gossamer.rdb.output import Output
 
+_TIME_MAX_MS: Final = i64(0x7FFFFFFFFFFFFFFF)
+
 
 def _begin_key(output: Output, key: bytes, type_byte: i64, expiry: int, now_ms: i64) -> None:
     if expiry >= 0:
         output.byte(OPCODE_EXPIRE_TIME_MS)
-        output.int64(expiry + int(now_ms))
+        at_ms: i64 = expiry
+        output.int64(at_ms + now_ms if at_ms <= _TIME_MAX_MS - now_ms else _TIME_MAX_MS)
     output.byte(type_byte)
     output.string(key)
 

@@ -77,11 +77,14 @@ class StreamEncoder:
     def add_units(
         self, units: list[Unit], special: frozenset[bytes], on_special: Callable[[int, list[bytes]], object]
     ) -> None:
-        """Encode the writes in order; a command that is in `special` is passed to `on_special` instead."""
+        """Encode the writes in order; a command that is in `special` is passed to `on_special` instead.
+
+        So is a SET with a relative TTL, if `special` has SETEX.
+        """
         for unit in units:
             for db_index, argv in unit:
                 self.names.add(argv[0])
-                if argv[0] in special:
+                if argv[0] in special or (relative_ttl_index(argv) > 0 and b"SETEX" in special):
                     on_special(db_index, argv)
                 else:
                     self.add(db_index, argv)
@@ -99,3 +102,14 @@ class StreamEncoder:
         data = self.out.getvalue()
         self.out = BytesWriter()
         return data
+
+
+def relative_ttl_index(argv: list[bytes]) -> i64:
+    """The index of EX or PX in a SET; 0 for any other write."""
+    index: i64 = len(argv) - 2
+    if index >= 3 and argv[0] == b"SET":
+        while index >= 3:
+            if len(argv[index]) == 2 and argv[index].upper() in (b"EX", b"PX"):
+                return index
+            index -= 1
+    return 0

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import gossamer
 from gossamer.ops.data import reader as reader_module
 from gossamer.ops.data import writer as writer_module
 from gossamer.ops.data.dataset import MARKER
@@ -438,15 +439,13 @@ def test_a_linked_or_renamed_backup_is_recognized(source, target, tmp_path):
 
 
 @pytest.mark.parametrize("kind", [REDIS, "valkey-server-9"])
-def test_fields_that_expired_since_the_backup_are_named_and_can_be_recovered(
-    kind, target, tmp_path, monkeypatch
-):
+def test_fields_that_expired_since_the_backup_are_named_and_can_be_recovered(kind, target, tmp_path):
     with ServerProcess(kind, AT_ONCE) as source:
         do(source, "HSET h a 1", f"HPEXPIREAT h {LATER_MS} FIELDS 1 a")
         succeeds("backup", source, tmp_path)
-    for module in ("backup.restore", "data.writer"):
-        monkeypatch.setattr(f"gossamer.ops.{module}.now_ms", lambda: LATER_MS + 1)
-    assert "drop-all keeps them): h" in succeeds("restore", tmp_path, target)
+    with gossamer.Server() as later:
+        later.clock.shift(LATER_MS / 1000 - later.clock.time() + 1)
+        assert "drop-all keeps them): h" in succeeds("restore", tmp_path, later)
     succeeds("restore", tmp_path, target, "--ttl", "drop-all")
     assert do(target, "HGET h a") == b"1" and do(target, "HTTL h FIELDS 1 a") == [-1]
 

@@ -338,3 +338,16 @@ def test_the_browser_changes_nothing_while_another_sentinel_leads_a_failover():
             group.begin_failover()
         with pytest.raises(BrowseError, match="Nothing was written"), source.changing():
             pass
+
+
+@pytest.mark.parametrize("reason", ["no longer answers", "has restarted"])
+def test_a_crash_is_noticed_without_info(reason):
+    with ServerProcess(REDIS, ["--user", "app", "on", ">secret", "~*", "+get", "+set"]) as server:
+        source = DataSource("live", "live", 1000)
+        source.attach(parse_target(f"app:secret@{at(server)}"))
+        with source.changing():
+            pass
+        with pytest.raises(BrowseError, match=reason), source.changing():
+            server.crash()
+            if reason == "has restarted":
+                server.start()

@@ -3,6 +3,8 @@
 Owns the expiry times of restored keys, which targets are refused, and how an interrupted restore resumes: until
 everything is written and checked, the key MARKER in the target records which restore is running.
 
+Invariant: a key is deleted only if --exact asks for that, or if this process wrote it.
+
 The data is read in parts. A part is one snapshot: a file, or one shard of a backup or of a live server.
 """
 
@@ -10,9 +12,10 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Generator, Sequence
-from contextlib import closing, suppress
-from dataclasses import dataclass
+from collections.abc import Callable, Generator, Iterable, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, replace
+from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final
 
@@ -24,14 +27,13 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import (
     MARKER,
-    TIME_MAX_MS,
     DataError,
     KeyTally,
     Part,
     PrintLine,
     Scope,
     label,
-    now_ms,
+    loss_lines,
 )
 from gossamer.ops.data.destination import (
     LOST_MISSING,
@@ -41,16 +43,22 @@ from gossamer.ops.data.destination import (
     check_databases,
 )
 from gossamer.ops.data.digest import WITH_FIELD_EXPIRY
+from gossamer.ops.data.expiry import by_clock, translated, unexpired
+from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
-from gossamer.ops.data.live_source import is_forbidden
+from gossamer.ops.data.key_set import KeyLog
+from gossamer.ops.data.live_source import identifiers_in, is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.data.server_clock import ServerClock, warn_of_clocks
 from gossamer.ops.data.snapshot_file import SnapshotFile
+from gossamer.ops.data.surplus import Keys, beyond, delete_keys, held_keys, prune_definitions, prune_libraries
 from gossamer.ops.data.writer import TrialWriter, decoding, encoded_for
 from gossamer.rdb.ambiguous import form_of_file
+from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.entry_batches import of_types
-from gossamer.rdb.entry_times import any_expiring, persist, shifted, with_fields_expiring
+from gossamer.rdb.entry_times import persist, with_fields_expiring
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 
 PASSES: Final = 3
@@ -67,6 +75,7 @@ class BackupRestoreOptions(Choice):
     into_db: int = -1
     ttl: str = "shift"  # or "keep", "drop" or "drop-all"
     replaces: bool = False
+    is_exact: bool = False  # delete what the source does not have; needs `replaces`
     if_empty: bool = False
     if_backup_exists: bool = False
     dry_run: bool = False
@@ -85,36 +94,46 @@ class BackupRestoreOptions(Choice):
         return Scope(self.keys, self.db, self.into_db)
 
 
-def time_fields(entries: list[Entry], reader: DataReader, ttl: str) -> None:
-    """Remove the expiry times of hash fields, or note those that have passed since the snapshot."""
-    if ttl == "drop-all":
-        for entry in of_types(entries, list(WITH_FIELD_EXPIRY)):
-            plain = encoded_for(entry, VERSION_OLDEST_WRITTEN, at_ms=0).entry
-            assert plain is not None
-            entry.value_type, entry.value = plain.value_type, plain.value
-    elif ttl != "keep" and not reader.parts[reader.index].is_live:
-        with decoding():
-            for entry in with_fields_expiring(entries, reader.taken_ms[reader.index], now_ms()):
-                reader.tally.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
+Clocks = Callable[
+    [list[Entry]], Iterable[tuple[ServerClock, list[Entry]]]
+]  # groups entries by their target's clock
 
 
-def timed_batches(reader: DataReader, ttl: str) -> Generator[list[Entry]]:
+def timed_batches(reader: DataReader, ttl: str, clocks: Clocks) -> Generator[list[Entry]]:
     """The batches with their expiry times in the target, without the keys that have expired."""
-    begun_ms: dict[int, int] = {}
+    resumed: dict[int, ServerClock] = {}  # a snapshot's time runs again from when its first keys are read
+    tally = reader.tally
     with closing(reader.batches()) as batches:
         for batch in batches:
-            time_fields(batch, reader, ttl)
             if ttl in ("drop", "drop-all"):
                 persist(batch)
-            elif any_expiring(batch):
-                index, count = reader.index, len(batch)
-                at_ms = begun_ms.setdefault(index, now_ms())
-                is_shifted = ttl == "shift" and not reader.parts[index].is_live
-                shift_ms = max(at_ms - reader.taken_ms[index], -TIME_MAX_MS) if is_shifted else 0
-                batch = shifted(batch, shift_ms, at_ms)
-                reader.tally.expired += count - len(batch)
-            if batch:
-                yield batch
+            for entry in of_types(batch, list(WITH_FIELD_EXPIRY)) if ttl == "drop-all" else ():
+                plain = encoded_for(entry, VERSION_OLDEST_WRITTEN).entry
+                assert plain is not None
+                entry.value_type, entry.value = plain.value_type, plain.value
+            live, taken_ms = reader.parts[reader.index].clock, reader.taken_ms[reader.index]
+            source = live or resumed.setdefault(reader.index, ServerClock.starting_at(taken_ms))
+            for target, group in clocks(batch):
+                if live:
+                    group = translated(group, source, target, tally, ttl == "shift")
+                else:
+                    with decoding():
+                        for entry in (
+                            with_fields_expiring(group, taken_ms, target.now_ms()) if ttl != "keep" else ()
+                        ):
+                            tally.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
+                    shift_ms = target.offset_ms - source.offset_ms if ttl == "shift" and taken_ms else 0
+                    group = unexpired(group, shift_ms, target.now_ms(), tally)
+                if group:
+                    yield group
+
+
+def file_clock(reader: DataReader, ttl: str) -> ServerClock:
+    """The time of a file that is written. This host's clock may postpone expiry times, but never expires a key."""
+    if live := [part.clock for part in reader.parts if part.clock]:
+        return min(live)
+    taken = ServerClock.starting_at(reader.taken_ms[0])
+    return max(taken, ServerClock.of_host()) if ttl == "shift" and reader.taken_ms[0] else taken
 
 
 def restore_to_file(
@@ -123,14 +142,16 @@ def restore_to_file(
     """Write all parts into one RDB file, in the version of the first part that has keys."""
     tally = KeyTally()
     reader = DataReader(parts, options.scope(), tally, progress)
-    with closing(timed_batches(reader, options.ttl)) as batches:
+    clock = cache(partial(file_clock, reader, options.ttl))  # known once the first header is read
+    with closing(timed_batches(reader, options.ttl, lambda batch: [(clock(), batch)])) as batches:
         entries = chain.from_iterable(batches)
         first = list(islice(entries, 1))
         version = max(reader.version, VERSION_OLDEST_WRITTEN)
         form = form_of_file(reader.version, reader.aux) or LONG
         with SnapshotFile(path, version, options.replaces, "--replace", form) as file:
-            created_ms = now_ms() if options.ttl == "shift" else reader.taken_ms[0]
-            file.writer.aux(b"ctime", b"%d" % (created_ms // 1000))
+            file.at_ms = reader.taken_ms[0]
+            if reader.taken_ms[0]:
+                file.writer.aux(b"ctime", b"%d" % (clock().now_ms() // 1000))
             file.add_extras(reader.extras)
             for entry in chain(first, entries):
                 file.add(entry, tally)
@@ -162,6 +183,10 @@ class ServerRestore:
         self.replaces = options.replaces
         self.done = 0  # parts that an earlier run has written
         self.is_resumed = False
+        self.was_empty = False  # before the first run, in the databases that are written
+        self.version = source_version(parts)  # as the first run found it
+        self.may_have_leftovers = False  # an earlier run may have written keys that the source no longer has
+        self.earlier: list[KeyLog] = []  # the keys that the earlier passes of this run have written
         self.marks = not options.dry_run
         self.marker_db = max(self.scope.in_target().db, 0)
         self.plan: dict[str, object] = {
@@ -182,7 +207,10 @@ class ServerRestore:
 
     def mark(self, done: int) -> None:
         if self.marks:
-            self.on_marker("SET", json.dumps({**self.plan, "done": done}))
+            self.on_marker(
+                "SET",
+                json.dumps({**self.plan, "done": done, "was_empty": self.was_empty, "version": self.version}),
+            )
 
     def unmark(self) -> None:
         if self.marks:
@@ -191,19 +219,22 @@ class ServerRestore:
     def admit(self) -> bool:
         """Check the target. Returns whether there is anything to do; raises DataError if it must not be written to."""
         options = self.options
-        databases = InfoSnapshot(self.router).databases()
+        info_snapshot = InfoSnapshot(self.router)
+        databases = info_snapshot.databases()
+        self.was_empty = not any(map(self.scope.in_target().covers_db, databases))
+        if options.is_exact and self.scope.db in (-1, self.scope.in_target().db):
+            sources = {name for part in self.parts if part.is_live for name in part.identifiers}
+            if any(sources & identifiers_in(fields) for fields in info_snapshot.nodes.values()):
+                raise DataError(
+                    f"{self.target} is the source or its primary, so --exact would delete new keys"
+                )
         count = databases.total() if options.into_db < 0 else databases[options.into_db]
         marker = self.on_marker("GET")
         is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
             marker_state = marked(marker)
             if {name: marker_state.get(name) for name in self.plan} == self.plan:
-                self.is_resumed = True
-                self.replaces = self.replaces or not options.is_selective()
-                self.done = marker_state["done"] if all(part.taken_ms for part in self.parts) else 0
-                self.print_line(
-                    f"{self.target}: resuming; {self.done} of {len(self.parts)} parts are already written"
-                )
+                self.resume(marker_state)
                 return True
             is_unfinished = options.if_empty and marker_state.get("scope") in (None, self.plan["scope"])
             if (
@@ -221,12 +252,25 @@ class ServerRestore:
         if count and not options.replaces and not options.is_selective():
             raise DataError(
                 f"{self.target} holds {count:,} keys; --replace overwrites those that the backup has too, and keeps "
-                "the others"
+                "the others; --exact deletes the others"
             )
         self.check_source(reads_all=bool(count))
         if marker is None:
             self.unmark()  # tests the permission: a user who may not delete the marker must not set it
         return True
+
+    def resume(self, marker_state: dict[str, Any]) -> None:
+        options = self.options
+        self.is_resumed = True
+        self.replaces = self.replaces or not options.is_selective()
+        if all(part.taken_ms for part in self.parts) and not options.is_exact:
+            self.done = marker_state["done"]
+        self.was_empty = bool(marker_state.get("was_empty", not options.is_selective()))
+        current, self.version = self.version, marker_state.get("version", [])
+        self.may_have_leftovers = self.was_empty and (current is None or current != self.version)
+        self.print_line(
+            f"{self.target}: resuming; {self.done} of {len(self.parts)} parts are already written"
+        )
 
     def check_source(self, reads_all: bool) -> None:
         """Before the first write, check the source for damage and for databases that the target lacks."""
@@ -250,12 +294,32 @@ class ServerRestore:
             check_databases(self.router, self.scope, databases)
 
     def run(self) -> KeyTally:
+        warn_of_clocks(
+            [*self.router.clocks(), *(part.clock for part in self.parts if part.clock)], self.print_line
+        )
         self.mark(self.done)
+        try:
+            with ExitStack() as resources:
+                return self.run_passes(resources)
+        except KeyboardInterrupt:
+            if self.marks:
+                self.print_line(f"{self.target}: interrupted; run the same command again to resume")
+            raise
+
+    def run_passes(self, resources: ExitStack) -> KeyTally:
         for attempt in range(1, PASSES + 1):
-            tally, has_failed_over = self.write()
-            if not has_failed_over and not (self.done and LOST_MISSING in tally.losses.counts):
+            tally = KeyTally()
+            destination = Destination(
+                self.router, tally, self.replaces, self.options.allows_loss, self.progress
+            )
+            resources.callback(destination.close)
+            self.write(destination)
+            if not destination.has_failed_over and not (self.done and LOST_MISSING in tally.losses.counts):
                 break
             self.done, self.is_resumed = 0, True
+            self.replaces |= self.was_empty  # much cheaper than reading back the keys of the last pass
+            if self.replaces and self.parts[0].is_live:
+                self.earlier.append(destination.stored)
             self.mark(0)
             if attempt == PASSES or not all(part.is_repeatable for part in self.parts):
                 raise DataError(f"{self.target}: a failover may have dropped writes; run the restore again")
@@ -265,43 +329,102 @@ class ServerRestore:
         tally.held -= self.marks
         return tally
 
-    def write(self) -> tuple[KeyTally, bool]:
-        tally = KeyTally()
+    def write(self, destination: Destination) -> None:
+        options, tally = self.options, destination.tally
         width = min(len(self.router.addresses), SHARDS_AT_ONCE)
         reader = DataReader(self.parts, self.scope, tally, self.progress, width)
-        with closing(
-            Destination(self.router, tally, self.replaces, self.options.allows_loss, self.progress)
-        ) as destination:
-            if self.options.dry_run:
-                destination.writer = TrialWriter(self.router, tally, self.replaces)
-            try:
-                self.write_keys(reader, destination)
-                if not self.options.dry_run:
-                    destination.reconcile()
-            except Exception:
-                self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
-                with suppress(DataError, Unreachable, Refused):
-                    if self.is_resumed or destination.writer.may_have_written:
-                        self.mark(self.done)  # eviction may have taken the marker too
-                    else:
-                        self.unmark()
-                raise
-            if self.scope.patterns:
-                reader.extras.report(tally.notes, carries_modules=False)
-            else:
-                reader.extras.report(tally.losses, carries_modules=False, carries_definitions=True)
-                if not self.options.dry_run:
-                    carry_indexes(self.router, reader.extras, self.scope, self.options.replaces, tally.losses)
-            if not self.options.dry_run:
-                carry_libraries(
-                    self.router, reader.extras.libraries, self.scope, self.options.replaces, tally
+        if options.dry_run:
+            destination.writer = TrialWriter(self.router, tally, self.replaces, destination.expect)
+        try:
+            self.write_keys(reader, destination)
+            if not options.dry_run:
+                destination.reconcile()
+            if not destination.has_failed_over:
+                self.handle_surplus(destination, reader.extras)
+        except Exception:
+            self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
+            with suppress(DataError, Unreachable, Refused):
+                if self.is_resumed or destination.writer.may_have_written:
+                    self.mark(self.done)  # eviction may have taken the marker too
+                else:
+                    self.unmark()
+            raise
+        if self.scope.patterns:
+            reader.extras.report(tally.notes, carries_modules=False)
+        else:
+            reader.extras.report(tally.losses, carries_modules=False, carries_definitions=True)
+            if not options.dry_run:
+                carry_indexes(self.router, reader.extras, self.scope, options.replaces, tally.losses)
+        if not options.dry_run:
+            carry_libraries(self.router, reader.extras.libraries, self.scope, options.replaces, tally)
+            tally.held = destination.check_failover().key_count()
+
+    def handle_surplus(self, destination: Destination, extras: Extras) -> None:
+        """After the whole source was written, deal with what only the target has."""
+        options, tally = self.options, destination.tally
+        surplus = beyond(destination.stored, held_keys(self.router, self.scope.in_target()))
+        if any(part.missing for part in self.parts) or (tally.losses.counts and not options.allows_loss):
+            if options.is_exact:
+                self.print_line("warning: --exact deletes nothing, because the restore is incomplete")
+        elif options.is_exact:
+            self.delete(surplus, tally)
+            self.prune_extras(extras, tally)
+        else:
+            if self.earlier:
+                self.delete(
+                    beyond(destination.stored, (r[:2] for log in self.earlier for r in log.records())), tally
                 )
-                destination.check_failover()
-            return tally, destination.has_failed_over
+            if self.may_have_leftovers:
+                self.report_leftovers(surplus, tally)
+
+    def delete(self, surplus: Iterable[Keys], tally: KeyTally) -> None:
+        for db_index, keys in surplus:
+            if tally.read == tally.filtered and not self.options.allows_shrink:
+                raise DataError(
+                    f"the source has no keys to restore, so those of {self.target} are kept; "
+                    "--exact --allow-shrink deletes them"
+                )
+            if not self.options.dry_run:
+                delete_keys(self.router, db_index, keys)
+            for key in keys:
+                tally.notes.add(self.deleted("keys"), label(db_index, key))
+
+    def deleted(self, what: str) -> str:
+        return (
+            f"{what} that the source does not have {'would be' if self.options.dry_run else 'were'} deleted"
+        )
+
+    def prune_extras(self, extras: Extras, tally: KeyTally) -> None:
+        scope, is_dry_run = self.scope, self.options.dry_run
+        if scope.patterns or not scope.covers_db(0) or scope.target_db(0) != 0:
+            return
+        if extras.omitted or extras.opaque():
+            self.print_line(
+                "warning: --exact keeps the libraries and indexes, because not all of the source's are known"
+            )
+            return
+        for name in sorted(prune_libraries(self.router, extras, is_dry_run)) if scope.is_whole() else ():
+            tally.notes.add(self.deleted("function libraries"), name)
+        for name in sorted(
+            prune_definitions(self.router, extras, is_dry_run, self.progress, self.print_line)
+        ):
+            tally.notes.add(self.deleted("indexes or dictionaries"), name)
+
+    def report_leftovers(self, surplus: Iterable[Keys], tally: KeyTally) -> None:
+        """Let the user decide about these keys: the interrupted run or a client may have written them."""
+        found = tally.notes if self.options.replaces else Losses()
+        for db_index, keys in surplus:
+            for key in keys:
+                found.add("keys in the target are not, or no longer, in the source", label(db_index, key))
+        if found.counts and not self.options.replaces:
+            raise DataError(
+                f"{'; '.join(loss_lines(found))}. To finish the restore, add --exact to delete them, "
+                "or --replace to keep them"
+            )
 
     def write_keys(self, reader: DataReader, destination: Destination) -> None:
         current = self.done
-        with closing(timed_batches(reader, self.options.ttl)) as batches:
+        with closing(timed_batches(reader, self.options.ttl, partial(by_clock, self.router))) as batches:
             for number, batch in enumerate(batches):
                 if number == 0:
                     warn_of_shards(self.router, reader.extras, self.scope, self.print_line)
@@ -316,6 +439,14 @@ class ServerRestore:
                 else:
                     destination.add_all(batch)
         destination.writer.flush()
+
+
+def source_version(parts: Sequence[Part]) -> list[list[int]] | None:
+    """A value that changes when the source's files do; None if changes cannot be detected. A backup never changes."""
+    files = [part for part in parts if not part.taken_ms]
+    if any(part.size_bytes < 0 or not os.path.isfile(part.name) for part in files):
+        return None
+    return [[part.size_bytes, os.stat(part.name).st_ctime_ns] for part in files]
 
 
 def marked(marker: bytes) -> dict[str, Any]:
@@ -350,7 +481,10 @@ def restore(
 ) -> KeyTally | None:
     """Run the restore; a string as the destination is a path. Returns None if there was nothing to do."""
     try:
-        parts = parts_of(word, access, options, print_line, connect, options.scope())
+        choice = (
+            replace(options, allows_loss=False) if options.is_exact else options
+        )  # it needs the whole source
+        parts = parts_of(word, access, choice, print_line, connect, options.scope())
     except NoBackup as error:
         if not options.if_backup_exists:
             raise

@@ -41,13 +41,21 @@ class ScratchError(DataError):
 class ScratchServer:
     """A server that runs until `close`, or until a signal ends this process. It holds decrypted data."""
 
-    def __init__(self, server: str = "", arguments: Iterable[str] = (), program: str = "") -> None:
+    def __init__(
+        self, server: str = "", arguments: Iterable[str] = (), program: str = "", frozen_ms: int = 0
+    ) -> None:
+        """With `frozen_ms`, the wall clock of a Gossamer server stays at that time."""
         self.folder = Path(tempfile.mkdtemp(prefix="gossamer-"))
         self.address = Address("", 0, str(self.folder / "socket"))
         self.log = self.folder / "log"
         product, _, version = server.partition(" ")
         compat = compat_for(product, version if version[:1].isdigit() else "7.2").name
-        own = [sys.executable, "-m", "gossamer", "serve", "--compat", compat, "--allow-newer-data", "yes"]
+        module = (
+            ["gossamer.cli.frozen_server", str(os.getpid()), str(frozen_ms)]
+            if frozen_ms
+            else ["gossamer", "serve"]
+        )
+        own = [sys.executable, "-m", *module, "--compat", compat, "--allow-newer-data", "yes"]
         command = shlex.split(program) or own
         command += ["--port", "0", "--unixsocket", self.address.path, "--save", "", "--dir", str(self.folder)]
         command += ["--databases", str(DATABASES), "--loglevel", "warning", "--rdbcompression", "no"]

@@ -22,6 +22,7 @@ from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
+from gossamer.ops.data.server_clock import read_clock
 from gossamer.ops.data.sides import Side
 from gossamer.ops.data.writer import FOREIGN_TYPES, KeyWriter, is_long_bitmap
 from gossamer.ops.stores.stores import Store
@@ -31,7 +32,8 @@ from gossamer.rdb.entry_times import shifted
 from gossamer.rdb.format import TYPE_BITMAP, TYPE_MODULE_2
 from gossamer.rdb.modules import decoded_module
 
-POSTPONED_MS: Final = 100 * 365 * 86_400_000  # so that no key expires before it is compared
+FROZEN_MS: Final = 1_000_000_000_000  # before any backup was made, so that no key or field has expired
+POSTPONED_MS: Final = 100 * 365 * 86_400_000  # the same for keys in a --replay-server, whose clock runs
 DOUBTFUL_TYPES: Final = [*FOREIGN_TYPES, TYPE_MODULE_2]
 
 
@@ -53,7 +55,7 @@ def verify(
     if manifest.needs_replay():
         verdict.problems += backup_damage(store, manifest)
     else:
-        with ScratchServer(manifest.server, (), replay_server) as server:
+        with ScratchServer(manifest.server, (), replay_server, FROZEN_MS) as server:
             verify_snapshots(snapshot_parts(store, manifest, key), server, progress, verdict)
     if manifest.follows:
         verify_archive(store, manifest, Choice(key, LATEST, "", replay_server), progress, verdict)
@@ -93,7 +95,8 @@ class Loader:
 
 def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progress, verdict: Verdict) -> None:
     """Restore the snapshots into the server and compare the two, reading the backup only once."""
-    restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True)])
+    clock = read_clock(server.connection.call)
+    restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True, clock=clock)])
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
         reader = comparison.source_reader
         tally = reader.tally

@@ -22,8 +22,8 @@ from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, i
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.walk import KeyWalk
 from gossamer.ops.common.client import Refused, Word
-from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, loss_lines, now_ms
-from gossamer.ops.data.digest import digest_of
+from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, loss_lines
+from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.router import NoDatabase, Request
 from gossamer.ops.data.writer import KeyWriter
@@ -130,8 +130,8 @@ class Comparison(Job):
                 (missing if live_kind == b"none" else on_both)[key] = backup_kind.decode("latin-1")
             else:
                 yield key, CHANGED, backup_kind.decode("latin-1")
-        age_ms = now_ms() - self.backup.source.now_ms()
         for key, ttl_ms in zip(missing, self.ttls(self.backup, db_index, missing), strict=True):
+            age_ms = self.live.now_ms(key) - self.backup.source.now_ms()
             yield key, EXPIRED if 0 <= ttl_ms <= age_ms else MISSING, missing[key]
         small = small_keys(self.live, db_index, on_both)
         small = small_keys(self.backup, db_index, {key: on_both[key] for key in small})
@@ -140,7 +140,7 @@ class Comparison(Job):
             KeyReader(self.backup).read(names), KeyReader(self.live).read(names), strict=True
         ):
             if saved is not None:
-                yield name[1], verdict_of(saved, present), on_both.pop(name[1])
+                yield name[1], verdict_of(saved, present, self.live.now_ms(name[1])), on_both.pop(name[1])
         for key, kind in on_both.items():
             yield key, self.large_verdict(db_index, key, kind), kind
 
@@ -216,11 +216,10 @@ def group_positions(key: Key) -> list[Any]:
     return sorted(group[1:8:2] for group in key.call("XINFO GROUPS"))
 
 
-def verdict_of(saved: Entry, present: Entry | None) -> str:
+def verdict_of(saved: Entry, present: Entry | None, at_ms: int) -> str:
     if present is None:
         return MISSING
-    is_identical = (saved.value_type, saved.value) == (present.value_type, present.value)
-    if not is_identical and not digest_of(saved).has_value_of(digest_of(present), now_ms()):
+    if not same_value(saved, present, at_ms):
         return CHANGED
     return SAME if (saved.expire_at_ms < 0) == (present.expire_at_ms < 0) else TTL
 
@@ -294,18 +293,18 @@ class Restore(Job):
         for name, entry in KeyReader(backup).read(names):
             if entry is None:
                 raise BrowseError(f"The backup has no key {escape(name[1])}.")
-            if any(at_ms <= now_ms() for at_ms in digest_of(entry).fields.values()):
+            if any(at_ms <= live.now_ms(name[1]) for at_ms in digest_of(entry).fields.values()):
                 self.tally.notes.add(
                     "hashes without the fields that have expired since the backup", entry.key
                 )
             if entry.expire_at_ms >= 0:
                 entry.expire_at_ms = min(
-                    int(entry.expire_at_ms) + now_ms() - self.backup.now_ms(), TIME_MAX_MS
+                    int(entry.expire_at_ms) + live.now_ms(name[1]) - self.backup.now_ms(), TIME_MAX_MS
                 )
             writer.add(entry)
         writer.flush()
         for name in KeyReader(live).absent(list(stored)) if stored else ():
-            if not 0 <= stored[name] <= now_ms():
+            if not 0 <= stored[name] <= live.now_ms(name[1]):
                 self.tally.losses.add("keys that were gone right after they were written", name[1])
 
     def status(self) -> Document:

@@ -9,9 +9,7 @@ from __future__ import annotations
 import io
 import os
 import re
-import shlex
 import shutil
-import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -95,9 +93,6 @@ class SnapshotSource(DataSource):
 
     def start_server(self, at_ms: int, *directives: str) -> ScratchServer:
         self.frozen_ms = at_ms
-        program = shlex.join(
-            [sys.executable, "-m", "gossamer.cli.frozen_server", str(os.getpid()), str(at_ms)]
-        )
         common = [
             "--compat",
             "redis:8.8",
@@ -109,7 +104,7 @@ class SnapshotSource(DataSource):
         with self.lock:
             if self.is_closed:
                 raise DataError("it was closed")
-            self.scratch = ScratchServer("", [*common, *directives], program)
+            self.scratch = ScratchServer("", [*common, *directives], frozen_ms=at_ms)
             return self.scratch
 
     def load_parts(self, parts: Sequence[Part], scope: Scope) -> ScratchServer:

@@ -20,6 +20,7 @@ from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, now_ms
 from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
+from gossamer.ops.data.live_source import named_replica
 from gossamer.ops.data.router import Request, Router, SystemRouter
 from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import with_nodes
@@ -82,6 +83,8 @@ class DataSource:
     def attach(self, target: Target) -> None:
         """Find the servers. Raises Unreachable and Refused."""
         self.target, self.system = target, system_of(target)
+        if self.system.kind == "replication" and named_replica(target, self.system):
+            self.notes.append(f"{target} is a replica; the keys shown are those of its primary.")
         self.failover_check = FailoverCheck(target, self.system, Connection, system_of)
         with suppress(Unreachable), Connection(self.system.shards[0].primary.address, target.access) as first:
             fields = info_if_allowed(first, "server")

@@ -25,6 +25,7 @@ from gossamer.ops.common.targets import Address, Target, Tls
 from gossamer.ops.data.dataset import DataError, KeyTally, Name, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import Destination, load_libraries
 from gossamer.ops.data.digest import digest_of
+from gossamer.ops.data.expiry import write_with_ttls
 from gossamer.ops.data.failover_check import FailoverCheck
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
@@ -175,11 +176,11 @@ class Import:
         opener = partial(ScanSnapshot, DiscoveredNode(link.address), link.access, link.connect, self.scope)
         part = Part(str(link.address), -1, 0, opener, is_live=True)
         reader = DataReader([part], self.scope, self.tally, Progress(sys.stderr))
-        with closing(reader.entries()) as entries:
-            for entry in entries:
-                destination.add(entry)
+        with closing(reader.batches()) as batches:
+            for batch in batches:
                 if not options.copy:
-                    self.copied.add((entry.db_index, entry.key), tuple(digest_of(entry)))
+                    self.copied.add_all(((each.db_index, each.key), tuple(digest_of(each))) for each in batch)
+                write_with_ttls(destination.writer, batch, self.reading)
         reader.extras.report(self.tally.losses, carries_modules=False)
         if not options.dry_run:
             load_libraries(self.writing, reader.extras.libraries, options.replace, self.tally.losses)
@@ -218,7 +219,7 @@ class Import:
                 if not recover_rules(self.reading, entry):
                     writer.tally.losses.add(RULES.decode(), entry.key)
                 entry.db_index = name[0]
-                writer.add(entry)
+                write_with_ttls(writer, [entry], self.reading)
         writer.flush()
         if writer.tally.losses.counts:
             raise DataError("; ".join(loss_lines(writer.tally.losses)))

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from gossamer.ops.backup.records import is_name, read_manifest
+from gossamer.ops.backup.records import MANIFEST, is_name, read_manifest
 from gossamer.ops.data.extras import UNREAD_ARCHIVE
 from gossamer.ops.stores.object_store import is_object_url
 from gossamer.ops.stores.stores import Absent, StoreError, open_location
@@ -45,3 +45,13 @@ def unread_data_in_folder(folder: str, present: set[str] | None) -> str:
         return UNREAD_ARCHIVE
     missing = [shard.file for shard in manifest.shards if present is not None and shard.file not in present]
     return f"this backup lacks {', '.join(missing)}" if missing else ""
+
+
+def store_hint(folder: str, paths: Iterable[str]) -> str:
+    """If a folder with these files is a backup store, the end of a message that says what to name instead."""
+    names = [os.path.basename(os.path.dirname(path)) for path in paths if os.path.basename(path) == MANIFEST]
+    newest = max(filter(is_name, names), default="")
+    return (
+        newest
+        and f"; it is a backup store, so name one of its backups, such as {os.path.join(folder, newest)}/"
+    )

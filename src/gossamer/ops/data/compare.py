@@ -3,6 +3,10 @@
 One pass over each side stores a digest of every key in a temporary file, and a join of the two finds the suspects:
 keys that may differ. A live side keeps changing, so suspects are reread on both sides in quick succession, until
 they are equal or the rounds are used up.
+
+Times are compared on one reference clock: that of the slowest live server, or else the time of the newest snapshot.
+Each part has a lead over it. A live part's lead is measured. A snapshot's is negative if the other side was restored
+from it, and is estimated from the keys that expire on both sides.
 """
 
 from __future__ import annotations
@@ -23,15 +27,14 @@ from gossamer.ops.data.dataset import (
     Scope,
     label,
     library_name,
-    now_ms,
 )
-from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.digest import Digest, digest_of
 from gossamer.ops.data.digest_table import DigestTable
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.series_rules import RULES
+from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import libraries_of
 from gossamer.ops.data.sides import Side
 from gossamer.rdb.conversion import Losses
@@ -60,6 +63,7 @@ class Suspect:
     source: Digest | None
     target: Digest | None
     part: int = 0  # the index of the source's part (shard or file) that has the key
+    target_part: int = 0
     is_changing: bool = False
 
     def record(self) -> tuple[Any, ...]:
@@ -67,16 +71,18 @@ class Suspect:
             self.source and tuple(self.source),
             self.target and tuple(self.target),
             self.part,
+            self.target_part,
             self.is_changing,
         )
 
     @staticmethod
     def of_record(record: tuple[Any, ...]) -> Suspect:
-        source, target, part, is_changing = record
-        return Suspect(source and Digest(*source), target and Digest(*target), part, is_changing)
+        source, target, *rest = record
+        return Suspect(source and Digest(*source), target and Digest(*target), *rest)
 
 
 Prepare = Callable[[list[Entry]], list[Entry]]
+OnKey = Callable[[Name, str], None]  # gets each key that differs, and how
 
 
 class SideReader(threading.Thread):
@@ -86,6 +92,10 @@ class SideReader(threading.Thread):
         super().__init__(daemon=True)
         self.reader = reader
         self.table = DigestTable()
+        self.leads_ms = [0] * len(
+            reader.parts
+        )  # how far each part's key times are ahead of the reference clock
+        self.is_shift_unknown = False  # a restore may have given its keys their TTLs again at any time
         self.is_read = False
         self.is_stopped = False
         self.error: BaseException | None = None
@@ -111,6 +121,15 @@ class SideReader(threading.Thread):
         except BaseException as error:
             self.error = error
 
+    def has_expired(self, digest: Digest, index: int, at_ms: int) -> bool:
+        """Whether a key of this side's part has expired by a time of the reference clock."""
+        if self.reader.parts[index].is_live:
+            return 0 <= digest.ends_ms() <= at_ms + self.leads_ms[index]
+        shift_ms = (
+            at_ms - (self.reader.taken_ms[index] or at_ms) if self.is_shift_unknown else -self.leads_ms[index]
+        )
+        return 0 <= digest.ends_ms(shift_ms) <= at_ms
+
     def close(self) -> None:
         self.is_stopped = True
         if self.is_alive():
@@ -124,11 +143,20 @@ def raise_failure(readers: Sequence[SideReader]) -> None:
             raise each.error
 
 
+def is_later_state(other: SideReader, stored: SideReader) -> bool:
+    """Whether a side is the system that the stored side was taken from, and expiry can explain its fewer keys."""
+    parts = other.reader.parts
+    if parts[0].is_live and sum(part.expired_keys for part in parts) < stored.table.count - other.table.count:
+        return False
+    return any(part.identifiers & stored.reader.parts[0].identifiers for part in parts)
+
+
 class Comparison:
     """A comparison of two data sets: call `scan`, `recheck`, then `differences`. Database numbers are the target's.
 
     `ttl` is "keep" (equal expiry times), "ignore", or "shift". With "shift", all keys of a stored snapshot may expire
-    later in the target by the same amount, up to the snapshot's age, as they do after a restore.
+    later on the other side by the same amount, up to the snapshot's age, as they do after a restore; and servers
+    whose clocks disagree may have equal TTLs instead of equal expiry times.
     """
 
     def __init__(self, source: Side, target: Side, scope: Scope, ttl: str, progress: Progress) -> None:
@@ -142,16 +170,26 @@ class Comparison:
         self.source_pass = SideReader(self.source_reader)
         self.target_pass = SideReader(self.target_reader)
         self.suspects = KeyTable()
-        self.shifts_ms: dict[int, int] = {}
+        self.clocks = [part.clock for part in (*source.parts, *target.parts) if part.clock]
+        self.shift_ms = (
+            0  # how much later keys expire in the target because of a restore; negative: in the source
+        )
+        self.maybe_expired = (
+            0  # differing keys that would count as expired if no restore had shifted their times
+        )
         self.source_keys = 0
         self.target_keys = 0
         self.expired = 0  # keys that are on one side only because they have expired
         self.settled = 0  # keys that were equal when they were read again
 
+    @property
+    def shifts_ms(self) -> dict[int, int]:
+        return {0: self.shift_ms}
+
     def moment_ms(self) -> int:
         """The time of the comparison. A key that expires by then may be absent from either side."""
-        if any(part.is_live for part in (*self.source.parts, *self.target.parts)):
-            return now_ms() + CLOCK_TOLERANCE_MS
+        if self.clocks:
+            return min(self.clocks).now_ms() + CLOCK_TOLERANCE_MS
         return max(*self.source_reader.taken_ms, *self.target_reader.taken_ms) + CLOCK_TOLERANCE_MS
 
     def scan(self) -> None:
@@ -190,55 +228,70 @@ class Comparison:
         """Find the suspects, after both sides were read."""
         ours, theirs = self.source_pass.table, self.target_pass.table
         self.source_keys, self.target_keys = ours.count, theirs.count
-        if self.ttl == "shift" and not self.source.parts[0].is_live:
-            self.estimate_shifts()
-        shifts_ms = [self.shifts_ms.get(part, 0) for part in range(len(self.source.parts))]
+        passes = (self.source_pass, self.target_pass)
+        for each in passes:
+            clocks = [part.clock for part in each.reader.parts]
+            each.leads_ms = [clock.offset_ms - min(self.clocks).offset_ms if clock else 0 for clock in clocks]
+        older, newer = sorted(
+            passes, key=lambda each: (each.reader.parts[0].is_live, max(each.reader.taken_ms))
+        )
+        if self.ttl != "keep" and not older.reader.parts[0].is_live:
+            self.estimate_shifts(older, newer)
+        our_leads_ms, their_leads_ms = (
+            each.leads_ms if self.ttl == "shift" else [0] * len(each.leads_ms) for each in passes
+        )
         self.progress.begin("matching", ours.count + theirs.count, "keys")
         try:
             for join in ours.joins(theirs):
-                found = join.mismatches(shifts_ms, -1 if self.ttl == "ignore" else CLOCK_TOLERANCE_MS)
-                self.suspects.add_all(
-                    ((db_index, key), (source, target, part, False))
-                    for db_index, key, source, target, part in found
+                found = join.mismatches(
+                    our_leads_ms, their_leads_ms, -1 if self.ttl == "ignore" else CLOCK_TOLERANCE_MS
                 )
+                self.suspects.add_all((each[:2], each[2:]) for each in found)
                 self.progress.advance(join.count)
         finally:
             self.progress.end()
         ours.close()
         theirs.close()
 
-    def estimate_shifts(self) -> None:
-        samples: list[list[int]] = [[] for _ in self.source.parts]
-        with closing(self.source_pass.table.joins(self.target_pass.table)) as joins:
+    def estimate_shifts(self, stored: SideReader, other: SideReader) -> None:
+        """Find out by how much a restore of the stored side has postponed the expiry times on the other side."""
+        samples: list[list[int]] = [[] for _ in stored.reader.parts]
+        with closing(stored.table.joins(other.table)) as joins:
             for join in joins:
-                join.sample_shifts(samples, SHIFT_SAMPLES)
+                join.sample_shifts(samples, other.leads_ms, SHIFT_SAMPLES)
                 if min(map(len, samples)) >= SHIFT_SAMPLES:
                     break
+        medians = [statistics.median_low(deltas) for deltas in samples if deltas]
+        stored.is_shift_unknown = not medians and not is_later_state(other, stored)
         for part, deltas in enumerate(samples):
-            shift_ms = statistics.median_low(deltas or [0])
-            if 0 < shift_ms <= self.moment_ms() - self.source_reader.taken_ms[part]:
-                self.shifts_ms[part] = shift_ms
+            shift_ms = statistics.median_low(deltas or medians or [0])
+            taken_ms = stored.reader.taken_ms[part]
+            age_ms = self.moment_ms() - taken_ms  # negative if the other side's clock is behind
+            if taken_ms and (0 if age_ms >= 0 else -taken_ms) < shift_ms <= age_ms:
+                stored.leads_ms[part] = -shift_ms
+        self.shift_ms = max(stored.leads_ms, key=abs) * (-1 if stored is self.source_pass else 1)
 
     def verdict(self, suspect: Suspect, at_ms: int) -> str:
         """How a key differs at a time; empty if it does not."""
         source, target = suspect.source, suspect.target
-        shift_ms = self.shifts_ms.get(suspect.part, 0)
         if source is None:
-            return "" if target is None or 0 <= target.ends_ms() <= at_ms else EXTRA
+            return (
+                ""
+                if target is None or self.target_pass.has_expired(target, suspect.target_part, at_ms)
+                else EXTRA
+            )
         if target is None:
-            return "" if 0 <= source.ends_ms(shift_ms) <= at_ms else MISSING
+            return "" if self.source_pass.has_expired(source, suspect.part, at_ms) else MISSING
         if source.kind != target.kind:
             return OTHER_TYPE
         if not source.has_value_of(target, at_ms, CLOCK_TOLERANCE_MS):
             is_minor = source.kind == KIND_STREAM and source.content == target.content
             return OTHER_BOOKKEEPING if is_minor else OTHER_VALUE
-        if self.ttl == "ignore" or source.expire_at_ms == target.expire_at_ms:
+        later_ms = target.expire_at_ms - source.expire_at_ms
+        if self.ttl == "ignore" or abs(later_ms) <= CLOCK_TOLERANCE_MS:
             return ""
-        return (
-            OTHER_EXPIRY
-            if abs(source.expire_at_ms + shift_ms - target.expire_at_ms) > CLOCK_TOLERANCE_MS
-            else ""
-        )
+        shift_ms = self.target_pass.leads_ms[suspect.target_part] - self.source_pass.leads_ms[suspect.part]
+        return "" if self.ttl == "shift" and abs(later_ms - shift_ms) <= CLOCK_TOLERANCE_MS else OTHER_EXPIRY
 
     def recheck(self, rounds: int) -> None:
         """Reread the suspects up to `rounds` times, and keep only those that differ every time."""
@@ -292,25 +345,36 @@ class Comparison:
                 )
         if target:
             for name, entry in target.read(list(batch)):
-                batch[name].target = digest_of(entry) if entry else None
+                suspect = batch[name]
+                before, suspect.target = suspect.target, digest_of(entry) if entry else None
+                if not source:
+                    suspect.is_changing = (before and before.content) != (
+                        suspect.target and suspect.target.content
+                    )
 
     def differing_keys(self) -> Iterator[tuple[Name, str]]:
+        self.maybe_expired = 0
         for batch in self.suspects.batches():
             at_ms = self.moment_ms()
             for name, record in batch.items():
                 suspect = Suspect.of_record(record)
                 if what := self.verdict(suspect, at_ms):
+                    if what in (MISSING, EXTRA) and (digest := suspect.source or suspect.target):
+                        side = self.source_pass if what == MISSING else self.target_pass
+                        self.maybe_expired += side.is_shift_unknown and 0 <= digest.ends_ms() <= at_ms
                     yield name, CHANGING if suspect.is_changing else what
 
-    def key_differences(self) -> Losses:
+    def key_differences(self, on_key: OnKey | None = None) -> Losses:
         found = Losses()
         for name, what in self.differing_keys():
             found.add(what, label(*name))
+            if on_key is not None:
+                on_key(name, what)
         return found
 
-    def differences(self, with_opaque: bool = True) -> Losses:
+    def differences(self, with_opaque: bool = True, on_key: OnKey | None = None) -> Losses:
         """All differences. Libraries and module data count only if whole data sets are compared."""
-        found = self.key_differences()
+        found = self.key_differences(on_key)
         for reader in (self.source_reader, self.target_reader):
             found.counts.update(reader.tally.losses.counts)
             found.examples.update(reader.tally.losses.examples)
@@ -332,13 +396,13 @@ class Comparison:
         return found
 
     def differing_libraries(self) -> list[bytes]:
-        """The names of the function libraries that differ. Every primary of a live target must have each library."""
-        wanted = set(self.source_reader.extras.libraries.values())
-        extras = self.target_reader.extras
-        nodes = [list(extras.libraries.values())]
-        if self.target.router and self.target.router.is_cluster() and extras.libraries:
-            nodes = list(self.target.router.on_primaries(libraries_of).values())
-        return sorted({library_name(code) for codes in nodes for code in wanted ^ set(codes)})
+        """The names of the function libraries that differ. Every primary of a live side must have each library."""
+        nodes: list[set[bytes]] = []
+        for side, reader in ((self.source, self.source_reader), (self.target, self.target_reader)):
+            nodes.append(set(reader.extras.libraries.values()))
+            if side.router and side.router.is_cluster() and reader.extras.libraries:
+                nodes += map(set, side.router.on_primaries(libraries_of).values())
+        return sorted({library_name(code) for codes in nodes for code in nodes[0] ^ codes})
 
     def close(self) -> None:
         self.source_pass.close()

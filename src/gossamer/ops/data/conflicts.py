@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from itertools import groupby
 from typing import Final
 
-from gossamer.ops.data.dataset import DataError, now_ms
+from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.router import Router
@@ -57,7 +57,11 @@ def both_or_neither_expire(one: Entry, other: Entry) -> bool:
 def holds_each(reader: KeyReader, entries: list[Entry]) -> Iterator[bool]:
     found = reader.read([(entry.db_index, entry.key) for entry in entries])
     for entry, (_, present) in zip(entries, found, strict=True):
-        yield present is not None and both_or_neither_expire(entry, present) and same_value(entry, present)
+        yield (
+            present is not None
+            and both_or_neither_expire(entry, present)
+            and same_value(entry, present, reader.router.now_ms(entry.key))
+        )
 
 
 def holds_huge(reader: KeyReader, entry: Entry) -> bool:
@@ -70,7 +74,7 @@ def holds_huge(reader: KeyReader, entry: Entry) -> bool:
             return True
         theirs = digest_of(present)
         del present
-    return digest_of(entry).has_value_of(theirs, now_ms())
+    return digest_of(entry).has_value_of(theirs, reader.router.now_ms(entry.key))
 
 
 @contextmanager

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
     from gossamer.ops.common.progress import Progress
+    from gossamer.ops.data.server_clock import ServerClock
     from gossamer.rdb.conversion import Losses
     from gossamer.rdb.entry_batches import KeySelection
 
@@ -61,6 +62,10 @@ class Part:
     key_estimate: int = -1  # for the progress of a part whose size is unknown; opening may set it
     progress: Progress | None = None  # set by the reader, for an opener that takes long
     module_aux: Sequence[bytes] = ()  # module aux records of this part that its RDB stream lacks
+    clock: ServerClock | None = None  # of a live part's server
+    clock_lead_ms: int = 0  # how far the server's clock was ahead of the one that gave `taken_ms`
+    identifiers: frozenset[str] = frozenset()  # the run ID and replication ID of its server, as in a manifest
+    expired_keys: int = 0  # how many keys a live part's server has ever expired
 
 
 @dataclass(frozen=True)

@@ -25,18 +25,17 @@ from gossamer.ops.data.dataset import (
     label,
     library_name,
     loss_lines,
-    now_ms,
 )
 from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced, last_promotion
 from gossamer.ops.data.key_set import KeyLog
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
+from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of
 from gossamer.ops.data.writer import KeyWriter, decoding
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.entry_batches import memory_needed
 
-CLOCK_TOLERANCE_MS: Final = 1000
 LOST_MISSING: Final = "keys were written but are not in the target"
 LOST_LIBRARY: Final = "function libraries were not loaded"
 
@@ -133,7 +132,7 @@ def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
 
 
 class Destination:
-    """One pass of writing: `add` every entry, then `reconcile`. Eviction stops it unless `allows_loss`."""
+    """One pass of writing: `add_all` entries, then `reconcile`. Eviction stops it unless `allows_loss`."""
 
     def __init__(
         self,
@@ -160,9 +159,6 @@ class Destination:
         with decoding():
             self.stored.append(entries)
         self.expected[entries[0].db_index] += len(entries)
-
-    def add(self, entry: Entry) -> None:
-        self.writer.add(entry)
 
     def add_all(self, entries: list[Entry]) -> None:
         self.writer.add_all(entries)
@@ -221,7 +217,7 @@ class Destination:
             self.progress.advance(len(keys))
             times_ms = dict(zip(keys, ends_ms, strict=True)) if absent else {}
             for key in absent:
-                if 0 <= times_ms[key] <= now_ms() + CLOCK_TOLERANCE_MS:
+                if 0 <= times_ms[key] <= self.router.now_ms(key) + CLOCK_TOLERANCE_MS:
                     self.tally.notes.add("keys have expired since they were written", label(db_index, key))
                 else:
                     self.tally.losses.add(LOST_MISSING, label(db_index, key))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
-from gossamer.ops.data.dataset import DataError, key_text, now_ms
+from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.key_reader import entry_of_payload
 from gossamer.rdb.content_hashes import ContentHasher
 from gossamer.rdb.elements import ElementReader, ElementVisitor
@@ -85,10 +85,11 @@ def ends_ms(entry: Entry) -> int:
     return digest_of(entry).ends_ms() if entry.value_type in WITH_FIELD_EXPIRY else int(entry.expire_at_ms)
 
 
-def same_value(one: Entry, other: Entry) -> bool:
+def same_value(one: Entry, other: Entry, at_ms: int = 0) -> bool:
+    """Whether the values are equal, apart from fields that have expired by `at_ms`."""
     if one.value_type == other.value_type and one.value == other.value:
         return True
-    return digest_of(one).has_value_of(digest_of(other), now_ms())
+    return digest_of(one).has_value_of(digest_of(other), at_ms)
 
 
 def same_payload(one: bytes, other: bytes) -> bool:

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.base.info import number_in
-from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     NO_HISTORY,
@@ -64,6 +64,25 @@ def promotions(primaries: Mapping[Address, Mapping[str, str]]) -> dict[Address, 
 def is_replaced(before: Mapping[T, str], after: Mapping[T, str]) -> bool:
     """Whether a primary is no longer one, or was a replica in between. The values are their `last_promotion`."""
     return any(name not in after or after[name] not in ("", promotion) for name, promotion in before.items())
+
+
+def info_or_hello(connection: Connection) -> dict[str, str]:
+    """A server's INFO. If that is denied, its role and this client's ID from HELLO, which no ACL can deny."""
+    try:
+        return info_of(connection)
+    except Refused as error:
+        if not error.is_denial():
+            raise
+    hello = pairs(
+        as_list(connection.call_each([["HELLO", 2]])[0])
+    )  # even an error shows that the server is up
+    return {"role": text_of(hello.get("role", b"")), "client_id": str(hello.get("id", ""))}
+
+
+def has_restarted(before: Mapping[str, str], after: Mapping[str, str]) -> bool:
+    """Without a run ID, the evidence is a client ID that has not grown."""
+    is_counting_anew = 0 < number_in(after, "client_id") <= number_in(before, "client_id")
+    return is_counting_anew or after.get("run_id") != before.get("run_id")
 
 
 def has_lost_replicas(fields: Mapping[str, str]) -> bool:
@@ -122,10 +141,10 @@ class FailoverCheck:
         self.replicas |= {node.address: math.inf for shard in system.shards for node in shard.replicas}
 
     def primaries(self, waits: bool = True) -> dict[Address, dict[str, str]]:
-        """The current primaries, each with its INFO if that is available. Raises FailoverInProgress."""
+        """The current primaries, each with its `info_or_hello` if it answers. Raises FailoverInProgress."""
         found = self.settle(waits)
         if self.system.kind == "cluster":
-            return {address: self.ask(address, info_of) or {} for address in found}
+            return {address: self.ask(address, info_or_hello) or {} for address in found}
         return found
 
     def settle(self, waits: bool = True) -> dict[Address, dict[str, str]]:
@@ -157,17 +176,17 @@ class FailoverCheck:
         for address, fields in before.items():
             if fields and not after[address]:
                 return f"{address} no longer answers"
-            if fields and after[address].get("run_id") != fields.get("run_id"):
+            if fields and has_restarted(fields, after[address]):
                 return f"{address} has restarted"
             if fields and after[address].get("role") != fields.get("role"):
                 return f"{address} has changed its role"
         return ""
 
     def inspect(self, primary: Address) -> dict[str, str]:
-        """The primary's INFO, if it is available. Also finds the Sentinels that monitor it."""
+        """The primary's `info_or_hello`, if it answers. Also finds the Sentinels that monitor it."""
         fields: dict[str, str] = {}
         with suppress(Unreachable, Refused), self.connect(primary, self.target.access) as connection:
-            fields = info_of(connection)
+            fields = info_or_hello(connection)
             if not self.sentinels and self.awaits_sentinel and has_lost_replicas(fields):
                 self.awaits_sentinel = False
                 time.sleep(RESUBSCRIBE_S)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from gossamer.ops.common.client import Connection
 from gossamer.ops.data.dataset import DataError, KeyTally, loss_lines
+from gossamer.ops.data.expiry import write_with_ttls
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.writer import KeyWriter
@@ -26,7 +27,7 @@ def copy_keys(
         writer = KeyWriter(destination, tally, replaces)
         for _, entry in KeyReader(origin).read([(db_index, key) for key in keys]):
             if entry is not None:
-                writer.add(entry)
+                write_with_ttls(writer, [entry], origin)
         writer.flush()
     if tally.losses.counts:
         raise DataError(f"{target.address}: {'; '.join(loss_lines(tally.losses))}")

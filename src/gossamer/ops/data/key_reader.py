@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import text_of
-from gossamer.ops.data.dataset import DataError, Name, key_text, now_ms
+from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, Name, key_text
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_HASH, VERSION_VALKEY, type_of_byte
@@ -86,7 +86,7 @@ class KeyReader:
         if len(payload) <= PAYLOAD_FOOTER_BYTES or expiry == NO_KEY:
             return None
         self.version = int.from_bytes(payload[-10:-8], "little")
-        return entry_of_payload(name, payload, base_ms + expiry if expiry >= 0 else -1)
+        return entry_of_payload(name, payload, min(base_ms + expiry, TIME_MAX_MS) if expiry >= 0 else -1)
 
     def read_batch(self, names: Sequence[Name]) -> list[Entry | None]:
         requests = [Request(db, key, (("DUMP", key), (self.expiry_command, key))) for db, key in names]
@@ -97,11 +97,11 @@ class KeyReader:
                 f"{dropped} (a DUMP may exceed its timeout or client-output-buffer-limit)"
             ) from None
         is_exact = self.is_exact()
-        base_ms = 0 if is_exact else now_ms()
         entries: list[Entry | None] = []
         for name, request in zip(names, requests, strict=True):
             payload, expiry = request.replies
             error = request.error()
+            base_ms = 0 if is_exact else self.router.now_ms(name[1])
             # ASK is how a node says that it does not have a key of a slot which it is migrating.
             if payload is None or expiry == NO_KEY or (error and error.code() == b"ASK"):
                 entries.append(None)

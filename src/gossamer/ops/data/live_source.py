@@ -8,8 +8,9 @@ from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.info import key_count, number_in
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Part, PrintLine, Readable, Scope
@@ -20,8 +21,16 @@ from gossamer.ops.data.replica_snapshot import (
     SnapshotRefused,
 )
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
-from gossamer.ops.data.server_info import databases_of, info_of
-from gossamer.ops.data.shards import Layout, best_first, candidates, is_current, refuse_unconfirmed
+from gossamer.ops.data.server_clock import ServerClock, read_clock
+from gossamer.ops.data.server_info import counts_by_database, info_of, would_lose
+from gossamer.ops.data.shards import (
+    Layout,
+    best_first,
+    candidates,
+    info_if_reachable,
+    is_current,
+    refuse_unconfirmed,
+)
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16
@@ -50,8 +59,24 @@ def is_without_quorum(error: Exception) -> bool:
     return isinstance(error, SnapshotRefused) and lacks_quorum(error.reply)
 
 
+def identifiers_in(fields: dict[str, str]) -> frozenset[str]:
+    kinds = {"run_id": "process", "master_replid": "replication"}
+    return frozenset(f"{kind} {fields[name]}" for name, kind in kinds.items() if fields.get(name))
+
+
+def named_replica(target: Target, system: System) -> DiscoveredNode | None:
+    """The replica that is the target's only address, if there is one."""
+    for node in system.nodes() if len(target.seeds) == 1 else ():
+        if node.role == "replica" and (node.address == target.seeds[0] or "myself" in node.flags):
+            return node
+    return None
+
+
 class LiveSource:
-    """Reads all keys of a live server, group or cluster: by replication if that is allowed, else by SCAN."""
+    """Reads all keys of a live server, group or cluster: by replication if that is allowed, else by SCAN.
+
+    A replica that the target names is read itself. A primary is spared if a replica has the same data.
+    """
 
     def __init__(self, target: Target, connect: Connect, print_line: PrintLine, scans: bool = False) -> None:
         self.access = target.access
@@ -61,28 +86,95 @@ class LiveSource:
         self.scope: Scope | None = None  # a hint: other keys need not be read
         self.may_use_mget = False  # see ScanSnapshot
         self.layout = Layout(target, connect)
+        self.named = named_replica(target, self.layout.system)
+        self.pinned: DiscoveredNode | None = None  # the named replica, if no other node may replace it
         self.only_shard: Shard | None = None  # the one shard of a cluster to read; None: all shards
         self.info: dict[str, str] = {}  # INFO of the node being read, from just before its snapshot
+
+    def pin(self, shard: Shard) -> DiscoveredNode | None:
+        """The node that alone may be read for a shard, if there is one.
+
+        A node of a cluster or of a quorum group stands for its whole system. Such a replica is therefore replaced
+        if it is behind, but not if its primary has lost the data.
+        """
+        node, primary = self.named, shard.primary
+        if node is None or node not in shard.nodes():
+            return None
+        if self.pinned is None:
+            ours, theirs = (info_if_reachable(each, self.access, self.connect) for each in (node, primary))
+            if "quorum_state" in ours or (node.node_id and not (theirs and would_lose(theirs, ours))):
+                return None
+            if ours.get("master_link_status") == "down" and not key_count(ours):
+                raise DataError(
+                    f"{node.address} is an empty replica without a link to its primary; name the primary"
+                )
+            if node is primary or not is_current(node, primary, self.access, self.connect):
+                self.print_line(
+                    f"warning: reading the replica {node.address}, which is not in sync with its primary"
+                )
+            self.pinned = node
+        return node
+
+    def nodes_to_try(self, shard: Shard) -> list[DiscoveredNode]:
+        if pinned := self.pin(shard):
+            return [pinned]
+        if shard.primary.migrating or shard.primary.importing:
+            return [shard.primary]
+        nodes = best_first(candidates(shard), self.access, self.connect)
+        if self.named in nodes and info_if_reachable(shard.primary, self.access, self.connect):
+            nodes.sort(key=lambda node: node != self.named)
+        return nodes
+
+    def can_stand_in(self, node: DiscoveredNode, primary: DiscoveredNode) -> bool:
+        """Whether a replica has its primary's data. With another time, or with writes of its own, it may not."""
+        if not is_current(node, primary, self.access, self.connect):
+            return False
+        if (theirs := self.describe(primary)) is None or (ours := self.describe(node)) is None:
+            return True
+        return ours[0].get("slave_read_only") != "0" and not ours[1].lead_ms(theirs[1])
+
+    def describe(self, node: DiscoveredNode) -> tuple[dict[str, str], ServerClock] | None:
+        """A node's INFO and clock; None if it does not give them. Reading the node then reports why."""
+        try:
+            with self.connect(node.address, self.access) as connection:
+                return info_of(connection), read_clock(connection.call)
+        except (Unreachable, Refused):
+            return None
+
+    def explain_choice(self, shard: Shard, node: DiscoveredNode) -> None:
+        """Say why the node that was read is not the one that was named."""
+        if self.named and self.named in shard.nodes() and node != self.named:
+            self.print_line(
+                f"note: reading {node.address}, because {self.named.address} cannot give the current data"
+            )
+        elif (
+            node is not shard.primary
+            and not node.node_id
+            and self.layout.target.seeds == (shard.primary.address,)
+        ):
+            self.print_line(
+                f"note: reading the up-to-date replica {node.address}, to spare its primary the load"
+            )
 
     def read_shard(self, shard: Shard, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         """Call `consume` with the snapshot of one node after another, until it succeeds.
 
         On success, `consume` is responsible for closing the snapshot.
         """
-        primary = shard.primary
         problems: list[Exception] = []
-        for node in (
-            [primary]
-            if primary.migrating or primary.importing
-            else best_first(candidates(shard), self.access, self.connect)
-        ):
+        for node in self.nodes_to_try(shard):
             try:
-                if is_current(node, primary, self.access, self.connect):
-                    return self.read_retrying(node, consume)
+                if node in (shard.primary, self.pinned) or self.can_stand_in(node, shard.primary):
+                    result = self.read_retrying(node, consume)
+                    self.explain_choice(shard, node)
+                    return result
             except READ_FAILURES as error:
                 problems.append(error)
-        for problem in problems:
-            if isinstance(problem, SnapshotRefused) and is_forbidden(problem):
+        for problem in () if self.scans else problems:
+            if isinstance(problem, SnapshotRefused) and (
+                is_forbidden(problem)
+                or (self.pinned in shard.nodes() and problem.reply.startswith(b"NOMASTERLINK"))
+            ):
                 self.print_line(f"{problem}; reading by SCAN and DUMP, which is not a point-in-time snapshot")
                 self.scans = True
                 return self.read_shard(shard, consume)
@@ -137,20 +229,18 @@ class LiveSource:
     def open_shard(self, shard: Shard) -> Readable:
         return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self.layout, shard))
 
-    def databases(self, shard: Shard) -> dict[int, int] | None:
-        """The number of keys in each database."""
-        try:
-            with self.connect(shard.primary.address, self.access) as connection:
-                return databases_of(connection)
-        except Unreachable:
-            return None
-
     def part(self, shard: Shard) -> Part:
-        part = Part(str(candidates(shard)[0].address), -1, 0, partial(self.open_shard, shard), is_live=True)
+        nodes = [pinned] if (pinned := self.pin(shard)) else candidates(shard)
+        part = Part(str(nodes[0].address), -1, 0, partial(self.open_shard, shard), is_live=True)
         if self.layout.system.kind == "cluster":
             part.slots = shard.primary.slots
-        if (counts := self.databases(shard)) is not None:
+        fields, part.clock = next(
+            filter(None, map(self.describe, reversed(nodes))), ({}, ServerClock.of_host())
+        )
+        if fields:
+            counts = counts_by_database(fields)
             part.databases, part.key_estimate = set(counts), sum(counts.values())
+            part.identifiers, part.expired_keys = identifiers_in(fields), number_in(fields, "expired_keys")
         return part
 
     def parts(self) -> list[Part]:

@@ -16,7 +16,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.ops.common.client import Refused, Reply
-from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, PARTIAL_PREFIX, DataError, key_text, now_ms
+from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, PARTIAL_PREFIX, DataError, key_text
 from gossamer.ops.data.digest import visit
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.rdb.elements import ElementVisitor
@@ -52,6 +52,7 @@ class PieceWriter(ElementVisitor):
     def __init__(self, router: Router, entry: Entry) -> None:
         self.router = router
         self.entry = entry
+        self.at_ms = router.now_ms(entry.key)
         self.kind = int(kind_of(entry.value_type))
         self.partial = partial_name(entry.key)
         self.words: list[bytes] = []
@@ -129,7 +130,7 @@ class PieceWriter(ElementVisitor):
         self.add_item(value)
 
     def expiring_member(self, value: bytes, expire_at_ms: int) -> None:
-        if expire_at_ms > now_ms():
+        if expire_at_ms > self.at_ms:
             self.add_item(value)
             self.optional.append([b"SPEXPIREAT", self.partial, b"%d" % expire_at_ms, b"MEMBERS", b"1", value])
 
@@ -138,7 +139,7 @@ class PieceWriter(ElementVisitor):
             self.add_item(value, name)
         elif not expire_at_ms:
             self.add_item(name, value)
-        elif expire_at_ms > now_ms():
+        elif expire_at_ms > self.at_ms:
             self.add_item(name, value)
             self.optional.append([b"HPEXPIREAT", self.partial, b"%d" % expire_at_ms, b"FIELDS", b"1", name])
 

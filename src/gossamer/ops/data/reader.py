@@ -24,7 +24,6 @@ from gossamer.ops.data.dataset import (
     Part,
     Scope,
     label,
-    now_ms,
 )
 from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
@@ -43,6 +42,8 @@ from gossamer.rdb.values import Decoder
 
 UNLIMITED: Final = 1 << 40
 BATCH_BYTES: Final = 1 << 18
+CTIME_DIGITS_MAX: Final = 15
+CTIME_SLACK_MS: Final = 2000
 LOST_DUPLICATE: Final = "keys that occur more than once in the source (the first was used)"
 OWNED, FOREIGN, IMPORTING = range(3)
 
@@ -174,7 +175,8 @@ class DataReader:
         self.is_releasing = False  # all parts are read, and the keys that were held back follow
         self.version = 0  # the RDB version of the part that was opened last
         self.aux: dict[bytes, bytes] = {}
-        self.taken_ms = [part.taken_ms for part in parts]
+        # When each part was taken, by its server's clock; 0 if that is unknown.
+        self.taken_ms = [part.taken_ms + part.clock_lead_ms for part in parts]
 
     def entries(self) -> Generator[Entry]:
         """Like `batches`, one entry at a time."""
@@ -317,8 +319,12 @@ class DataReader:
         self.version = reader.version()
         self.aux = dict(reader.aux())
         created = self.aux.get(b"ctime", b"")
-        if not self.taken_ms[self.index]:
-            self.taken_ms[self.index] = int(created) * 1000 if created.isdigit() else now_ms()
+        if created.isdigit() and len(created) <= CTIME_DIGITS_MAX:
+            created_ms, taken_ms = int(created) * 1000, self.taken_ms[self.index]
+            # A manifest's time is more precise, but it is too late after a slow transfer, or if an earlier release
+            # recorded it by a fast clock. Keys would then expire early.
+            if not taken_ms or (part_reader.part.size_bytes >= 0 and taken_ms > created_ms + CTIME_SLACK_MS):
+                self.taken_ms[self.index] = created_ms
         for code in reader.functions():
             self.extras.add_library(code)
         for record in [*self.parts[self.index].module_aux, *(record for _, record in reader.module_aux())]:

@@ -29,6 +29,7 @@ from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.failover_check import FAILOVER_WAIT_S, FailoverCheck
+from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.shards import check_coverage, data_shards, own_view, with_nodes
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.entry_batches import entries_by_node, keys_by_node
@@ -37,6 +38,7 @@ from gossamer.resp.reply_reader import ErrorReply
 REPLY_TIMEOUT_S: Final = 120.0
 WAIT_LIMIT_S: Final = FAILOVER_WAIT_S
 PAUSE_S: Final = 0.2
+CLOCK_VALID_S: Final = 5.0
 DROPS_MAX: Final = 5  # after this many lost connections, the request itself is assumed to be the cause
 TRANSIENT: Final = frozenset((b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"BUSY", b"MASTERDOWN", b"READONLY"))
 
@@ -181,6 +183,9 @@ class Router:
         self.links: dict[Address, RouterLink] = {}
         self.numbered: list[Address] = []  # the owners, each once; empty until a batch needs them
         self.owner_numbers: list[int] = []  # for each slot, its owner's index in `numbered`
+        self.clock_readings: dict[
+            Address, tuple[ServerClock, float]
+        ] = {}  # each with the time to read it again
 
     def is_cluster(self) -> bool:
         return len(self.owners) > 1
@@ -220,6 +225,29 @@ class Router:
         if address not in self.links:
             self.links[address] = RouterLink(address, self.access, self.connect)
         return self.links[address]
+
+    def clock(self, address: Address) -> ServerClock:
+        """A node's clock. While the node is unavailable, its last reading or another node's is used."""
+        clock, until_s = self.clock_readings.get(address, (None, 0.0))
+        if clock is None or time.monotonic() > until_s:
+            try:
+                self.link(address).open()  # waiting for earlier replies would make the reading imprecise
+                clock = read_clock(self.link(address).call)
+            except (
+                Unreachable,
+                Refused,
+            ):  # the caller's own requests wait for the node, or report the failure
+                known = [clock] if clock else [each for each, _ in self.clock_readings.values()]
+                clock = min(known or self.on_primaries(lambda link: read_clock(link.call)).values())
+            self.clock_readings[address] = clock, time.monotonic() + CLOCK_VALID_S
+        return clock
+
+    def clocks(self) -> list[ServerClock]:
+        return [self.clock(address) for address in self.addresses]
+
+    def now_ms(self, key: bytes) -> int:
+        """The time on the node that has this key."""
+        return self.clock(self.owner_of(key)).now_ms()
 
     def refresh(self) -> None:
         """Discover the nodes again. This base class has only one, so it does nothing."""

@@ -14,7 +14,7 @@ from typing import Final
 from gossamer.ops.common.client import Connection, Refused, Reply, Word
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Scope, key_text, now_ms
+from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Scope, key_text
 from gossamer.ops.data.key_reader import FIRST_BATCH_KEYS, KeyReader
 from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.router import Pipeline, Router
@@ -202,7 +202,7 @@ class ScanSnapshot:
     ) -> tuple[list[bytes], list[bytes]]:
         """Write the keys that were received. Returns those without a regular reply, and those that need a DUMP."""
         reader, count = self.reader, 2 * len(dumped)
-        base_ms = 0 if reader.is_exact() else now_ms()
+        base_ms = 0 if reader.is_exact() else self.router.now_ms(b"")
         if self.version:
             self.select(db_index)
         size_bytes, others = payload_bytes(replies), strings
@@ -280,7 +280,7 @@ class ScanSnapshot:
         for product in ("redis", "valkey"):
             if f"{product}_version" in info:
                 writer.aux(f"{product}-ver".encode(), info[f"{product}_version"].encode("ascii", "replace"))
-        writer.aux(b"ctime", b"%d" % (now_ms() // 1000))
+        writer.aux(b"ctime", b"%d" % (self.router.now_ms(b"") // 1000))
         try:
             for code in libraries_of(self.link):
                 writer.function(code)

@@ -87,7 +87,10 @@ def live_side(
     layout.shards = [Shard(each.primary) for each in layout.shards]
     is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
     if is_pinned:
-        layout.shards = [Shard(DiscoveredNode(target.seeds[0]))]
+        source.pinned = source.named = DiscoveredNode(target.seeds[0])
+        layout.shards = [Shard(source.pinned)]
+    elif source.named and pins_replica and shard is None:
+        print_line(f"note: {target} stands for its whole cluster, so the primaries are read")
     if shard is not None:
         is_pinned, connect = True, partial(connect_readonly, connect)
         source.only_shard = Shard(replace(shard.primary, address=target.seeds[0], role="replica"))

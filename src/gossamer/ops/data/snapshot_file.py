@@ -16,7 +16,7 @@ from gossamer.datatypes.back_lengths import LONG
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.whole_file import WholeFile
-from gossamer.ops.data.dataset import DataError, KeyTally, label
+from gossamer.ops.data.dataset import DataError, KeyTally, label, now_ms
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.writer import encoded_for, is_ambiguous, unambiguous
 from gossamer.rdb.ambiguous import form_notice, is_stream
@@ -61,6 +61,9 @@ class SnapshotFile:
             with writing(path):
                 self.file = WholeFile(path)
         self.db_index = -1
+        self.at_ms = (
+            now_ms()
+        )  # a version without field expiry leaves out the fields that have expired by then
         self.extras: set[bytes] = set()  # the libraries and module records that are written
         self.writer = Writer(self.write, version)
         self.writer.output.back_lengths = back_lengths
@@ -92,7 +95,7 @@ class SnapshotFile:
             losses.add(LOST_FUNCTIONS, name)
 
     def add(self, original: Entry, tally: KeyTally) -> None:
-        encoded = encoded_for(original, self.version)
+        encoded = encoded_for(original, self.version, self.at_ms)
         encoded.report(tally)
         entry = encoded.entry
         if entry is None:

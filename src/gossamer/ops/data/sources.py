@@ -38,11 +38,12 @@ from gossamer.ops.common.targets import (
     parse_target,
     without_passwords,
 )
-from gossamer.ops.data.backup_files import unread_data_by_path
+from gossamer.ops.data.backup_files import store_hint, unread_data_by_path
 from gossamer.ops.data.dataset import DataError, Readable
 from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
+from gossamer.ops.data.server_clock import ServerClock
 from gossamer.ops.stores.object_store import (
     ExtraMissing,
     ObjectReader,
@@ -184,6 +185,7 @@ class Source:
         self.size_bytes = size_bytes
         self.opener = opener
         self.is_live = is_live  # each reading gives a new snapshot
+        self.clock = ServerClock.of_host()  # for a live source, its server's
         self.database = -1  # the database that its URL selects; -1: all
         self.unread_data = ""  # describes later writes that the snapshot lacks, such as the rest of an AOF
         self.path = ""  # only for a local file, which other processes can read too
@@ -241,7 +243,8 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
             path for p in FOLDER_PATTERNS for path in glob.glob(os.path.join(glob.escape(word), p))
         )
         if not found:
-            raise NoSnapshotFound(f"{word}: no .rdb file in this folder")
+            hint = store_hint(word, glob.glob(os.path.join(glob.escape(word), "*", "*.json")))
+            raise NoSnapshotFound(f"{word}: no .rdb file in this folder{hint}")
         increments = map(file_source, glob.glob(os.path.join(glob.escape(word), "*.incr.aof")))
         has_writes = any(each.size_bytes for each in increments)
         for source in map(file_source, found):
@@ -289,6 +292,7 @@ def objects(url: str) -> Iterator[Source]:
     if glob.has_magic(pattern) or not pattern:
         wanted = [pattern] if pattern else list(FOLDER_PATTERNS)
         listed = list_objects(store, folder, retries)
+        hint = "" if pattern else store_hint(url, [entry["path"] for entry in listed])
         if folder and not pattern:  # skip subfolders, as for a directory: they hold separate backups
             listed = [entry for entry in listed if entry["path"].rpartition("/")[0] == folder]
         paths = {
@@ -297,7 +301,7 @@ def objects(url: str) -> Iterator[Source]:
             if any(fnmatch.fnmatchcase(entry["path"].rpartition("/")[2], each) for each in wanted)
         }
         if not paths:
-            raise NoSnapshotFound(f"{url}: nothing matches")
+            raise NoSnapshotFound(f"{url}: nothing matches{hint}")
     for each, size in paths.items():
         if size < 0:
             try:
@@ -324,5 +328,6 @@ def servers(word: str, access: Access | None, connect: Connect) -> Iterator[Sour
         parts = LiveSource(target, connect, print_error).parts()
     for part in parts:
         source = Source(part.name, -1, part.opener, True)
+        source.clock = part.clock or source.clock
         source.database = target.database if target.names_database else -1
         yield source

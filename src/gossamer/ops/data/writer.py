@@ -23,7 +23,7 @@ from gossamer.ops.common.client import LargeArgument, Refused, Word, text_of
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys, already_held
-from gossamer.ops.data.dataset import DataError, KeyTally, key_text, label, now_ms
+from gossamer.ops.data.dataset import DataError, KeyTally, key_text, label
 from gossamer.ops.data.digest import same_value
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.pieces import PieceWriter, partial_name
@@ -73,34 +73,35 @@ class Encoded(NamedTuple):
     original: Entry
     entry: Entry | None
     lost: tuple[str, ...] = ()
+    at_ms: int = 0  # fields that had expired by then were left out
 
     def report(self, tally: KeyTally) -> None:
         """Record what the conversion lost. Metadata, such as the time of a consumer's last read, gets only a note."""
         for what in self.lost:
-            is_minor = self.entry is not None and same_value(self.original, self.entry)
+            is_minor = self.entry is not None and same_value(self.original, self.entry, self.at_ms)
             (tally.notes if is_minor else tally.losses).add(
                 what, label(self.original.db_index, self.original.key)
             )
 
 
-def encoded_for(entry: Entry, version: int, at_ms: int = -1) -> Encoded:
+def encoded_for(entry: Entry, version: int, at_ms: int = 0) -> Encoded:
     """Encode an entry for an RDB version.
 
-    A version without field expiry leaves out the fields that have expired by `at_ms`; -1 means now.
+    A version without field expiry leaves out the fields that have expired by `at_ms`.
     """
     is_valkey = entry.value_type == TYPE_HASH_2
     if can_hold(entry.value_type, version, is_valkey):
         return Encoded(entry, entry)
     losses = Losses()
     try:
-        payload = payload_for(entry, is_valkey, version, now_ms() if at_ms < 0 else at_ms, losses)
+        payload = payload_for(entry, is_valkey, version, at_ms, losses)
     except CorruptError as error:
         raise DataError(f"cannot convert key {key_text(entry.key)}: {error.reason}") from None
     converted = None
     if payload is not None:
         converted = entry_of_payload((entry.db_index, entry.key), payload, entry.expire_at_ms)
         converted.idle_seconds, converted.frequency = entry.idle_seconds, entry.frequency
-    return Encoded(entry, converted, tuple(losses.counts))
+    return Encoded(entry, converted, tuple(losses.counts), at_ms)
 
 
 @contextmanager
@@ -212,7 +213,8 @@ class KeyWriter:
         """Send a batch of one database, and count the outcome of the batch before it."""
         groups = {} if self.router.asks else self.router.entries_by_owner(entries)
         batches = {
-            address: self.encoders[address].encode(group, now_ms()) for address, group in groups.items()
+            address: self.encoders[address].encode(group, self.router.clock(address).now_ms())
+            for address, group in groups.items()
         }
         if self.before_batch is not None:
             self.receive([])
@@ -307,7 +309,7 @@ class KeyWriter:
         for version in VERSIONS if len(entry.value) <= CONVERTED_MAX_BYTES else ():
             if version in unknown:
                 continue
-            encoded = encoded_for(entry, version)
+            encoded = encoded_for(entry, version, self.router.now_ms(entry.key))
             if encoded.entry is None:
                 self.tally.rejected += 1
                 encoded.report(self.tally)
@@ -331,7 +333,7 @@ class KeyWriter:
         return None if form == UNKNOWN else unambiguous(entry, form)
 
     def count_if_expired(self, entry: Entry) -> bool:
-        is_expired = has_expired(entry, now_ms())
+        is_expired = has_expired(entry, self.router.now_ms(entry.key))
         self.tally.expired += is_expired
         return is_expired
 
@@ -452,6 +454,8 @@ class TrialWriter(KeyWriter):
         entries = [entry for entry in entries if not self.count_if_expired(entry)]
         if not entries:
             return
+        if self.on_stored is not None:
+            self.on_stored(entries)
         absent = set(absent_keys(self.router, entries[0].db_index, keys_of(entries)))
         existing = [] if self.replaces else [entry for entry in entries if entry.key not in absent]
         self.tally.written += len(entries) - len(existing)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import multiprocessing
 import os
-import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from dataclasses import dataclass
@@ -79,7 +78,7 @@ def sum_source(
     source: Source, request: ReportRequest, progress: Progress, share: int = 0, shares: int = 1
 ) -> dict[str, object]:
     """The totals of one snapshot, or of a share of its keys."""
-    summary = Summary(request.now_ms or int(time.time() * 1000), request.separators, request.largest)
+    summary = Summary(request.now_ms or source.clock.now_ms(), request.separators, request.largest)
     measure_source(
         source, summary, progress, request.selection.key_filter(share, shares), False, request.server
     )

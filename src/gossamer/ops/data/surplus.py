@@ -1,0 +1,113 @@
+"""Finds and deletes what a target holds beyond a data set: keys, function libraries, indexes and dictionaries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Final
+
+from gossamer.ops.common.client import Refused
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, library_name
+from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.indexes import drop_indexes
+from gossamer.ops.data.key_set import KeyLog, KeySet
+from gossamer.ops.data.live_source import LiveSource
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.router import Request, Router, RouterLink, SystemRouter
+from gossamer.ops.data.server_info import databases_of, libraries_of, search_data_of, search_indexes_of
+from gossamer.ops.data.shards import Layout, SlotsMoved, with_nodes
+
+SCAN_KEYS: Final = 1000
+ATTEMPTS: Final = 3
+
+Keys = tuple[int, list[bytes]]  # a database, and keys in it
+
+
+def held_keys(router: SystemRouter, scope: Scope) -> Iterator[Keys]:
+    """Every key in the scope, at least once. If slots move meanwhile, the scan is repeated."""
+    for attempt in range(1, ATTEMPTS + 1):
+        layout = Layout(with_nodes(router.target, router.system), router.connect)
+        for shard in layout.shards:
+            with Router(shard.primary.address, router.access, router.connect) as node:
+                for db_index in filter(scope.covers_db, {0, *databases_of(node.link(shard.primary.address))}):
+                    for keys in scanned(node, db_index):
+                        yield db_index, scope.selection.covered_keys(db_index, keys)
+        try:
+            layout.check_unchanged()
+            return
+        except SlotsMoved:
+            if attempt == ATTEMPTS:
+                raise
+
+
+def scanned(node: Router, db_index: int) -> Iterator[list[bytes]]:
+    cursor = b""
+    while cursor != b"0":
+        match node.call(db_index, b"", "SCAN", cursor or 0, "COUNT", SCAN_KEYS):
+            case [bytes(cursor), list(keys)]:
+                yield keys
+            case _:
+                raise DataError(f"{node.owners[0]}: unexpected reply to SCAN")
+
+
+def beyond(wanted: KeyLog, candidates: Iterable[Keys]) -> Iterator[Keys]:
+    """The candidates that are not wanted, each once."""
+    with KeySet() as seen:
+        for db_index, keys, _ in wanted.records():
+            seen.unseen(db_index, keys)
+        for db_index, keys in candidates:
+            if unseen := seen.unseen(db_index, keys):
+                yield db_index, unseen
+
+
+def delete_keys(router: Router, db_index: int, keys: list[bytes]) -> None:
+    requests = [Request(db_index, key, [("DEL", key)]) for key in keys]
+    router.run(requests)
+    for request in requests:
+        if error := request.error():
+            raise Refused(router.owner_of(request.key), error)
+
+
+def prune_libraries(router: Router, wanted: Extras, is_dry_run: bool) -> set[bytes]:
+    """Delete the function libraries that are not wanted. Returns their names."""
+    found: set[bytes] = set()
+
+    def prune(link: RouterLink) -> None:
+        for name in set(map(library_name, libraries_of(link))) - wanted.libraries.keys():
+            found.add(name)
+            if not is_dry_run:
+                link.call("FUNCTION", "DELETE", name)
+
+    router.on_primaries(prune)
+    return found
+
+
+def prune_definitions(
+    router: SystemRouter, wanted: Extras, is_dry_run: bool, progress: Progress, print_line: PrintLine
+) -> set[bytes]:
+    """Drop the indexes and dictionaries that differ from the wanted ones. Returns those that are not wanted at all.
+
+    No command lists aliases or dictionaries, so the target's are read from its snapshot.
+    """
+    if not any(router.on_primaries(search_data_of).values()):
+        return set()
+    parts = LiveSource(with_nodes(router.target, router.system), router.connect, print_line).parts()
+    reader = DataReader(parts, Scope(), KeyTally(), progress)
+    for _ in reader.batches():
+        pass
+    listed = {name for names in router.on_primaries(search_indexes_of).values() for name in names}
+    held = {b"index " + name: [[b"FT.CREATE", name]] for name in listed} | reader.extras.definitions()
+    definitions = wanted.definitions()
+    for name, commands in held.items():
+        if commands != definitions.get(name) and not is_dry_run:
+            router.on_primaries(partial(undefine, commands))
+    return held.keys() - definitions.keys()
+
+
+def undefine(commands: list[list[bytes]], link: RouterLink) -> None:
+    for command, name, *terms in commands:
+        if command == b"FT.CREATE":
+            drop_indexes({name}, link)
+        elif command == b"FT.DICTADD":
+            link.select(0).call("FT.DICTDEL", name, *terms)
