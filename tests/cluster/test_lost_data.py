@@ -54,8 +54,15 @@ def test_a_replica_does_not_copy_another_node_that_has_its_primarys_address() ->
         assert cluster.call(1, "DBSIZE") == b":1\r\n"
 
 
-@pytest.mark.parametrize("cluster_enabled", ["yes", "no"])
-def test_a_replica_refuses_another_server_at_that_address_without_the_cluster_bus(cluster_enabled) -> None:
+@pytest.mark.parametrize(
+    ("options", "refusal"),
+    [
+        ([], "is not the cluster node"),
+        (["--cluster-enabled", "no"], "is not the cluster node"),
+        (["--rename-command", "CLUSTER", "OTHER"], "node ID cannot be checked"),
+    ],
+)
+def test_a_replica_refuses_another_server_at_that_address_without_the_cluster_bus(options, refusal) -> None:
     arguments = [*NO_FAILOVER, "--repl-diskless-sync-delay", "0"]
     with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=arguments) as cluster:
         primary, replica = cluster.nodes
@@ -65,8 +72,12 @@ def test_a_replica_refuses_another_server_at_that_address_without_the_cluster_bu
         primary.crash()
         for file in [*primary.directory.glob("*.rdb"), primary.directory / "nodes.conf"]:
             file.unlink()
-        primary.arguments += ["--cluster-enabled", cluster_enabled, "--cluster-port", str(free_port())]
+        primary.arguments += [*options, "--cluster-port", str(free_port())]
         primary.start()
-        wait_until(lambda: "is not the cluster node" in replica.log_tail(), 30.0, "the refusal")
+        wait_until(
+            lambda: refusal in replica.log_tail() or cluster.call(1, "DBSIZE") == b":0\r\n",
+            30.0,
+            "the refusal",
+        )
         assert cluster.call(1, "DBSIZE") == b":1\r\n"
         assert primary.info()["sync_full"] == "0"

@@ -93,6 +93,7 @@ COLD_MODULES: Final = (
     "gossamer.modules.json.library",
     "gossamer.server.embedded_directory",
     "gossamer.server.network.certificates",
+    "gossamer.server.network.resolver",
     "gossamer.server.process.crash_report",
     "gossamer.server.process.file_lock",
     "gossamer.server.process.huge_pages",

@@ -357,6 +357,10 @@ class SnapshotBackend:
         return False
 
 
+def no_names(client: Client, argv: list[bytes], hosts: list[bytes], limit_s: float) -> bool:
+    return False
+
+
 def no_rewrite(may_run_now: bool) -> bool:
     """The default `Backends.request_rewrite`, which always raises CommandError.
 
@@ -420,6 +424,9 @@ class Backends:
         self.role: RoleBackend = RoleBackend()
         self.cluster: ClusterRouting | None = None  # set in cluster mode
         self.migration_targets: MigrationTargets = MigrationTargets()
+        # Takes (client, request, hosts, limit in seconds). If it returns True, the command must return without any
+        # effect: it is run again when the look-ups have ended.
+        self.waits_for_names: Callable[[Client, list[bytes], list[bytes], float], bool] = no_names
         self.debugger: DebuggerBackend = DebuggerBackend()
 
     def add_info_source(self, sections: i64, add_info_fields: Callable[[InfoFields], None]) -> None:

@@ -46,6 +46,8 @@ LISTENING_COMMANDS: Final = frozenset(
         b"cluster|syncslots",
     )
 )
+REPLICA_HANDSHAKE: Final = frozenset((b"ping", b"auth", b"replconf", b"cluster|myid", b"info", b"psync"))
+TOO_MANY_CLIENTS: Final = b"ERR max number of clients reached"
 UNFLAGGED_READS: Final = SLOT_COMMANDS | frozenset((b"function|list", b"function|dump"))
 
 
@@ -85,6 +87,8 @@ class ReplyHold:
         self.committed: i64 = 0  # the replication offset that a majority has
         self.lease_until_us: i64 = 0
         self.queue: deque[HeldOutput] = deque()
+        # Clients beyond `maxclients`, with their time of arrival (server/network/member_places.py).
+        self.surplus: dict[Client, int] = {}
 
     def classify(self, client: Client, command: Command) -> None:
         """Clear CLIENT_NO_DATA_ACCESS if the command accesses data or subscribes to changes."""

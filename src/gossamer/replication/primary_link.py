@@ -373,10 +373,12 @@ class PrimaryLink:
 
         The cluster bus notices that too, but a full sync could replace the shard's only copy first.
         """
-        if line.startswith(b"-") and b"cluster support disabled" not in line:
+        if line.startswith(b"-NOPERM"):
             self.log.notice(
                 f"(Non critical) Master does not reveal its node ID: {line.decode('utf-8', 'replace')}"
             )
+        elif line.startswith(b"-") and b"cluster support disabled" not in line:
+            self.abort_link(f"the primary's node ID cannot be checked: {line.decode('utf-8', 'replace')}")
         else:
             self.is_wrong_node = line != self.primary_node_id()
 

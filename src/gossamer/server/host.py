@@ -14,11 +14,13 @@ from typing import Any, Final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.disk import Disk
+from gossamer.base.errors import GossamerError
 from gossamer.base.processes import Background, ChildPipe, Processes
 from gossamer.persistence.persistence import Persistence
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.network.listener import listen_addresses
 from gossamer.server.network.poller import Poller, new_poller
+from gossamer.server.network.resolver import family_of
 from gossamer.server.process.pipe import SystemPipe
 from gossamer.server.process.process import grant_descriptors
 from gossamer.server.storage import SystemBackground, SystemDisk
@@ -26,6 +28,10 @@ from gossamer.server.storage import SystemBackground, SystemDisk
 AddTimer = Callable[[i64, Callable[[], int]], object]
 Target = tuple[int, Any]  # an address family and a socket address
 IN_PROGRESS: Final = (0, 115, 36, 11)  # EINPROGRESS of Linux and of the BSDs, EAGAIN of a unix socket
+
+
+class NotAnAddress(GossamerError):
+    """A host name was given where an IP address is needed."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -110,62 +116,50 @@ class Host:
         return listen_addresses(addresses, port, backlog)
 
     def start_connect(self, host: bytes, port: int, source: bytes) -> socket.socket:
-        """A socket that is connecting to an address. Raises OSError on immediate failure.
+        """A socket that is connecting to an IP address. Raises NotAnAddress, and OSError on immediate failure.
 
         `source` is the local address to bind; if that fails, the system chooses one, as in Redis.
         """
-        targets = resolve(host, port)
+        target = target_of(host, port)
         try:
-            return connect_to_first(targets, resolve(source, 0) if source else [])
+            return connect_from(target_of(source, 0) if source else None, target)
         except OSError:
             if not source:
                 raise
-            return connect_to_first(targets, [])
+            return connect_from(None, target)
 
 
-def resolve(host: bytes, port: int) -> list[Target]:
-    """The socket addresses of a name or an address; raises OSError."""
+def target_of(host: bytes, port: int) -> Target:
+    """The socket address of an IP address. Raises NotAnAddress and OSError."""
+    family = family_of(host)
+    if family is None:
+        raise NotAnAddress(os.fsdecode(host))
+    if port < 0:
+        raise OSError(22, "Invalid port")
+    port &= 0xFFFF  # as getaddrinfo does
+    ip, _, scope = os.fsdecode(host).partition("%")
+    if not scope:
+        return family, (ip, port)
     try:
-        found = socket.getaddrinfo(os.fsdecode(host), port, type=socket.SOCK_STREAM)
-    except UnicodeError:
-        raise OSError(22, "Invalid host name") from None
-    return [(family, address) for family, _, _, _, address in found]
+        index = int(scope) & 0xFFFFFFFF if scope.isdigit() else socket.if_nametoindex(scope)
+    except ValueError:
+        raise OSError(22, "Invalid interface") from None
+    return family, (ip, port, 0, index)
 
 
-def connect_to_first(targets: list[Target], sources: list[Target]) -> socket.socket:
-    """A socket connecting to the first usable target, bound to one of `sources` if any are given. Raises OSError."""
-    problem: OSError = OSError("no address")
-    for family, address in targets:
-        try:
-            sock = socket.socket(family, socket.SOCK_STREAM)
-        except OSError as error:
-            problem = error
-            continue
-        try:
-            sock.setblocking(False)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if sources:
-                bind_to(sock, family, sources)
-            error_number = sock.connect_ex(address)
-            if error_number not in IN_PROGRESS:
-                raise OSError(error_number, os.strerror(error_number))
-        except OSError as failure:
-            sock.close()
-            problem = failure
-            continue
-        return sock
-    raise problem
-
-
-def bind_to(sock: socket.socket, family: int, sources: list[Target]) -> None:
-    """Bind to the first of these addresses that this machine has; raises OSError where it has none."""
-    problem: OSError = OSError(99, "Cannot assign requested address")
-    for source_family, address in sources:
-        if source_family == family:
-            try:
-                sock.bind(address)
-            except OSError as error:
-                problem = error
-                continue
-            return
-    raise problem
+def connect_from(source: Target | None, target: Target) -> socket.socket:
+    """A socket that is connecting, bound to `source` if that is of the target's family. Raises OSError."""
+    family, address = target
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if source is not None and source[0] == family:
+            sock.bind(source[1])
+        error_number = sock.connect_ex(address)
+        if error_number not in IN_PROGRESS:
+            raise OSError(error_number, os.strerror(error_number))
+    except OSError:
+        sock.close()
+        raise
+    return sock

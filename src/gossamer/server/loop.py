@@ -18,7 +18,9 @@ from gossamer.engine.dispatch.prefetching import prefetch_keys
 from gossamer.engine.engine import Engine
 from gossamer.server.host import Host
 from gossamer.server.network.endpoint import ClientEndpoint, Endpoint
+from gossamer.server.network.name_waits import NameWaits
 from gossamer.server.network.poller import READ, Poller
+from gossamer.server.network.resolver import Resolver
 
 NEVER_US: Final = 1 << 62
 LATE_US: Final = 500_000  # timers this late mean a stopped process or a slow command
@@ -72,6 +74,8 @@ class Loop:
         ] = []  # clients whose input was read; the first `served` of them have run
         self.served: i64 = 0
         self.group_requests: list[list[bytes]] = []  # requests whose keys are not prefetched yet
+        self.resolver: Resolver = Resolver()
+        engine.backends.waits_for_names = NameWaits(engine, self.resolver, self.add_timer).hold
 
     def add(self, descriptor: int, endpoint: Endpoint) -> None:
         """Call endpoint.on_readable() whenever the descriptor has something to read."""

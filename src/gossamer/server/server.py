@@ -37,6 +37,7 @@ from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.listening import Listening
+from gossamer.server.network.member_places import MemberPlaces
 from gossamer.server.network.migration import SocketTargets
 from gossamer.server.process.allocator import Allocator
 from gossamer.server.process.children import SystemProcesses
@@ -194,6 +195,9 @@ class Server:
             ServerEnvironment(self.engine, self.loop, log, self.oom_score),
         )
         self.cron.tasks.append(self.replication.on_cron)
+        member_places = MemberPlaces(self.replication.quorum)
+        self.acceptor.make_room = member_places.make_room
+        self.cron.tasks.append(member_places.on_cron)
         self.cluster: ClusterNode | None = None
         if in_cluster:
             from gossamer.server.cluster import node  # imported only in cluster mode
@@ -208,7 +212,9 @@ class Server:
         self.debugger: SocketDebuggerBackend = SocketDebuggerBackend(self.engine, log)
         self.engine.backends.debugger = self.debugger
         self.cron.tasks.append(self.debugger.on_cron)
-        self.migration_targets: SocketTargets = SocketTargets(config, self.engine.state.rng)
+        self.migration_targets: SocketTargets = SocketTargets(
+            config, self.engine.state.rng, self.loop.resolver
+        )
         self.engine.backends.migration_targets = self.migration_targets
         self.engine.backends.add_info_source(INFO_STATS, self.migration_targets.add_info_fields)
         self.cron.tasks.append(self.migration_targets.on_cron)

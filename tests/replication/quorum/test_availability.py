@@ -1,10 +1,13 @@
 """A healthy majority serves, and stock clients outlast a short loss of quorum."""
 
+from contextlib import suppress
+
 import pytest
 import redis
 
 import gossamer
 from support.quorum import AOF, Servers, await_group, restart
+from support.servers import wait_until
 from support.wire import encode
 
 
@@ -158,6 +161,26 @@ def test_a_value_above_the_replica_buffer_limit_needs_no_full_sync(servers):
     assert a.value("SET", "large", b"x" * (24 << 20)) == b"OK"
     assert a.value("STRLEN", "large") == 24 << 20
     assert a.info()["sync_full"] == "2"
+
+
+def test_members_reconnect_to_a_primary_that_is_at_maxclients(servers):
+    a, b, c = servers.group()
+    client = servers.enter_context(a.client())
+    b.suspend()
+    c.suspend()
+    client.call("CLIENT", "KILL", "SKIPME", "yes")
+    client.call("CONFIG", "SET", "maxclients", 1)
+    wait_until(lambda: b"quorum_members_online:1" in client.call("INFO", "replication").value)
+    silent = [servers.enter_context(a.client()) for _ in range(300)]
+    with a.client() as stranger, suppress(ConnectionError):
+        assert stranger.call("INCR", "n").raw == b"-ERR max number of clients reached\r\n"
+    b.resume()
+    c.resume()
+    assert client.call("INCR", "n").value == 1
+    wait_until(lambda: b"quorum_members_online:3" in client.call("INFO", "replication").value)
+    for each in (silent[0], silent[-1], servers.enter_context(a.client())):
+        assert [reply.value for reply in each.read_to_end(60)] == [b"ERR max number of clients reached"]
+    assert client.call("INCR", "n").value == 2
 
 
 @pytest.mark.parametrize("keys", [[b"new"], []])

@@ -32,6 +32,7 @@ HELP: Final = (
     b"    This text.",
 )
 
+BIND_LOOK_UP_S: Final = 2.0
 REDACTED: Final = b"(redacted)"
 
 
@@ -45,9 +46,19 @@ def config_get(client: Caller, argv: list[bytes]) -> None:
         client.reply.bulk(value)
 
 
+def hosts_to_bind(argv: list[bytes]) -> list[bytes]:
+    hosts: list[bytes] = []
+    for at in range(2, len(argv) - 1, 2):
+        if argv[at].lower() == b"bind":
+            hosts += [each.removeprefix(b"-") for each in argv[at + 1].split() if not each.endswith(b"*")]
+    return hosts
+
+
 def config_set(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
     config = engine.config
+    if engine.backends.waits_for_names(client, argv, hosts_to_bind(argv), BIND_LOOK_UP_S):
+        return
     hidden = config.sensitive_positions(argv)
     try:
         pairs = pairs_of(argv)

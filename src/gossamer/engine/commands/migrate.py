@@ -51,7 +51,7 @@ class Migration:
     """A parsed MIGRATE request. `keys` is later narrowed to the keys that exist here."""
 
     def __init__(self, argv: list[bytes]) -> None:
-        self.host: bytes = argv[1]
+        self.host: bytes = argv[1].partition(b"\0")[0]
         self.port: bytes = argv[2]
         self.copy: bool = False
         self.replace: bool = False
@@ -302,6 +302,10 @@ def migrate(client: Caller, argv: list[bytes]) -> None:
     migration.keys = [key for key in migration.keys if db.find_read(key)]
     if not migration.keys:
         client.reply.simple(b"NOKEY")
+        return
+    if client.engine.backends.waits_for_names(
+        client, argv, [migration.host], int(migration.timeout_ms) / 1000
+    ):
         return
     targets = client.engine.backends.migration_targets
     may_retry = True

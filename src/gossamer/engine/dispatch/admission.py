@@ -35,7 +35,7 @@ from gossamer.engine.dispatch.protected import disabled_reason
 from gossamer.engine.dispatch.replica_clients import NO_KEYSPACE, is_allowed_for_replica
 from gossamer.engine.dispatch.request_flags import may_write, request_flags
 from gossamer.engine.interfaces import Backends
-from gossamer.engine.reply_hold import ReplyHold, accesses_data
+from gossamer.engine.reply_hold import REPLICA_HANDSHAKE, TOO_MANY_CLIENTS, ReplyHold, accesses_data
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.server_flags import (
     SERVER_ASYNC_LOADING,
@@ -169,6 +169,9 @@ class Admission:
         """PAUSED or an error, if `durability quorum` does not let the request run now."""
         hold = self.reply_hold
         if client.flags & CLIENT_NO_DATA_ACCESS:
+            if client in hold.surplus and command.full_name not in REPLICA_HANDSHAKE:
+                client.close_soon()
+                return TOO_MANY_CLIENTS
             hold.classify(client, command)
         queued = client.queued if command.name == b"exec" else None
         if queued is not None and client.queued_flags & ADMIN and self.changes_role_and_writes(queued):

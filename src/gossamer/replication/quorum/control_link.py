@@ -68,7 +68,7 @@ class ControlLink:
         return self.machine.ticks - self.groupless_at_tick < RECENT_TICKS
 
     def silence_ms(self) -> i64:
-        """Milliseconds since the primary last sent anything, even an error."""
+        """Milliseconds since the primary last sent anything, even an error, on a connection that it accepted."""
         if self.machine.state != FOLLOWER:
             return 0
         return (self.machine.ticks - self.received_at_tick) * TICK_MS
@@ -135,8 +135,9 @@ class ControlLink:
         """Handle the lines that have arrived."""
         channel = self.channel
         if channel is not None and channel.lines:
-            self.received_at_tick = self.machine.ticks
             lines = channel.lines
+            if not lines[-1].startswith(b"-ERR max number of clients"):
+                self.received_at_tick = self.machine.ticks
             channel.lines = []
             for line in lines:
                 if channel is self.channel:

@@ -48,6 +48,7 @@ from gossamer.server.loop import Loop
 from gossamer.server.network.acceptor import TLS_DIRECTIVES
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.listener import Listener
+from gossamer.server.network.listening import with_ip_address
 
 OPEN_SLOTS: Final = b"cluster-slot-states"  # RDB aux fields; Valkey also knows the first
 IMPORTS: Final = b"cluster-slot-imports"
@@ -316,7 +317,9 @@ class ClusterNode:
             "tls-client-key-file-pass",
         }:
             self.config.on_change(name, self.load_certificates)
-        binds = [os.fsdecode(address) for address in self.config.addresses()]
+        binds = [
+            with_ip_address(self.loop.resolver, os.fsdecode(each), port) for each in self.config.addresses()
+        ]
         for sock in self.loop.host.listen(binds, port, self.config.settings.tcp_backlog):
             listener = Listener(sock, False, self.accept_connection)
             self.listeners.append(listener)

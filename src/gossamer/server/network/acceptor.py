@@ -5,6 +5,7 @@ commands and data; a Sentinel uses it as well.
 """
 
 import socket
+from collections.abc import Callable
 from typing import Final, final
 
 from mypy_extensions import i64
@@ -22,6 +23,9 @@ from gossamer.server.network.tcp_options import has_inherited, tune
 from gossamer.server.process.system import UNIX_FAMILY
 
 DESCRIPTORS_RESERVED: Final = 32
+# Connections beyond maxclients (member_places.py): the most, and how many fit into the reserved descriptors.
+SURPLUS_MAX: Final = 256
+SURPLUS_MIN: Final = 12
 TLS_DIRECTIVES: Final = (
     "tls-port", "tls-cert-file", "tls-key-file", "tls-key-file-pass", "tls-dh-params-file", "tls-ca-cert-file",
     "tls-ca-cert-dir", "tls-auth-clients", "tls-cluster", "tls-replication", "tls-protocols", "tls-ciphers",
@@ -68,6 +72,7 @@ class Acceptor:
         self.certificates: dict[bytes, tuple[int, bytes]] = {}
         self.tls_context: object = None
         self.protected: bool = True
+        self.make_room: Callable[[i64], bool] | None = None
         self.output_limits: OutputLimits = OutputLimits(engine.loop_state, config)
 
     # -- configuration ------------------------------------------------------------------------------------
@@ -128,7 +133,8 @@ class Acceptor:
         """Create a client for an accepted socket, or reject it."""
         statistics = self.engine.statistics
         is_unix = sock.family == UNIX_FAMILY
-        if i64(len(self.engine.clients)) >= self.maxclients:
+        is_surplus: bool = i64(len(self.engine.clients)) >= self.maxclients
+        if is_surplus and not self.has_surplus_place():
             statistics.connections_rejected += 1
             refuse(sock, b"-ERR max number of clients reached\r\n")
             return
@@ -155,6 +161,16 @@ class Acceptor:
         connection = adopt(self.loop, sock, peer, local)
         connection.tls = transport
         connection.client.over_unix_socket = is_unix
+        if is_surplus:
+            self.engine.reply_hold.surplus[connection.client] = self.engine.loop_state.now_us
+
+    def has_surplus_place(self) -> bool:
+        make_room = self.make_room
+        if make_room is None or not self.engine.reply_hold.is_on:
+            return False
+        ordinary = int(self.maxclients) + DESCRIPTORS_RESERVED
+        spare = self.loop.host.grant_descriptors(ordinary + SURPLUS_MAX) - ordinary
+        return make_room(max(SURPLUS_MIN, min(spare, SURPLUS_MAX)))
 
     def load_tls(self) -> None:
         from gossamer.server.network import certificates, tls

@@ -14,10 +14,32 @@ from gossamer.config.config import Config
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
 from gossamer.server.network.listener import Listener, ListenError, listen_unix, set_group
+from gossamer.server.network.resolver import Resolver, family_of
 from gossamer.server.network.tcp_options import tune_listener
 
 AcceptCallback = Callable[[socket.socket, bytes, bytes, bool], None]
 BindPoint = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
+
+
+def name_in(address: str) -> bytes:
+    """The host name in an address of `bind`; empty if it has none."""
+    host = os.fsencode(address.removeprefix("-"))
+    return b"" if host in (b"*", b"::*") or family_of(host) is not None else host
+
+
+def with_ip_address(resolver: Resolver, address: str, port: int) -> str:
+    """An address of `bind`, with a name replaced by its last known address, preferably IPv4. Raises ListenError."""
+    name = name_in(address)
+    if not name:
+        return address
+    try:
+        found: list[bytes] = resolver.addresses(name)
+    except OSError as error:
+        raise ListenError(
+            f"Warning: Could not create server TCP listening socket {os.fsdecode(name)}:{port}: bind: {error.strerror}"
+        ) from error
+    ipv4 = [each for each in found if family_of(each) == socket.AF_INET]
+    return ("-" if address.startswith("-") else "") + (ipv4 or found)[0].decode()
 
 
 class Listening:
@@ -35,6 +57,9 @@ class Listening:
     def open(self) -> None:
         """Open every socket that the configuration asks for; raises ListenError."""
         config = self.config
+        for address in config.addresses():
+            if name := name_in(os.fsdecode(address)):
+                self.loop.resolver.wait(name)  # the event loop does not run yet
         self.move()
         self.unix_path = os.fsdecode(config.settings.unixsocket)
         if self.unix_path:
@@ -83,7 +108,8 @@ class Listening:
                 seen.add(bind_point)
                 continue
             # As in Redis, a duplicate address is bound twice, which the system rejects.
-            sockets = self.loop.host.listen([address], port, self.config.settings.tcp_backlog)
+            numeric = with_ip_address(self.loop.resolver, address, port)
+            sockets = self.loop.host.listen([numeric], port, self.config.settings.tcp_backlog)
             for sock in sockets:
                 tune_listener(sock, self.config.settings.tcp_keepalive)
             seen.add(bind_point)

@@ -19,7 +19,9 @@ from gossamer.base.rng import Random64
 from gossamer.config.config import Config
 from gossamer.engine.interfaces import MigrationTarget, MigrationTargets, TargetLost
 from gossamer.engine.observation.info_values import InfoFields
+from gossamer.server.host import target_of
 from gossamer.server.network.connection import TlsError
+from gossamer.server.network.resolver import Resolver
 
 TARGETS_MAX: Final = 64
 IDLE_S: Final = 10
@@ -84,7 +86,8 @@ def seconds(timeout_ms: i64) -> float:
 class SocketTargets(MigrationTargets):
     """The cached connections, by host and port."""
 
-    def __init__(self, config: Config, rng: Random64) -> None:
+    def __init__(self, config: Config, rng: Random64, resolver: Resolver | None = None) -> None:
+        self.resolver: Resolver = resolver or Resolver()
         self.config: Config = config
         self.rng: Random64 = rng
         self.kept: dict[bytes, SocketTarget] = {}
@@ -106,11 +109,10 @@ class SocketTargets(MigrationTargets):
     def open(self, host: bytes, port: bytes, timeout_s: float) -> socket.socket:
         """A connected socket; raises OSError, and TlsError if the TLS settings are invalid."""
         until = time.monotonic() + timeout_s
-        service = b"%d" % leading_integer(port)
-        text = host.partition(b"\0")[0]
         failure: OSError = OSError("no address")
-        for family, kind, protocol, _, address in socket.getaddrinfo(text, service, type=socket.SOCK_STREAM):
-            sock = socket.socket(family, kind, protocol)
+        for ip in self.resolver.addresses(host):
+            family, address = target_of(ip, leading_integer(port))
+            sock = socket.socket(family, socket.SOCK_STREAM)
             try:
                 connect(sock, address, max(0.0, until - time.monotonic()))
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

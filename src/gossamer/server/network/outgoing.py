@@ -4,7 +4,7 @@ Owns the socket, the TLS handshake and unsent output. Must not know the protocol
 the connection opens, receives bytes or is lost.
 
 Invariants: after `connect()`, `on_connected` is called at most once and before any data, and `on_lost` at most once
-and last; after `close()` no callback is called. Name resolution blocks the server, as in Redis.
+and last; after `close()` no callback is called.
 """
 
 import os
@@ -14,11 +14,13 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.outgoing import OutgoingHandler
+from gossamer.server.host import NotAnAddress
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError, Transport
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.network.listener import printable_address
 from gossamer.server.network.poller import READ, WRITE
+from gossamer.server.network.resolver import POLL_MS, family_of
 from gossamer.server.network.send_queue import SendQueue
 
 OUTGOING_READ_BYTES: Final = 64 * 1024
@@ -39,19 +41,51 @@ class OutgoingConnection(Endpoint):
         self.unsent: SendQueue = SendQueue()
         self.watches_write: bool = False
         self.held: bool = False
+        self.unresolved: tuple[bytes, int, bytes] | None = None  # host, port and source, during the look-up
 
     def connect(self, host: bytes, port: int, tls_context: object | None = None, source: bytes = b"") -> None:
         """Start connecting. Raises OSError on immediate failure.
 
         `source` is the local address to bind; if that fails, the system chooses one, as in Redis.
         """
-        sock = self.loop.host.start_connect(host, port, source)
-        transport: Transport | None = None
         if tls_context is not None:
             from gossamer.server.network import tls
 
             transport = tls.new_outgoing_transport(tls_context)
-        self.begin(sock, transport)
+            self.tls = transport
+            self.unsent.put(transport.start(), 0)
+        try:
+            self.begin(self.loop.host.start_connect(host, port, source), None)
+        except NotAnAddress:
+            self.unresolved = (host, port, source)
+            self.loop.add_timer(0, self.connect_when_resolved)
+
+    def connect_when_resolved(self) -> int:
+        unresolved = self.unresolved
+        if unresolved is None:
+            return -1
+        host, port, source = unresolved
+        resolver = self.loop.resolver
+        if any([resolver.is_pending(each) for each in ([host, source] if source else [host])]):
+            return POLL_MS
+        self.unresolved = None
+        try:
+            self.begin(self.connect_to_first(resolver.addresses(host), port, source), None)
+        except OSError as error:
+            self.lose(error.strerror or str(error))
+        return -1
+
+    def connect_to_first(self, addresses: list[bytes], port: int, source: bytes) -> socket.socket:
+        """A socket connecting to the first usable address, preferably of the source's family. Raises OSError."""
+        sources: list[bytes] = self.loop.resolver.known(source)
+        pairs = [(to, local) for to in addresses for local in sources if family_of(to) == family_of(local)]
+        problem: OSError = OSError("no address")
+        for address, bound in pairs + [(each, b"") for each in addresses]:
+            try:
+                return self.loop.host.start_connect(address, port, bound)
+            except OSError as error:
+                problem = error
+        raise problem
 
     def begin(self, sock: socket.socket, transport: Transport | None) -> None:
         """Use a socket that is connecting, or was accepted."""
@@ -80,7 +114,7 @@ class OutgoingConnection(Endpoint):
 
     def is_closed(self) -> bool:
         """Whether it was lost or closed. The event loop may still call once more in the same iteration."""
-        return self.socket is None
+        return self.socket is None and self.unresolved is None
 
     # -- event loop callbacks -----------------------------------------------------------------------------
 
@@ -153,7 +187,10 @@ class OutgoingConnection(Endpoint):
         self.put(self.tls.send(data) if self.tls is not None else data)
 
     def put(self, data: bytes) -> None:
-        if not data or self.socket is None:
+        if not data or self.is_closed():
+            return
+        if self.socket is None:
+            self.unsent.put(data, 0)
             return
         sent: i64 = 0
         if self.connected and self.unsent.size == 0:
@@ -200,6 +237,7 @@ class OutgoingConnection(Endpoint):
     def close(self) -> None:
         """Close the connection without notifying the handler."""
         self.handler = None
+        self.unresolved = None
         sock = self.socket
         if sock is not None:
             self.socket = None

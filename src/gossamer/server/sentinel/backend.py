@@ -4,7 +4,6 @@ Owns no state: each call is delegated to the responsible subsystem.
 """
 
 import os
-import socket
 import time
 
 from gossamer.config.file import rewrite
@@ -12,11 +11,12 @@ from gossamer.engine.engine import Engine
 from gossamer.sentinel.instances import Connection, Request
 from gossamer.sentinel.interfaces import ScriptJob, SentinelBackend
 from gossamer.server.log import Log
+from gossamer.server.network.resolver import family_of
 from gossamer.server.sentinel.links import SentinelLinks
-from gossamer.server.sentinel.names import Names
 from gossamer.server.sentinel.scripts import SentinelScripts
 
 SIMULATED_FAILURE_STATUS = 99
+START_LOOK_UP_S = 2.0
 
 
 class SystemSentinelBackend(SentinelBackend):
@@ -26,7 +26,7 @@ class SystemSentinelBackend(SentinelBackend):
         self.engine = engine
         self.links = links
         self.scripts = scripts
-        self.names = Names()
+        self.resolver = links.loop.resolver
         self.log = log
 
     # -- connections --------------------------------------------------------------------------------------
@@ -44,17 +44,15 @@ class SystemSentinelBackend(SentinelBackend):
         return self.links.local_host(connection)
 
     def resolve(self, host: bytes, names: bool) -> bytes | None:
-        text = host.decode("utf-8", "surrogateescape")
-        for family in (socket.AF_INET, socket.AF_INET6):
-            try:
-                socket.inet_pton(family, text)
-            except (OSError, ValueError, UnicodeError):
-                continue
+        if family_of(host) is not None:
             return host
-        address = self.names.resolve(text) if names and text else ""
-        if address:
-            return address.encode()
-        self.log.warning(f"Failed to resolve hostname '{text}'")
+        if names and host:
+            if not self.links.loop.timers:  # the file is being loaded, and the event loop has not started
+                self.resolver.wait(host, START_LOOK_UP_S)
+            self.resolver.refresh(host)
+            if addresses := self.resolver.known(host):
+                return addresses[0]
+        self.log.warning(f"Failed to resolve hostname '{host.decode('utf-8', 'surrogateescape')}'")
         return None
 
     # -- notifications ------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from gossamer.engine.commands import client as client_commands
 from gossamer.engine.commands import connection as connection_commands
 from gossamer.engine.commands import pubsub as pubsub_commands
 from gossamer.engine.commands import server as server_commands
-from gossamer.engine.engine import Engine
+from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation import command_commands
 from gossamer.engine.observation.info import write_section
 from gossamer.engine.observation.info_values import INFO_ALL
@@ -24,7 +24,11 @@ from gossamer.sentinel import commands as machine_commands
 from gossamer.sentinel import settings
 from gossamer.sentinel.info import sentinel_lines
 from gossamer.sentinel.machine import Sentinel
+from gossamer.server.network.resolver import REFRESH_WAIT_S
+from gossamer.server.sentinel.backend import SystemSentinelBackend
+from gossamer.server.sentinel.names import hosts_in_request
 
+MONITOR_LOOK_UP_S: Final = 10.0
 SECTIONS: Final = (b"server", b"clients", b"stats", b"cpu", b"sentinel")
 ALL_SECTIONS: Final = (b"default", b"all", b"everything")
 CLIENT_SUBCOMMANDS: Final = frozenset(
@@ -53,7 +57,18 @@ class MachineHandler:
         self.now_ms: Callable[[], int] = now_ms
         self.handler: machine_commands.Handler = handler
 
-    def run(self, client: Client, argv: list[bytes]) -> None:
+    def waits_for_names(self, client: Caller, argv: list[bytes]) -> bool:
+        wait = client.engine.backends.waits_for_names
+        if self.handler is machine_commands.SUBCOMMANDS[b"monitor"].handler:
+            return wait(client, argv, [argv[3]], MONITOR_LOOK_UP_S)
+        backend = self.machine.backend
+        assert isinstance(backend, SystemSentinelBackend)
+        hosts = [host for host in hosts_in_request(argv) if backend.resolver.is_new(host)]
+        return wait(client, argv, hosts, REFRESH_WAIT_S)
+
+    def run(self, client: Caller, argv: list[bytes]) -> None:
+        if self.machine.state.resolve_hostnames and self.waits_for_names(client, argv):
+            return
         self.machine.now_ms = self.now_ms()
         self.handler(self.machine, argv, client.reply)
 

@@ -25,6 +25,8 @@ from gossamer.server.log import Log
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.outgoing import OutgoingConnection
+from gossamer.server.network.resolver import POLL_MS, REFRESH_WAIT_S
+from gossamer.server.sentinel.names import hosts_in
 
 REPLY_MAX_BYTES: Final = 32 * 1024 * 1024  # enough for the INFO of a primary with thousands of replicas
 UNSENT_MAX_BYTES: Final = 1024 * 1024
@@ -41,6 +43,7 @@ class SentinelConnection(OutgoingHandler):
         self.reader: ReplyReader = ReplyReader(REPLY_MAX_BYTES)
         self.requests: deque[Request] = deque()
         self.is_open: bool = True
+        self.postponed: Reply = NOTHING  # a reply that waits for the addresses of the hosts in it
 
     def on_connected(self) -> None:
         links = self.links
@@ -58,11 +61,41 @@ class SentinelConnection(OutgoingHandler):
                 return
             if value is NOTHING:
                 return
-            try:
-                self.handle_reply(value)
-            except Exception as bug:  # a bug closes one connection, not the Sentinel
-                self.links.log.bug("what follows a reply", bug)
-                self.lose("the reply could not be taken")
+            if self.has_pending_names(value):
+                self.postponed = value
+                self.outgoing.hold(True)
+                self.links.loop.add_timer(POLL_MS, self.resume)
+                return
+            self.deliver(value)
+
+    def has_pending_names(self, reply: Reply) -> bool:
+        """Whether a reply names a new host. Without its address, a known server would seem to be another one."""
+        machine = self.links.machine
+        if machine is None or not machine.state.resolve_hostnames:
+            return False
+        resolver = self.links.loop.resolver
+        return any(
+            [resolver.is_new(host) and resolver.is_pending(host, REFRESH_WAIT_S) for host in hosts_in(reply)]
+        )
+
+    def resume(self) -> int:
+        reply = self.postponed
+        if not self.is_open:
+            return -1
+        if self.has_pending_names(reply):
+            return POLL_MS
+        self.postponed = NOTHING
+        self.outgoing.hold(False)
+        self.deliver(reply)
+        self.on_data(b"")
+        return -1
+
+    def deliver(self, reply: Reply) -> None:
+        try:
+            self.handle_reply(reply)
+        except Exception as bug:  # a bug closes one connection, not the Sentinel
+            self.links.log.bug("what follows a reply", bug)
+            self.lose("the reply could not be taken")
 
     def handle_reply(self, reply: Reply) -> None:
         """Pass a reply or pub/sub message to the state machine."""

@@ -26,6 +26,7 @@ from gossamer.resp.reply_reader import ErrorReply, ReplyReader
 from gossamer.server.clock import monotonic_s
 from gossamer.server.host import Host
 from gossamer.server.network.listener import printable_address
+from gossamer.server.network.resolver import look_up
 from gossamer.server.process.system import resident_bytes
 from gossamer.server.server import Server
 from gossamer.testing.clock import TestClock
@@ -275,6 +276,7 @@ class Runtime:
 
     def add_instance(self, instance: M) -> M:
         """Add a server, which runs with the others from now on."""
+        instance.server.loop.resolver.is_blocking = True
         self.instances.append(instance)
         return instance
 
@@ -429,7 +431,7 @@ class Runtime:
     def start_connect(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
         """Connect one server to another."""
         if (host, port) in self.external_targets:
-            return Host().start_connect(host.encode(), port, b"")
+            return Host().start_connect(look_up(host.encode())[0], port, b"")
         sock = self.network.connect(poller, (host, port))
         poller.register_socket(sock)
         return sock

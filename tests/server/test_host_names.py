@@ -1,0 +1,141 @@
+"""The server never resolves a name on its event loop. DNS is a mock in the server's process."""
+
+import re
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from support.sentinels import NAME, SentinelProcess
+from support.servers import ServerProcess, free_port, wait_until
+
+# Every name is 127.0.0.1, but no answer comes while the file `silent` exists. Look-ups are recorded.
+MOCK = """
+import ipaddress, pathlib, socket, sys, threading, time
+
+here = pathlib.Path(__file__).parent
+system = socket.getaddrinfo
+
+def is_name(host):
+    try:
+        ipaddress.ip_address(host.decode() if isinstance(host, bytes) else host)
+    except ValueError:
+        (here / ("on-loop" if threading.current_thread() is threading.main_thread() else "asked")).touch()
+        return True
+    return False
+
+def getaddrinfo(host, *rest, **options):
+    if is_name(host):
+        while (here / "silent").exists() and not (here / "on-loop").exists():
+            time.sleep(0.01)
+        if "missing" in str(host):
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        host = "127.0.0.1"
+    return system(host, *rest, **options)
+
+def checked(method):
+    def call(self, address):
+        if isinstance(address, tuple) and is_name(address[0]):
+            address = ("127.0.0.1", address[1])
+        return method(self, address)
+    return call
+
+socket.getaddrinfo = getaddrinfo
+for name in ("bind", "connect", "connect_ex"):
+    setattr(socket.socket, name, checked(getattr(socket.socket, name)))
+"""
+
+
+class Scene(ExitStack):
+    def __init__(self, directory):
+        super().__init__()
+        self.silent, self.asked, self.on_loop = (directory / name for name in ("silent", "asked", "on-loop"))
+
+    def start(self, *options):
+        return self.enter_context(
+            ServerProcess("gossamer", ["--repl-diskless-sync-delay", "0", *map(str, options)])
+        )
+
+    def call_during_outage(self, server, *request):
+        """The reply to a request whose look-up is answered only after the server has served another client."""
+        self.silent.touch()
+        self.asked.unlink(missing_ok=True)
+        with server.client() as client:
+            client.send(*request)
+            client.send("PING")
+            wait_until(lambda: self.asked.exists() or self.on_loop.exists())
+            assert server.value("PING") == b"PONG" and not self.on_loop.exists()
+            self.silent.unlink()
+            reply = client.read().value
+            assert client.read().value == b"PONG"
+        return reply
+
+
+@pytest.fixture
+def scene(tmp_path, monkeypatch):
+    (tmp_path / "sitecustomize.py").write_text(MOCK)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
+    with Scene(tmp_path) as scene:
+        yield scene
+    assert not scene.on_loop.exists()
+
+
+def test_only_the_resolver_asks_dns():
+    """Layers below server/ cannot import sockets (test_layers.py)."""
+    asks = re.compile(r"\b(getaddrinfo|gethostby\w+|getnameinfo|getfqdn|create_connection|look_up)\(")
+    sources = (Path(__file__).parents[2] / "src/gossamer/server").rglob("*.py")
+    assert [path.name for path in sources if asks.search(path.read_text())] == ["resolver.py"]
+
+
+def test_members_reconnect_to_the_last_address_while_dns_is_silent(scene):
+    quorum = ("--appendonly", "yes", "--durability", "quorum", "--bind-source-addr", "source.test")
+    primary = scene.start(*quorum)
+    for name in ("b.test", "c.test"):
+        scene.start(*quorum, "--replica-announce-ip", name, "--replicaof", "a.test", primary.port)
+    primary.wait_for_info(quorum_state="serving", quorum_members_online=3)
+    scene.silent.touch()
+    scene.asked.unlink(missing_ok=True)
+    count = 0
+    while not scene.asked.exists():
+        assert not scene.on_loop.exists()
+        primary.value("CLIENT", "KILL", "SKIPME", "yes")
+        count += 1
+        assert primary.value("INCR", "n") == count
+
+
+def test_commands_that_name_a_host_wait_without_stopping_the_server(scene):
+    source, target = scene.start(), scene.start()
+    source.value("MSET", "a", 1, "b", 2, "c", 3)
+    assert scene.call_during_outage(source, "MIGRATE", "one.test", target.port, "a", 0, 60000) == b"OK"
+    assert source.value("MIGRATE", "missing.test", target.port, "b", 0, 60000).startswith(b"-IOERR")
+    scene.silent.touch()
+    assert source.value("MIGRATE", "late.test", target.port, "b", 0, 50).startswith(b"-IOERR")
+    scene.silent.unlink()
+    with source.client() as client:
+        client.pipeline([("MULTI",), ("MIGRATE", "two.test", target.port, "b", 0, 60000), ("EXEC",)])
+    assert source.value(
+        "EVAL", "return redis.call('MIGRATE', 'three.test', ARGV[1], 'c', 0, 60000)", 0, target.port
+    )
+    assert target.value("MGET", "a", "b", "c") == [b"1", b"2", b"3"] and source.value("DBSIZE") == 0
+    assert scene.call_during_outage(source, "CONFIG", "SET", "bind", "own.test") == b"OK"
+    assert b"Failed to bind" in source.value("CONFIG", "SET", "bind", "missing.test")
+    assert scene.call_during_outage(source, "REPLICAOF", "primary.test", target.port) == b"OK"
+    source.wait_for_info(master_link_status="up")
+    assert source.value("DBSIZE") == 3
+
+
+def test_a_cluster_node_binds_to_a_name(scene):
+    node = scene.start("--cluster-enabled", "yes", "--cluster-port", free_port(), "--bind", "own.test")
+    assert node.value("PING") == b"PONG" and not scene.on_loop.exists()
+
+
+def test_a_sentinel_answers_while_it_resolves_a_new_name(scene):
+    primary = scene.start()
+    replica = scene.start("--replica-announce-ip", "replica.test", "--replicaof", "127.0.0.1", primary.port)
+    replica.wait_for_info(master_link_status="up")
+    sentinel = scene.enter_context(SentinelProcess("gossamer", ["sentinel resolve-hostnames yes"]))
+    sentinel.start()
+    assert b"Invalid IP" in sentinel.value("SENTINEL", "MONITOR", NAME, "missing.test", primary.port, 1)
+    assert scene.call_during_outage(sentinel, "SENTINEL", "MONITOR", NAME, "a.test", primary.port, 1) == b"OK"
+    wait_until(lambda: any(each["runid"] for each in sentinel.states("SENTINEL", "REPLICAS", NAME)))
+    assert [each["ip"] for each in sentinel.states("SENTINEL", "REPLICAS", NAME)] == ["127.0.0.1"]
