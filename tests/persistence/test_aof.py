@@ -241,7 +241,7 @@ def test_a_short_write_that_cannot_be_cut_off_is_completed(with_sums: bytes) -> 
     assert [argv[1] for argv in desk.commands()] == [b"0", b"a", b"b"]
 
 
-def test_a_failed_background_sync_is_an_error_until_one_succeeds() -> None:
+def test_a_failed_background_sync_is_not_retried() -> None:
     desk = Desk(b"everysec")
     desk.write(b"INCR", b"n")
     desk.disk.fail_at = desk.disk.steps + 2
@@ -254,7 +254,17 @@ def test_a_failed_background_sync_is_an_error_until_one_succeeds() -> None:
     desk.aof.cron()
     desk.background.work()
     desk.aof.cron()
-    assert desk.aof.write_error_text() == "" and desk.aof.synced_bytes == len(desk.content())
+    assert not desk.aof.sync_all()
+    assert desk.aof.write_error_text() and desk.aof.durable_bytes() == 0
+
+
+def test_a_foreground_sync_proves_nothing_if_a_concurrent_one_fails() -> None:
+    desk = Desk(b"everysec")
+    desk.write(b"INCR", b"n")
+    desk.aof.flush()
+    desk.disk.fail_at = desk.disk.steps + 2
+    assert not desk.aof.sync_all()
+    assert desk.aof.durable_bytes() == 0
 
 
 def test_a_large_buffer_gives_its_memory_back() -> None:

@@ -16,6 +16,10 @@ class OutputFile:
         """Write all of it."""
         raise NotImplementedError
 
+    def overwrite(self, data: bytes) -> None:
+        """Replace the first bytes of a file from `Disk.update`."""
+        raise NotImplementedError
+
     def size_bytes(self) -> i64:
         """The file's current size."""
         raise NotImplementedError
@@ -63,6 +67,10 @@ class Disk:
         """Open a file for appending, creating it if necessary."""
         raise NotImplementedError
 
+    def update(self, name: str) -> OutputFile:
+        """Open a file for `overwrite`, creating it if necessary."""
+        raise NotImplementedError
+
     def open(self, name: str) -> InputFile | None:
         """Open a file for reading; None if it does not exist."""
         raise NotImplementedError
@@ -72,6 +80,17 @@ class Disk:
         raise NotImplementedError
 
     def is_directory(self, name: str) -> bool:
+        raise NotImplementedError
+
+    def list_directory(self, name: str) -> list[str]:
+        raise NotImplementedError
+
+    def inode(self, name: str) -> int:
+        """A number that survives a rename or a remount, and usually differs in a copy; 0 without such a file."""
+        raise NotImplementedError
+
+    def location(self) -> tuple[str, str, str]:
+        """The host name, the network namespace and the absolute path under which this directory is used."""
         raise NotImplementedError
 
     def rename(self, name: str, new_name: str) -> None:

@@ -15,6 +15,17 @@ def directory_of(name: str) -> str:
     return name[:slash] if slash > 0 else "/"
 
 
+def read_file(disk: Disk, name: str, limit_bytes: int) -> bytes | None:
+    """The content of a small file; None if there is none. Raises OSError."""
+    file = disk.open(name)
+    if file is None:
+        return None
+    try:
+        return file.read(limit_bytes)
+    finally:
+        file.close()
+
+
 def replace_file(disk: Disk, name: str, temporary: str, content: bytes) -> None:
     """Replace the content of `name` via `temporary`, a name in the same directory.
 

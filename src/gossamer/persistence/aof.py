@@ -11,11 +11,13 @@ Must not know file names, or what happens to older files (aof_rewrite.py).
 
 Invariants: bytes leave the buffer only once they are in the file; a partly written batch is truncated away, or else
 its remainder is written next; a failure under `always` calls `give_up` before flush() returns; each file selects
-its database again; with checksums, each batch ends with a checksum line.
+its database again; with checksums, each batch ends with a checksum line. A failed sync is never retried: the OS may
+have dropped the data, and would then report success. Only a rewrite ends `sync_error`.
 
 A batch is the bytes of one flush(). Checksum lines and other annotations are described in aof_format.py.
 """
 
+import errno
 from collections.abc import Callable
 from typing import Final, final
 
@@ -119,6 +121,8 @@ class AppendOnlyFile(WriteFeed):
         self.synced_bytes: i64 = 0
         self.sync_task: SyncTask | None = None
         self.sync_error: str = ""
+        self.has_failed_sync: bool = False  # of the current file
+        self.on_failed_sync: Callable[[], None] | None = None  # records it for the next start
         self.last_sync_s: i64 = 0
         self.delayed_syncs: i64 = 0
         self.catching_up_to: i64 = 0  # the offset to sync before switching files
@@ -135,6 +139,7 @@ class AppendOnlyFile(WriteFeed):
         if self.batch_header is not None:  # a quorum member confirms only what is on its disk
             self.policy = ALWAYS
             self.skips_syncs = False
+            self.with_checksums = True
 
     # -- the file -----------------------------------------------------------------------------------------
 
@@ -149,6 +154,7 @@ class AppendOnlyFile(WriteFeed):
         self.file = file
         self.written_bytes = size
         self.synced_bytes = 0
+        self.has_failed_sync = False
         self.sums = sums
         self.database = -1
         self.timestamp_s = 0
@@ -167,7 +173,7 @@ class AppendOnlyFile(WriteFeed):
         self.rest = b""
         self.postponed_since_us = -1
         self.write_error = ""
-        self.sync_error = ""
+        self.has_failed_sync = False
         self.sync_task = None
         if file is not None:
             task = CloseTask(file)
@@ -181,7 +187,6 @@ class AppendOnlyFile(WriteFeed):
         self.attach(file, 0, ChecksumState())
         self.sync_task = None
         self.write_error = ""
-        self.sync_error = ""
         if old is not None:
             task = CloseTask(old)
             self.closing.append(task)
@@ -193,10 +198,10 @@ class AppendOnlyFile(WriteFeed):
         if file is None:
             return True
         self.flush(True)
-        if self.write_error or self.rest or len(self.out) > 0:
+        if self.write_error or self.has_failed_sync or self.rest or len(self.out) > 0:
             return False
         if self.synced_bytes < self.written_bytes:
-            return self.sync_now(file)
+            return self.sync_now(file, self.written_bytes)
         return True
 
     def begin_catching_up(self) -> None:
@@ -294,15 +299,16 @@ class AppendOnlyFile(WriteFeed):
             self.has_batch_header = self.has_batch_header or len(self.header) > 0
         if len(self.out) == 0 and not self.rest and not self.header:
             if self.synced_bytes < self.written_bytes:
-                self.sync_by_policy(file)
+                self.sync_by_policy(file, self.written_bytes)
             return
         if self.policy == EVERYSEC and self.sync_task is not None and not force:
             if self.must_postpone():
                 return
         self.postponed_since_us = -1
         had_rest: bool = len(self.rest) > 0
+        start: i64 = self.written_bytes
         if self.write(file) and (not had_rest or len(self.out) == 0 or self.write(file)):
-            self.sync_by_policy(file)
+            self.sync_by_policy(file, start)
 
     def must_postpone(self) -> bool:
         """Whether to postpone the write, which would block on the running sync. Two seconds at most."""
@@ -415,30 +421,28 @@ class AppendOnlyFile(WriteFeed):
 
     # -- syncing ------------------------------------------------------------------------------------------
 
-    def sync_by_policy(self, file: OutputFile) -> None:
-        if (self.policy == NO and not self.sync_error) or (self.skips_syncs and self.child_runs):
-            return  # a failed sync, e.g. during a rewrite, is retried under every policy
+    def sync_by_policy(self, file: OutputFile, batch_start: i64) -> None:
+        if self.policy == NO or self.has_failed_sync or (self.skips_syncs and self.child_runs):
+            return
         if self.policy == ALWAYS:
-            self.sync_now(file)
+            self.sync_now(file, batch_start)
             return
         if self.sync_task is None and self.clock.now_us() // 1_000_000 > self.last_sync_s:
             self.start_sync(file)
 
-    def sync_now(self, file: OutputFile) -> bool:
+    def sync_now(self, file: OutputFile, batch_start: i64) -> bool:
+        """Sync in the foreground. The writes from the offset `batch_start` on have had no reply yet."""
         since_us: i64 = self.clock.now_us()
         try:
             file.sync()
         except OSError as error:
-            reason = error.strerror or str(error)
-            self.sync_error = reason
-            if self.policy == ALWAYS:
-                self.end_process(
-                    "Can't persist AOF for fsync error when the AOF fsync policy is 'always': "
-                    f"{reason}. Exiting..."
-                )
-            self.log.warning(f"Fail to fsync the AOF file: {reason}")
+            self.record_sync_error(file, error, batch_start)
             return False
-        self.sync_error = ""
+        if self.sync_task is not None:  # the OS reports a failure to only one of two concurrent syncs
+            self.background.drain()
+            self.poll_sync()
+        if self.has_failed_sync:
+            return False
         self.synced_bytes = self.written_bytes
         now_us: i64 = self.clock.now_us()
         self.last_sync_s = now_us // 1_000_000
@@ -461,17 +465,37 @@ class AppendOnlyFile(WriteFeed):
             return
         self.sync_task = None
         error = task.error
-        if error is None:
-            if self.sync_error:
-                self.log.warning("AOF fsync error looks solved. The server can write again.")
-            self.sync_error = ""
-            if task.end > self.synced_bytes:
-                self.synced_bytes = task.end
-            return
+        if error is not None:
+            self.record_sync_error(task.file, error, self.written_bytes)
+        elif task.end > self.synced_bytes and not self.has_failed_sync:
+            self.synced_bytes = task.end
+
+    def record_sync_error(self, file: OutputFile, error: OSError, batch_start: i64) -> None:
         reason = error.strerror or str(error)
-        if not self.sync_error:
-            self.log.warning(f"Fail to fsync the AOF file: {reason}")
         self.sync_error = reason
+        self.has_failed_sync = True
+        is_undone: bool = (
+            self.policy == ALWAYS and batch_start == self.synced_bytes and self.cut_unsynced(file)
+        )
+        # A full disk, which may hit all members of a quorum group at once, has not harmed what was synced before.
+        is_harmless: bool = is_undone and error.errno in (errno.ENOSPC, errno.EDQUOT)
+        on_failed_sync = self.on_failed_sync
+        if on_failed_sync is not None and not is_harmless:
+            on_failed_sync()
+        if self.policy == ALWAYS:
+            self.end_process(
+                f"Can't persist AOF for fsync error when the AOF fsync policy is 'always': {reason}. Exiting..."
+            )
+        self.log.warning(f"Fail to fsync the AOF file: {reason}")
+
+    def cut_unsynced(self, file: OutputFile) -> bool:
+        try:
+            file.truncate(self.synced_bytes)
+        except OSError as error:
+            self.log.warning(f"Cannot remove the unsynced end of the AOF file: {error.strerror or error}")
+            return False
+        self.written_bytes = self.synced_bytes
+        return True
 
     def cron(self) -> None:
         """Retry a postponed or failed write, and drop finished close tasks."""

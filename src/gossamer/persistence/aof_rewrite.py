@@ -8,8 +8,8 @@ Owns the manifest, and the order in which files are created, listed and removed:
     4. rename the new base into the directory and list it; mark the files that it replaces as history
     5. delete the history files, then remove them from the manifest
 
-While the AOF is being turned on, step 1 is skipped: writes go to a temporary incremental file,
-which is listed together with the first base. A failure at any step leaves a valid manifest.
+While the AOF is being turned on, or replaced after a failed sync, step 1 is skipped: writes go to a temporary
+incremental file, which is listed together with the first base. A failure at any step leaves a valid manifest.
 
 Invariants: one child at a time; the child's view of memory plus the incremental file started just before the fork
 make up the data set; no file is deleted until a manifest that no longer needs it is durable.
@@ -21,6 +21,7 @@ from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
 from gossamer.base.disk import Disk
+from gossamer.base.durable import read_file
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.base.processes import (
@@ -34,7 +35,15 @@ from gossamer.config.config import Config
 from gossamer.persistence.aof import AppendOnlyFile
 from gossamer.persistence.aof_content import write_commands
 from gossamer.persistence.aof_format import ChecksumState
-from gossamer.persistence.manifest import HISTORY, AofFile, Manifest, decode_name, store_manifest
+from gossamer.persistence.manifest import (
+    HISTORY,
+    AofFile,
+    Manifest,
+    checksum_line,
+    decode_name,
+    file_bytes,
+    store_manifest,
+)
 from gossamer.persistence.snapshot import SnapshotContent, SyncingSink
 
 # States of the append only file.
@@ -50,6 +59,7 @@ FAILURES_BEFORE_BACKOFF: Final = 3  # consecutive failures before retries are de
 FIRST_RETRY_DELAY_S: Final = 5  # short, because there is no AOF until the first rewrite succeeds
 FIRST_DELAY_MINUTES: Final = 1
 LONGEST_DELAY_MINUTES: Final = 60
+COPY_BYTES: Final = 1 << 20
 
 
 @final
@@ -63,6 +73,19 @@ class RemoveTask(BackgroundTask):
 
     def run(self) -> None:
         self.disk.remove(self.name)
+
+
+@final
+class ChecksumSink:
+    """Ends each piece of a base file of commands with a checksum line."""
+
+    def __init__(self, sink: SyncingSink) -> None:
+        self.sink: SyncingSink = sink
+        self.sums: ChecksumState = ChecksumState()
+
+    def write(self, data: bytes) -> None:
+        self.sums.add(data)
+        self.sink.write(data + self.sums.line())
 
 
 def lock_name(directory: str, prefix: str) -> str:
@@ -119,6 +142,8 @@ class Rewrites:
         self.listed_bytes: i64 = 0  # size of all listed files except the current one
         self.size_after_rewrite: i64 = 0
         self.removing: list[RemoveTask] = []
+        self.is_marked: bool = False  # `failed_sync_marker()` exists
+        aof.on_failed_sync = self.mark_failed_sync
 
     def now_s(self) -> i64:
         return self.clock.now_us() // 1_000_000
@@ -169,6 +194,8 @@ class Rewrites:
         else:
             disk.sync_directory(self.directory)  # a killed process may have left the manifest unsynced
             name = listed.increments[-1].name
+            if self.finds_failed_sync():
+                self.write_again(name)
             file = disk.append(self.path(name))
             size = file.size_bytes()
             self.aof.attach(file, size, sums if sums is not None else ChecksumState(size))
@@ -195,14 +222,88 @@ class Rewrites:
         self.listed_bytes = self.size_of(self.path(name))
 
     def size_of(self, name: str) -> i64:
-        file = self.disk.open(name)
-        if file is None:
-            return 0
-        size = file.size_bytes()
-        file.close()
-        return size
+        return file_bytes(self.disk, name)
+
+    # -- after a failed sync ------------------------------------------------------------------------------
+
+    def failed_sync_marker(self) -> str:
+        return self.path(f"{self.prefix}.sync-failed")
+
+    def finds_failed_sync(self) -> bool:
+        return read_file(self.disk, self.failed_sync_marker(), 0) is not None
+
+    def mark_failed_sync(self) -> None:
+        """Tell the next process that the page cache may hold what the disk lacks. After a reboot both agree."""
+        if self.state != ON:
+            return
+        try:
+            self.disk.create(self.failed_sync_marker()).close()
+            self.is_marked = True
+        except OSError as error:
+            self.log.warning(f"Cannot create {self.failed_sync_marker()}: {error.strerror or error}")
+
+    def write_again(self, name: str) -> None:
+        """Replace a file that was just loaded by a synced copy. Raises OSError."""
+        self.log.warning(f"An fsync of {name} failed before the restart: writing the file again")
+        disk = self.disk
+        source = disk.open(self.path(name))
+        assert source is not None
+        try:
+            copy = disk.create(self.temporary_increment())
+            try:
+                while data := source.read(COPY_BYTES):
+                    copy.write(data)
+                copy.sync()
+            finally:
+                copy.close()
+        finally:
+            source.close()
+        disk.rename(self.temporary_increment(), self.path(name))
+        disk.sync_directory(self.directory)
+        disk.remove(self.failed_sync_marker())
+
+    def abandon_files(self) -> None:
+        """Make a new AOF from memory, as when it is turned on. The old files stay listed until it is complete."""
+        self.log.warning("Rewriting the AOF, because the failed fsync may have lost data")
+        self.cancel()
+        self.aof.flush(True)
+        self.aof.detach()
+        self.state = FIRST_REWRITE
+        self.next_try_s = 0
+
+    def end_sync_error(self) -> None:
+        if self.is_marked:
+            self.is_marked = False
+            self.remove_quietly(self.failed_sync_marker())
+        if self.aof.sync_error:
+            self.aof.sync_error = ""
+            self.log.warning("The AOF was rewritten after an fsync error. The server can write again.")
 
     # -- files --------------------------------------------------------------------------------------------
+
+    def needs_checksums(self) -> bool:
+        return self.config.settings.durability == b"quorum"
+
+    def store(self, listed: Manifest) -> None:
+        """Write the manifest. Raises OSError."""
+        listed.checksum_line = (
+            checksum_line(self.disk, self.directory, listed) if self.needs_checksums() else b""
+        )
+        store_manifest(self.disk, self.directory, self.prefix, listed)
+
+    def add_checksums(self) -> None:
+        """Protect files that were written without `durability quorum`, or by release 0.3, by a rewrite if necessary.
+
+        The current file needs none: its next checksum line covers all that is before it.
+        """
+        manifest = self.manifest
+        if manifest.checksum_line and not self.in_progress():
+            return
+        base = manifest.base
+        is_rdb: bool = self.base_is_rdb and base is not None and base.name.endswith(".rdb")
+        if not is_rdb or not self.config.settings.rdbchecksum or len(manifest.increments) > 1:
+            self.scheduled = True
+        self.restore_manifest()
 
     def begin_increment(self, listed: Manifest, when: str) -> None:
         """Add a new incremental file to the manifest and switch writes to it. On OSError nothing has changed."""
@@ -211,7 +312,7 @@ class Rewrites:
         file = self.disk.create(self.path(name))
         try:
             self.disk.sync_directory(self.directory)
-            store_manifest(self.disk, self.directory, self.prefix, listed)
+            self.store(listed)
         except OSError:
             file.close()
             self.restore_manifest()
@@ -221,11 +322,11 @@ class Rewrites:
         self.manifest = listed
 
     def restore_manifest(self) -> None:
-        """Store the manifest in use again after a failed update, which may have replaced the file anyway."""
+        """Store the manifest in use again. A failed update may have replaced the file anyway."""
         if not self.manifest.files():
             return
         try:
-            store_manifest(self.disk, self.directory, self.prefix, self.manifest)
+            self.store(self.manifest)
         except OSError as error:
             self.log.warning(f"Cannot restore the AOF manifest: {error.strerror or error}")
 
@@ -247,7 +348,8 @@ class Rewrites:
                         if self.config.settings.aof_timestamp_enabled
                         else -1
                     )
-                    write_commands(sink.write, self.content.keyspace, self.content.functions, stamp)
+                    write = ChecksumSink(sink).write if self.needs_checksums() else sink.write
+                    write_commands(write, self.content.keyspace, self.content.functions, stamp)
                 file.sync()
             finally:
                 file.close()
@@ -284,7 +386,7 @@ class Rewrites:
         listed.history = [file for file in listed.history if self.path(file.name) not in removed]
         try:
             self.disk.sync_directory(self.directory)
-            store_manifest(self.disk, self.directory, self.prefix, listed)
+            self.store(listed)
         except OSError as error:
             self.log.warning(f"Cannot rewrite the AOF manifest: {error.strerror or error}")
             return
@@ -467,8 +569,10 @@ class Rewrites:
             listed.increments.clear()
         disk.sync_directory(self.directory)
         disk.sync_directory()
-        store_manifest(disk, self.directory, self.prefix, listed)
+        self.store(listed)
         self.manifest = listed
+        if self.state != ON:
+            self.end_sync_error()
         if self.state != OFF:
             self.state = ON
             self.listed_bytes = base_bytes
@@ -480,6 +584,8 @@ class Rewrites:
         self.aof.child_runs = self.other_child_active or self.child_id != -1
         if self.removing:
             self.delete_history()
+        if self.state == ON and self.aof.has_failed_sync:
+            self.abandon_files()
         if self.child_id != -1:
             self.watch_child()
         elif self.catching_up:
@@ -550,6 +656,7 @@ class Rewrites:
             self.aof.sync_all()
         self.aof.forget()
         self.aof.detach()
+        self.aof.sync_error = ""
         if was_first:
             self.remove_quietly(self.temporary_increment())
         self.state = OFF

@@ -9,6 +9,9 @@ Owns the format and its parsing rules, which are Redis 7's. One line per file:
 Additional key-value pairs on a line are skipped and not kept. Lines that begin with "#" are comments. Names are
 relative to the manifest's directory, and double-quoted if necessary.
 
+With `durability quorum` the first line is a comment, `# checksum 9a3d...`. It covers the lines of the files to load and
+the sizes of all but the last, so it reveals a file that was dropped or shortened.
+
 Invariants: `increments` is in loading order; `history` begins with the file that became history last.
 """
 
@@ -20,11 +23,13 @@ from gossamer.base.disk import Disk
 from gossamer.base.durable import replace_file
 from gossamer.base.errors import GossamerError
 from gossamer.base.quoting import quote, split_arguments
+from gossamer.rdb.crc64 import crc64
 
 BASE: Final = "b"
 HISTORY: Final = "h"
 INCREMENT: Final = "i"
 
+CHECKSUM_PREFIX: Final = b"# checksum "
 LINE_MAX_BYTES: Final = 1024  # including the newline
 _READ_BYTES: Final = 1 << 16
 _SEQUENCE_MAX: Final = (1 << 63) - 1
@@ -83,6 +88,7 @@ class Manifest:
         self.history: list[AofFile] = []
         self.base_sequence: int = 0
         self.increment_sequence: int = 0
+        self.checksum_line: bytes = b""
 
     @staticmethod
     def parse(text: bytes) -> "Manifest":
@@ -99,6 +105,8 @@ class Manifest:
             if end >= 0:
                 piece = piece[: end + 1]
             start += len(piece)
+            if piece.startswith(CHECKSUM_PREFIX):
+                manifest.checksum_line = piece
             if piece.startswith(b"#"):
                 continue
             if end < 0:
@@ -151,7 +159,7 @@ class Manifest:
 
     def render(self) -> bytes:
         """The text of the file, in the order in which Redis writes it."""
-        lines: list[bytes] = []
+        lines = [self.checksum_line]
         if self.base is not None:
             lines.append(self.base.line())
         for file in self.history:
@@ -167,6 +175,7 @@ class Manifest:
         other.history = self.history.copy()
         other.base_sequence = self.base_sequence
         other.increment_sequence = self.increment_sequence
+        other.checksum_line = self.checksum_line
         return other
 
     def files(self) -> list[AofFile]:
@@ -252,6 +261,23 @@ def load_manifest(disk: Disk, directory: str, prefix: str) -> Manifest | None:
     finally:
         file.close()
     return Manifest.parse(b"".join(pieces))
+
+
+def file_bytes(disk: Disk, name: str) -> i64:
+    """A file's size; 0 if there is none. Raises OSError."""
+    file = disk.open(name)
+    if file is None:
+        return 0
+    size = file.size_bytes()
+    file.close()
+    return size
+
+
+def checksum_line(disk: Disk, directory: str, manifest: Manifest) -> bytes:
+    """The checksum line for a manifest and its files as they are now. Raises OSError."""
+    files = manifest.files()
+    sizes = [b"%d " % file_bytes(disk, f"{directory}/{file.name}") for file in files[:-1]]
+    return CHECKSUM_PREFIX + b"%016x\n" % crc64(b"".join([file.line() for file in files] + sizes), 0)
 
 
 def store_manifest(disk: Disk, directory: str, prefix: str, manifest: Manifest) -> None:

@@ -93,6 +93,9 @@ class Persistence:
         self.fail: Callable[[str], None] = self.raise_failure
         self.prefers_snapshot: Callable[[AofLoading | None], bool] | None = None
         self.check_unused_aof: Callable[[], None] | None = None
+        # Set by a quorum member: checks the next piece of the AOF before it is loaded. True at the end.
+        self.check_log: Callable[[], bool] | None = None
+        self.is_checking_log = False
         self.when_loaded: list[Callable[[], None]] = []
         self.call_soon: Callable[[Callable[[], int]], None] = self.leave_to_cron
         self.aof.follow()
@@ -129,6 +132,18 @@ class Persistence:
             self.rewrites.lock()  # before loading, which truncates what looks like a torn tail
         except OSError as refusal:
             raise LoadingFailed(f"Can't open the append-only file: {refusal.strerror}") from refusal
+        self.open_checked_aof()
+
+    def open_checked_aof(self) -> None:
+        """Continue `check_log`, and open the AOF once that is complete. Raises LoadingFailed."""
+        check_log = self.check_log
+        self.is_checking_log = check_log is not None and not check_log()
+        if self.is_checking_log:
+            self.loading = AofLoading(
+                self.engine, self.disk, self.config, self.log, Manifest()
+            )  # no progress yet
+            return
+        self.loading = None
         try:
             self.manifest = prepare(self.disk, self.config, self.log)
             if self.manifest is not None:
@@ -199,9 +214,22 @@ class Persistence:
             return -1
         if self.start_deadline_us:
             return self.await_rewrite()
+        if self.is_checking_log:
+            return self.step_check()
         if isinstance(loading, AofLoading):
             return self.step_aof(loading)
         return self.step_snapshot(loading)
+
+    def step_check(self) -> int:
+        try:
+            self.open_checked_aof()
+        except LoadingFailed as refusal:
+            self.fail(str(refusal))
+            return -1
+        if self.loading is not None:
+            return 0
+        self.end_loading()
+        return -1
 
     def step_aof(self, loading: AofLoading) -> int:
         try:
@@ -474,6 +502,9 @@ class Persistence:
         if self.loading is not None or self.replacing:
             return True
         rewrites.finish_ended()
+        if self.aof.sync_error and not force:
+            self.log.warning("Error writing the append only file, can't exit.")
+            return False
         if rewrites.state == FIRST_REWRITE and rewrites.in_progress():
             if not force:
                 self.log.warning("Writing initial AOF, can't exit.")

@@ -168,7 +168,8 @@ class SnapshotContent:
         """Write the complete file."""
         config = self.config
         compat = self.keyspace.state.limits.compat
-        writer = Writer(sink, self.version(), config.settings.rdbcompression, config.settings.rdbchecksum)
+        with_checksum: bool = config.settings.rdbchecksum or config.settings.durability == b"quorum"
+        writer = Writer(sink, self.version(), config.settings.rdbcompression, with_checksum)
         output = writer.output
         output.back_lengths = self.back_lengths or default_form(
             self.keyspace.state.limits, int(output.version)

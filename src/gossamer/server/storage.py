@@ -2,6 +2,7 @@
 
 import errno
 import os
+import socket
 import time
 from typing import TYPE_CHECKING, final
 
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 
 @final
 class SystemOutputFile(OutputFile):
-    """A file descriptor that is written to; `mode` is O_TRUNC or O_APPEND."""
+    """A file descriptor that is written to; `mode` is O_TRUNC, O_APPEND or 0."""
 
     def __init__(self, name: str, mode: int) -> None:
         self.descriptor: int = os.open(name, os.O_WRONLY | os.O_CREAT | mode | OPEN_FLAGS, 0o644)
@@ -34,6 +35,10 @@ class SystemOutputFile(OutputFile):
         written = os.write(self.descriptor, data)
         while written < len(data):
             written += os.write(self.descriptor, memoryview(data)[written:])
+
+    def overwrite(self, data: bytes) -> None:
+        os.lseek(self.descriptor, 0, os.SEEK_SET)
+        self.write(data)
 
     def size_bytes(self) -> i64:
         return os.fstat(self.descriptor).st_size
@@ -99,6 +104,9 @@ class SystemDisk(Disk):
     def append(self, name: str) -> OutputFile:
         return SystemOutputFile(name, os.O_APPEND)
 
+    def update(self, name: str) -> OutputFile:
+        return SystemOutputFile(name, 0)
+
     def open(self, name: str) -> InputFile | None:
         try:
             return SystemInputFile(name)
@@ -122,6 +130,15 @@ class SystemDisk(Disk):
 
     def is_directory(self, name: str) -> bool:
         return os.path.isdir(name)
+
+    def list_directory(self, name: str) -> list[str]:
+        return sorted(os.listdir(name))
+
+    def inode(self, name: str) -> int:
+        return os.stat(name).st_ino if os.path.exists(name) else 0
+
+    def location(self) -> tuple[str, str, str]:
+        return socket.gethostname(), str(self.inode("/proc/self/ns/net")), os.getcwd()
 
     def sync_directory(self, name: str = ".") -> None:
         descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

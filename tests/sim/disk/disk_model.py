@@ -26,7 +26,8 @@ What a crash leaves, by the rules of this model (POSIX as a careful reader takes
 The disk writes a journal; `Replay` follows a journal and knows at every point what waits. Contents are immutable bytes
 that states share, so a state costs a dictionary. Marks in the journal (`mark`) tell what the program had promised.
 
-Faults: `fault` breaks the operation with its number, once or from there on. A failed write may have left a part.
+Faults: `fault` breaks the operation with its number, once or from there on. A failed write may have left a part. A
+failed sync drops the writes that wait, as Linux does: they can still be read, and no later sync makes them durable.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ from gossamer.base.disk import Disk, InputFile, OutputFile
 ROOT: Final = 0
 BLOCK_BYTES: Final = 64  # of a file system with holes; small, so that short files have several blocks
 
-WRITE, TRUNCATE, SYNC, ENTRIES, SYNC_DIRECTORY = range(5)
+WRITE, TRUNCATE, SYNC, ENTRIES, SYNC_DIRECTORY, FAILED_SYNC, OVERWRITE = range(7)
 
 EIO: Final = 5
 ENOSPC: Final = 28
@@ -72,7 +73,7 @@ class Operation:
         """For a person."""
         if self.kind == ENTRIES:
             return "names " + ", ".join(f"{name}: {inode}" for _, name, inode in self.entries)
-        word = ("write", "truncate", "sync", "", "sync directory")[self.kind]
+        word = ("write", "truncate", "sync", "", "sync directory", "failed sync", "overwrite")[self.kind]
         return f"{word} {self.inode} at {self.position} ({len(self.data)} bytes)"
 
 
@@ -255,6 +256,12 @@ class ModelDisk(Disk):
             self.change((directory, last, inode))
         return ModelOutputFile(self, name, inode)
 
+    def update(self, name: str) -> OutputFile:
+        return self.append(name)
+
+    def list_directory(self, name: str) -> list[str]:
+        return sorted(self.entries[self.lookup(name)])
+
     def open(self, name: str) -> InputFile | None:
         if self.limits_reads:
             self.attempt(f"open {name}")
@@ -325,6 +332,13 @@ class ModelOutputFile(OutputFile):
             self.put(data[: int(len(data) * part)])
             raise self.disk.fail()
 
+    def overwrite(self, data: bytes) -> None:
+        """Within one sector, so it is never torn."""
+        self.disk.attempt(f"overwrite {self.name}")
+        operation = self.disk.record_event(OVERWRITE, self.inode)
+        operation.data = data
+        self.disk.contents[self.inode] = applied(self.disk.contents[self.inode], operation)
+
     def size_bytes(self) -> i64:
         return len(self.disk.contents[self.inode])
 
@@ -337,7 +351,11 @@ class ModelOutputFile(OutputFile):
 
     def sync(self) -> None:
         assert not self.closed, f"{self.name} is closed"
-        self.disk.attempt(f"sync {self.name}")
+        try:
+            self.disk.attempt(f"sync {self.name}")
+        except OSError:
+            self.disk.record_event(FAILED_SYNC, self.inode)
+            raise
         upto = self.disk.covered()
         self.disk.record_event(SYNC, self.inode).upto = upto
 
@@ -381,10 +399,14 @@ class Replay:
         self.changes: list[Operation] = []  # of all directories, in order
 
     def advance(self, operation: Operation) -> None:
-        if operation.kind in (WRITE, TRUNCATE):
+        if operation.kind in (WRITE, TRUNCATE, OVERWRITE):
             self.waiting.setdefault(operation.inode, []).append(operation)
         elif operation.kind == SYNC:
             self.sync(operation.inode, operation.upto)
+        elif operation.kind == FAILED_SYNC:
+            kept = [each for each in self.waiting.pop(operation.inode, []) if each.kind == TRUNCATE]
+            if kept:
+                self.waiting[operation.inode] = kept
         elif operation.kind == ENTRIES:
             self.changes.append(operation)
         elif operation.kind == SYNC_DIRECTORY:

@@ -99,6 +99,9 @@ class InProcessDisk(Disk):
     def append(self, name: str) -> OutputFile:
         return InProcessFile(self, name, self.disk.append(self.directory.path_of(name)))
 
+    def update(self, name: str) -> OutputFile:
+        return InProcessFile(self, name, self.disk.update(self.directory.path_of(name)))
+
     def lock(self, name: str) -> bool:
         return self.disk.lock(self.directory.path_of(name))
 
@@ -131,6 +134,15 @@ class InProcessDisk(Disk):
 
     def is_directory(self, name: str) -> bool:
         return self.disk.is_directory(os.path.join(self.directory.path, name))
+
+    def list_directory(self, name: str) -> list[str]:
+        return self.disk.list_directory(os.path.join(self.directory.path, name))
+
+    def inode(self, name: str) -> int:
+        return self.disk.inode(os.path.join(self.directory.path, name))
+
+    def location(self) -> tuple[str, str, str]:
+        return "", "", self.directory.path
 
     def sync_directory(self, name: str = ".") -> None:
         if IS_POSIX and not self.directory.is_own:
@@ -167,6 +179,9 @@ class InProcessFile(OutputFile):
 
     def write(self, data: bytes) -> None:
         self.file.write(data)
+
+    def overwrite(self, data: bytes) -> None:
+        self.file.overwrite(data)
 
     def size_bytes(self) -> i64:
         return self.file.size_bytes()
