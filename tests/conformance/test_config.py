@@ -37,6 +37,7 @@ OURS = {
     "compat",
     "cluster-databases",
     "cluster-voters",
+    "allowed-peers",
     "rdb-version",
     "aof-checksum-enabled",
     "aof-load-skip-failed",

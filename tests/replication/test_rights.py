@@ -108,3 +108,19 @@ def test_only_a_user_who_may_move_the_primary_publishes_hello_messages(server, r
         with client_as(server, SENTINEL, "sentinel") as sentinel:
             sentinel.call("PUBLISH", HELLO, "real")
         assert listener.call("PING").plain() == [b"message", HELLO.encode(), b"real"]
+
+
+def test_allowed_peers_limits_what_is_announced_and_where_the_server_logs_in():
+    with Servers() as servers, password_trap() as trap:
+        server = servers.start(["--allowed-peers", "127.0.0.1:1,*.example.com", "--masterauth", "secret"])
+        report = Report(Member(b"f" * 40, b":%d" % trap.port, b""), LogPosition(b"", 0, 0)).encode()
+        with client_as(server, f"{REPLICATION} +sync") as client:
+            client.call("REPLCONF", "listening-port", trap.port)
+            for request in (["PSYNC", "?", -1], ["SYNC"], ["REPLCONF", "QUORUM", "REPORT", report]):
+                assert b"not in allowed-peers" in client.call(*request).raw
+        assert server.call("CONFIG", "SET", "allowed-peers", "127.0.0.*").is_error
+        server.call("REPLICAOF", "127.0.0.1", trap.port)
+        server.wait_for_log("not in allowed-peers")
+        assert not trap.received
+        server.call("CONFIG", "SET", "allowed-peers", "127.0.0.0/8")
+        wait_until(lambda: b"secret" in trap.received, 60, "a login")

@@ -18,6 +18,7 @@ ON_SENTINELS: Final = (
     "info sentinel|masters sentinel|slaves sentinel|sentinels sentinel|get-master-addr-by-name "
     "sentinel|ckquorum"
 )
+HELLO_RULE: Final = "&__sentinel__:hello"
 # Redis 7.0 refuses a rule that names CLIENT NO-TOUCH. So all of CLIENT is granted, minus these subcommands.
 CLIENT_ADMINISTRATION: Final = [
     f"client|{name}" for name in "kill list no-evict pause unblock unpause".split()
@@ -77,7 +78,9 @@ def rules_of(needs: Sequence[str]) -> str:
     if "&*" in needs:  # servers refuse a channel rule after `&*`
         needs = [each for each in needs if each == "&*" or each[0] != "&"]
     kept = [each for each in dict.fromkeys(needs) if "|" not in each or each.partition("|")[0] not in needs]
-    return " ".join(each if each[0] in "&-" else f"+{each}" for each in kept)
+    if "publish" in kept and HELLO_RULE in kept:  # the user may read that channel, but not publish on it
+        kept = [*(each for each in kept if each != HELLO_RULE), f"(+subscribe {HELLO_RULE})"]
+    return " ".join(each if each[0] in "&-(" else f"+{each}" for each in kept)
 
 
 def acl(arguments: Arguments) -> None:

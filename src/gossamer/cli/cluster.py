@@ -17,7 +17,7 @@ from typing import Final
 from gossamer.cli import cluster_options as option
 from gossamer.cli.backup import SCAN_COMMANDS
 from gossamer.cli.cluster_syntax import WRONG_NUMBER, Line, run_cluster
-from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, READ_SNAPSHOT
 from gossamer.cli.options import YES, Arguments, Option
 from gossamer.cli.restore import WRITE_COMMANDS
 from gossamer.cli.session import JSON, WAIT, Job, run_session
@@ -356,7 +356,7 @@ SUBCOMMANDS: Final = (
         [],
         "10.0.0.1:7000 /var/backups/cluster",
         Writes.FILES,
-        f"{CHECKS} psync replconf",
+        f"{CHECKS} {READ_SNAPSHOT}",
     ),
     declare(
         "up",

@@ -15,6 +15,9 @@ from gossamer.ops.common.targets import Access, Target, Tls, parse_target, passw
 TARGET_HELP: Final = "HOST:PORT, redis://..., sentinel://HOST:PORT/NAME, or @NAME from the targets file"
 DEFAULT_TARGET: Final = "127.0.0.1:6379"
 DISCOVERY: Final = "info cluster|nodes"  # the commands that find all servers of a system
+# A snapshot, without the rights of a replica. On Redis, any other REPLCONF rule would allow announcing an address,
+# and PSYNC with a replication ID can promote a replica.
+READ_SNAPSHOT: Final = "psync|? replconf|ack"
 # The commands that find a system's Sentinels, in order to notice their failovers.
 FIND_SENTINELS: Final = "pubsub|numsub subscribe &__sentinel__:hello"
 
@@ -43,6 +46,9 @@ CONNECTION_OPTIONS: Final = (
     flag("--no-auth-warning", help=argparse.SUPPRESS),
     text_option("--sentinel-user", "NAME", "ACL user of the Sentinels, if it differs"),
     text_option("--sentinel-pass", "PASSWORD", "their password; $GOSSAMER_SENTINEL_AUTH is safer"),
+    text_option(
+        "--allowed-peers", "LIST", "contact only these discovered addresses; also $GOSSAMER_ALLOWED_PEERS"
+    ),
     text_option("--via", "ssh://HOST", "connect through an SSH jump host; also $GOSSAMER_VIA"),
     *TLS_OPTIONS,
 )
@@ -74,6 +80,7 @@ def access_of(arguments: Arguments) -> Access:
         arguments.via,
         sentinel_user=arguments.sentinel_user,
         sentinel_password=arguments.sentinel_pass,
+        allowed_peers=arguments.allowed_peers,
         read_only=not arguments.writes_servers,
     )
 

@@ -24,6 +24,8 @@ SERVERS: Final = {
     "test-server": "start an empty server for a test in any language; it exits with its parent process",
     "pod": "the main process of a Kubernetes pod: a server, a Sentinel or a cluster's agent",
 }
+# Options, commands and directives that take a password, and the forms of a target that can have one.
+PASSWORD_HINTS: Final = r"^-a|(pass|password|auth2?|setuser)(=|$)|.@|^(\w[\w.-]*|[^/]*:\d+)/[^/]{3}"
 # These tools keep batches of thousands of objects, which the garbage collector would by default scan repeatedly.
 DATA_TOOLS: Final = ("backup", "compare", "restore")
 DATA_TOOLS_GC_THRESHOLD: Final = 50_000
@@ -73,7 +75,21 @@ def dispatch(argv: list[str] | None) -> int:
         kind = "option" if first.startswith("-") else "subcommand"
         print(f"gossamer: no such {kind}: {first}\n\n{help_text()}", file=sys.stderr)
         return 2
+    if argv is None and first in TOOLS:
+        hide_passwords(words[1:], first)
     return subcommand(words[1:])
+
+
+def hide_passwords(words: list[str], tool: str) -> None:
+    """End the process title before the first argument that may lead to a password: `ps` shows it to everyone."""
+    import re
+
+    for at, word in enumerate(words):
+        if re.search(PASSWORD_HINTS, word, re.IGNORECASE | re.DOTALL):
+            from gossamer.server.process.title import overwrite, title_memory
+
+            overwrite(*title_memory(), os.fsencode(" ".join(["gossamer", tool, *words[:at], "..."])))
+            return
 
 
 def run_as_link(program: str, words: list[str]) -> int | None:
@@ -98,6 +114,7 @@ def run_as_link(program: str, words: list[str]) -> int | None:
     if name == "cli":
         from gossamer.cli.shell import cli
 
+        hide_passwords(words, name)
         return cli(words, "Valkey" if compat.is_valkey else "Redis")
     if name.startswith("check-") and not os.path.basename(program).startswith("gossamer"):
         words = ["--redis-output", *words]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from gossamer.cli.connection import READ_SNAPSHOT
 from gossamer.cli.options import Option, flag
 
 SAMPLERS: Final = "--bigkeys --memkeys --memkeys-samples --hotkeys"
@@ -69,8 +70,8 @@ OPTIONS: Final = (
     option("--stat", "print statistics continuously"),
     option("--latency", "measure the round-trip time"),
     option("--latency-history", "the same, with one line per interval"),
-    option("--rdb FILE|-", "download a snapshot", needs="psync replconf"),
-    option("--functions-rdb FILE|-", "download only the function libraries", needs="psync replconf"),
+    option("--rdb FILE|-", "download a snapshot", needs=READ_SNAPSHOT),
+    option("--functions-rdb FILE|-", "download only the function libraries", needs="psync|? replconf"),
     option("--scan", "list keys", needs="scan"),
     option(
         "--pattern GLOB", "only matching keys", only_with=f"--scan {SAMPLERS}", not_with="--quoted-pattern"

@@ -2,6 +2,7 @@
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
+from gossamer.base.peers import AllowedPeers
 from gossamer.config.kinds import Check
 
 
@@ -46,6 +47,13 @@ def check_node_name(word: bytes, compat: Compat) -> None:
             compat.checks_announced_names and (code <= 32 or code in b"\"',:=\\\x7f")
         ):
             raise ConfigError("Announced human node name contained invalid character")
+
+
+def check_peers(word: bytes, compat: Compat) -> None:
+    try:
+        AllowedPeers(word.decode("latin-1"))
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
 
 
 def check_voters(word: bytes, compat: Compat) -> None:

@@ -22,6 +22,7 @@ from gossamer.config.checks import (
     check_ipv4,
     check_ipv6,
     check_node_name,
+    check_peers,
     check_title_template,
     check_voters,
 )
@@ -274,6 +275,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     yes_no("replica-announced", True),
     choice("durability", 0, numbered("async quorum")),
     integer("quorum-timeout", 10, 1, INT_MAX),
+    text("allowed-peers", b"", 0, check_peers),
     yes_no("safe-start-guard", False),
     integer("safe-start-delay", 3, 0, INT_MAX),
     integer("safe-start-replicas", 0, 0, INT_MAX),

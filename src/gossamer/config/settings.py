@@ -128,6 +128,7 @@ class Settings:
         self.replica_priority: int = 0
         self.replica_read_only: bool = False
         self.replica_serve_stale_data: bool = False
+        self.allowed_peers: bytes = b""
         self.requirepass: bytes = b""
         self.safe_start_guard: bool = False
         self.safe_start_delay: int = 0

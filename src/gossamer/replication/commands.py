@@ -27,7 +27,7 @@ from gossamer.replication.replica import (
     WITHOUT_FUNCTIONS,
 )
 from gossamer.replication.replicas import Replicas
-from gossamer.replication.rights import require_member, require_replica
+from gossamer.replication.rights import require_allowed, require_member, require_replica
 from gossamer.replication.role import Role
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX
 
@@ -125,11 +125,17 @@ def describe(client: Caller) -> str:
     return client_line(client, client.engine.loop_state.now_us).decode("utf-8", "replace").strip()
 
 
+def check_address(replicas: Replicas, client: Caller) -> None:
+    replica = replicas.replica_of(client)
+    require_allowed(client, replica.host(), int(replica.port))
+
+
 def psync(client: Caller, argv: list[bytes]) -> None:
     """PSYNC replicationid offset"""
     replicas = replicas_of(client)
     if len(argv) > 4 or (len(argv) == 4 and argv[3].lower() != b"failover"):
         raise CommandError(SYNTAX)
+    check_address(replicas, client)
     if len(argv) == 4:
         require_member(client)
         role_of(client).take_over(argv[1])
@@ -149,6 +155,7 @@ def sync(client: Caller, argv: list[bytes]) -> None:
     replicas = replicas_of(client)
     if len(client.reply.out) > 0 or client.transport.unsent_bytes() > 0:
         raise CommandError(PENDING_OUTPUT)
+    check_address(replicas, client)
     replicas.synchronize(client, b"?", -1, False)
 
 
@@ -172,6 +179,10 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
             require_member(client)
         elif name in SERVER_OPTIONS or name == COPY_OPTION or value.lower() == STOPS_AT_ERRORS:
             require_replica(client)
+            if (
+                client.is_replica or replicas.replica_of(client).is_being_probed
+            ):  # PSYNC has checked its address
+                raise CommandError(b"ERR A replica must announce itself before PSYNC")
         if name == COPY_OPTION and n == 3 and client.engine.config.settings.safe_start_guard:
             client.reply.simple(replicas.safe_start.exchange(replicas.replica_of(client), value))
             return

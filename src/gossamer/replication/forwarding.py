@@ -15,6 +15,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.crc16 import key_slot
 from gossamer.base.numbers import format_int
+from gossamer.base.peers import HELLO_CHANNEL
 from gossamer.rdb.ambiguous import form_of_payload
 from gossamer.rdb.entry_batches import KeySelection
 from gossamer.resp.reply_reader import ErrorReply
@@ -151,7 +152,9 @@ class Forwarder:
             self._enqueue(writes)
 
     def add_message(self, argv: list[bytes]) -> None:
-        """Queue a PUBLISH or SPUBLISH."""
+        """Queue a PUBLISH or SPUBLISH. Hello messages would point the target's Sentinels at the source."""
+        if argv[1] == HELLO_CHANNEL:
+            return
         forwarded = Forwarded([], False)
         forwarded.commands.append(argv[0])
         batch = self._batch_for(0, argv[1])

@@ -7,6 +7,7 @@ announces, and a member confirms quorum writes and hands over the primary role. 
 from typing import Final
 
 from gossamer.base.errors import CommandError
+from gossamer.base.peers import NOT_ALLOWED, is_allowed_peer
 from gossamer.engine.access.users import DEFAULT_USER, User
 from gossamer.engine.engine import Caller
 
@@ -45,3 +46,9 @@ def require_member(client: Caller) -> None:
     require_replica(client)
     if not (user.may_run(b"psync") and user.may_run(b"ping")):
         raise CommandError(NOT_A_MEMBER)
+
+
+def require_allowed(client: Caller, host: bytes, port: int) -> None:
+    """Raise CommandError unless `allowed-peers` has an announced address. Tools announce no port."""
+    if port != 0 and not is_allowed_peer(client.engine.config.settings.allowed_peers, host, port):
+        raise CommandError(b"NOPERM %b:%d: %b" % (host, port, NOT_ALLOWED.encode()))

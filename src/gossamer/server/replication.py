@@ -7,6 +7,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import ConfigError
 from gossamer.base.outgoing import OutgoingHandler
+from gossamer.base.peers import NOT_ALLOWED, is_allowed_peer
 from gossamer.base.processes import ChildPipe
 from gossamer.engine.engine import Engine
 from gossamer.replication.interfaces import ReplicationEnvironment
@@ -45,6 +46,8 @@ class ServerEnvironment(ReplicationEnvironment):
     def open(self, connection: OutgoingConnection, host: bytes, port: i64) -> None:
         config = self.engine.config
         try:
+            if not is_allowed_peer(config.settings.allowed_peers, host, int(port)):
+                raise OSError(NOT_ALLOWED)
             context: object | None = None
             if config.settings.tls_replication:
                 from gossamer.server.network import tls

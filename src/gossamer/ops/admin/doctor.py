@@ -14,6 +14,7 @@ from typing import Final
 from gossamer.base.info import is_numbered
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.finding import Finding
+from gossamer.ops.admin.powerful_users import powerful_users
 from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
 from gossamer.ops.cluster.view import ranges_text
@@ -61,7 +62,8 @@ REMEDIES: Final = {
 KINDS: Final = (
     *REMEDIES, "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "open-slots", "short-backlog",
     "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "no-quorum", "few-sentinels", "versions",
-    "config-differs", "masterauth", "encodings", "clock-skew", "users-differ", "no-failover", *QUORUM_KINDS,
+    "config-differs", "masterauth", "encodings", "clock-skew", "users-differ", "no-failover", "powerful-user",
+    *QUORUM_KINDS,
 )  # fmt: skip
 
 
@@ -213,6 +215,7 @@ def examine(evidence: Evidence) -> list[Finding]:
         if node.role == PRIMARY:
             findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
     findings += [*room_to_fork(nodes, evidence), *sentinels(evidence), *unlike(nodes, evidence)]
+    findings += powerful_users(sample_of(evidence).nodes, evidence.users, evidence.settings)
     findings += quorum_findings(nodes, evidence.settings)
     findings += [
         Finding(

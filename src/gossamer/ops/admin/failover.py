@@ -32,6 +32,7 @@ from gossamer.ops.common.discovery import (
     Shard,
     address_in,
     as_list,
+    discover,
     next_hello,
     replicas_in,
 )
@@ -54,7 +55,7 @@ from gossamer.ops.common.waiting import wait_for
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
-    f"cluster|info config|get subscribe &{HELLO_CHANNEL}"
+    f"cluster|info config|get acl|list subscribe &{HELLO_CHANNEL}"
 )
 RETRY_S: Final = 1.0
 ATTEMPTS: Final = 5
@@ -382,7 +383,18 @@ def sentinel_of(session: Session, target: Target, primary: InspectedServer) -> T
     if hello is None:
         return None
     session.print_line(f"*** Sentinels watch {primary} as {hello.name}; using {hello.sentinel}.")
-    return replace(target, seeds=(hello.sentinel,), sentinel_name=hello.name)
+    access = target.access
+    if not hello.is_trusted:
+        access = replace(access, logs_in_only_at=frozenset(discover(target, session.connect).seeds()))
+        try:
+            with session.connect(hello.sentinel, access) as sentinel:
+                primary_by(sentinel, hello.name)
+        except Refused as error:
+            raise Stop(
+                f"[ERR] {error} No password was sent, because an application may have announced that address. "
+                "Name your Sentinel in a sentinel:// target, or in --allowed-peers."
+            ) from None
+    return replace(target, seeds=(hello.sentinel,), sentinel_name=hello.name, access=access)
 
 
 def misses_replicas(session: Session, target: Target, address: Address) -> bool:

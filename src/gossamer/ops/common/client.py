@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossamer.base.errors import ProtocolError
 from gossamer.base.info import info_fields
+from gossamer.base.peers import NOT_ALLOWED
 from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted, renewed
 from gossamer.ops.common.read_commands import first_write
@@ -112,6 +113,10 @@ class Connection:
     def __init__(self, address: Address, access: Access | None = None, timeout_s: float = TIMEOUT_S) -> None:
         self.address = address
         self.access = Access() if access is None else access
+        if not self.access.allows(address):
+            raise Unreachable(address, NOT_ALLOWED)
+        if self.access.logs_in_only_at is not None and address not in self.access.logs_in_only_at:
+            self.access = self.access.without_login()
         self.reader = ReplyReader(REPLY_LIMIT_BYTES)
         self.pushes: list[list[object]] = []  # push messages of the server
         self.other_reads: set[bytes] = (

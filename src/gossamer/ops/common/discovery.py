@@ -20,6 +20,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.base.info import info_fields
+from gossamer.base.peers import restricts_hellos
+from gossamer.ops.common.acl_users import restricted_users
 from gossamer.ops.common.client import Connection, Refused, Unreachable, mode_in, pairs, text_of
 from gossamer.ops.common.quorum import number, quorum_in
 from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
@@ -391,17 +393,41 @@ class Hello:
     sentinel: Address
     name: str
     primary: Address
+    is_trusted: (
+        bool  # if not, a restricted user may have published it, and its addresses must get no password
+    )
+
+
+def trusts_hellos(connection: Connection) -> bool:
+    """Whether the addresses in a server's hello messages may get our passwords."""
+    access = connection.access
+    if access.allowed_peers or not (access.password or access.sentinel_password):
+        return True
+    try:
+        fields = info_fields(text_of(connection.call("INFO")))
+        if (
+            fields.get("role") == "master" or "quorum_state" in fields
+        ):  # other replicas relay any primary's messages
+            return restricts_hellos(fields.get("gossamer_version", "")) or not any(
+                user.may_publish_hello()
+                for user in restricted_users(map(text_of, as_list(connection.call("ACL", "LIST"))))
+            )
+    except Refused as error:
+        if not error.is_denial():
+            raise
+    return False
 
 
 def next_hello(connection: Connection) -> Hello | None:
     """Subscribe the connection, and wait for a Sentinel's message. None if no valid one arrives."""
+    is_trusted = trusts_hellos(connection)
     connection.call("SUBSCRIBE", HELLO_CHANNEL)
     connection.set_timeout(HELLO_WITHIN_S)
     with suppress(Unreachable):
         match "".join(map(text_of, as_list(connection.receive())[2:])).split(","):
-            case [host, port, _, _, name, primary_host, primary_port, _]:
+            case [host, port, _, _, name, primary_host, primary_port, _, *_]:
                 sentinel, primary = address_in(host, port), address_in(primary_host, primary_port)
-                return Hello(sentinel, name, primary) if sentinel and primary else None
+                return Hello(sentinel, name, primary, is_trusted) if sentinel and primary else None
     return None
 
 

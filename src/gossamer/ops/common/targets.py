@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
+from gossamer.base.peers import AllowedPeers
 from gossamer.base.text_files import plain_text
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.passwords import RenewablePassword
@@ -30,6 +31,7 @@ SENTINEL_PORT: Final = 26379
 PORT_MAX: Final = 65535
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
 SENTINEL_PASSWORD_VARIABLE: Final = "GOSSAMER_SENTINEL_AUTH"
+PEERS_VARIABLE: Final = "GOSSAMER_ALLOWED_PEERS"
 VIA_VARIABLE: Final = "GOSSAMER_VIA"
 PASSWORD_COMMAND_TIMEOUT_S: Final = 60
 TLS_SCHEMES: Final = ("rediss", "valkeys", "sentinels")
@@ -56,6 +58,7 @@ TLS_KEYS: Final = {
 }
 ENTRY_TYPES: Final[dict[str, type]] = {
     "seeds": list,
+    "allowed-peers": list,
     "db": int,
     **dict.fromkeys(("tls", "verify-hostname", "read-only"), bool),
     **dict.fromkeys(("user", "password", "password-command", "password-file", "via", *TLS_KEYS), str),
@@ -143,6 +146,16 @@ class Access:
     sentinel_password: str = field(default="", repr=False)
     read_only: bool = False  # connections refuse every request that may change the server
     is_scratch: bool = False  # a tool's own temporary server, which a dry run may write to
+    allowed_peers: str = (
+        ""  # if set, other addresses than these and `named` are not contacted (base/peers.py)
+    )
+    named: tuple[Address, ...] = ()  # with `allowed_peers`: the target's seeds
+    logs_in_only_at: frozenset[Address] | None = None  # if set, other addresses are contacted without a login
+
+    def allows(self, address: Address) -> bool:
+        if not self.allowed_peers or address.path or address in self.named:
+            return True
+        return AllowedPeers(self.allowed_peers).allows(address.host, address.port)
 
     def without_login(self) -> Access:
         """The same access, without user and password."""
@@ -171,9 +184,8 @@ class Target:
 def parse_target(text: str, access: Access | None = None) -> Target:
     """Parse a target. `access` is what the command line options say. Raises TargetError."""
     target = target_of_text(text, access or Access())
-    return replace(
-        target, access=with_seed_name(access_from_environment(target.access), target.seeds[0].host)
-    )
+    access = with_seed_name(access_from_environment(target.access), target.seeds[0].host)
+    return replace(target, access=replace(access, named=target.seeds) if access.allowed_peers else access)
 
 
 def with_seed_name(access: Access, host: str) -> Access:
@@ -357,6 +369,7 @@ def named_target(name: str, path: Path, access: Access) -> Target:
         sentinel_password=access.sentinel_password or secret_of(entry, "sentinel-password", where),
         tls=tls_of(entry, access.tls, where),
         via=access.via or entry.get("via", ""),
+        allowed_peers=access.allowed_peers or " ".join(map(str, entry.get("allowed-peers", []))),
         read_only=access.read_only or entry.get("read-only", False),
     )
     port = SENTINEL_PORT if sentinel else DEFAULT_PORT
@@ -446,9 +459,15 @@ def output_of(command: str, where: str) -> str:
 
 
 def access_from_environment(access: Access) -> Access:
-    """Take the password (as redis-cli does) and the jump host from the environment, if the user gave none."""
+    """Take the password (as redis-cli does) and other settings from the environment, if the user gave none."""
+    allowed_peers = access.allowed_peers or os.environ.get(PEERS_VARIABLE, "")
+    try:
+        has_peers = bool(AllowedPeers(allowed_peers).patterns)
+    except ValueError as error:
+        raise TargetError(f"allowed-peers: {error}") from None
     return replace(
         access,
+        allowed_peers=allowed_peers if has_peers else "",
         password=access.password or os.environ.get(PASSWORD_VARIABLE, ""),
         sentinel_password=access.sentinel_password or os.environ.get(SENTINEL_PASSWORD_VARIABLE, ""),
         via=access.via or os.environ.get(VIA_VARIABLE, ""),

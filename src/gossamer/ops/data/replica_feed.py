@@ -26,7 +26,12 @@ from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreac
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, divergence_in
 from gossamer.ops.common.targets import Access
-from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.data.replica_snapshot import (
+    LINE_MAX_BYTES,
+    ReplicaSnapshot,
+    SnapshotRefused,
+    send_options,
+)
 from gossamer.ops.data.server_info import info_of, may_mix_databases
 from gossamer.ops.data.shards import best_first, has_other_history, info_if_reachable, refuse_unconfirmed
 
@@ -107,7 +112,7 @@ class ReplicaFeed:
                 continue
             self.node, self.connection, self.snapshot = node, connection, snapshot
             self.replication_id, self.offset = snapshot.replication_id, snapshot.offset
-            self.acknowledgement = acknowledgement_for(self.info)
+            self.acknowledgement = acknowledgement_for(self.info, snapshot.has_version)
             return snapshot
         if isinstance(problem, SnapshotRefused) and problem.is_denial():
             hint = "following writes needs replication; a plain backup or restore reads by SCAN instead"
@@ -204,14 +209,16 @@ class ReplicaFeed:
             self.is_login_refused = False
             try:
                 info = info_of(connection)
-                self.acknowledgement = acknowledgement_for(info)
+                self.acknowledgement = acknowledgement_for(info, send_options(connection, True))
                 words, rest = ask_to_continue(connection, self.replication_id, self.offset + 1)
             except (Unreachable, Refused):
                 connection.close()
                 continue
             if words[:1] == ["+CONTINUE"]:
                 self.node, self.connection, self.rest = node, connection, rest
-                self.replication_id = words[1] if len(words) > 1 else self.replication_id
+                self.replication_id = (
+                    words[1] if len(words) > 1 else info.get("master_replid", self.replication_id)
+                )
                 self.last_received_s = time.monotonic()
                 self.acknowledged_s = 0.0
                 self.has_started = True
@@ -238,7 +245,7 @@ class ReplicaFeed:
         self.drop()
 
 
-def acknowledgement_for(info: dict[str, str]) -> list[str]:
+def acknowledgement_for(info: dict[str, str], has_version: bool) -> list[str]:
     """The REPLCONF ACK command for a server, without the offset.
 
     For a Valkey cluster it also announces UNAWAITED_VERSION: KNOWN_VERSION, which was announced before, matters only
@@ -246,7 +253,7 @@ def acknowledgement_for(info: dict[str, str]) -> list[str]:
     """
     major = info.get("valkey_version", "0").partition(".")[0]
     waits = info.get("cluster_enabled") == "1" and "gossamer_version" not in info and int(major) >= 8
-    return ["REPLCONF", *(["version", UNAWAITED_VERSION] if waits else []), "ACK"]
+    return ["REPLCONF", *(["version", UNAWAITED_VERSION] if waits and has_version else []), "ACK"]
 
 
 def is_online(fields: dict[str, str], offset: int) -> bool:
@@ -259,9 +266,6 @@ def is_online(fields: dict[str, str], offset: int) -> bool:
 
 def ask_to_continue(connection: Connection, replication_id: str, offset: int) -> tuple[list[str], bytes]:
     """Send PSYNC. Returns the words of the answer, and the bytes that came after it."""
-    connection.call_each(
-        [["REPLCONF", "capa", "eof", "capa", "psync2"], ["REPLCONF", "version", KNOWN_VERSION]]
-    )
     connection.send(["PSYNC", replication_id, offset])
     data = b""
     while True:

@@ -1,4 +1,4 @@
-"""Gets a snapshot from a live server as a replica does: nothing is written to the disk of either side.
+"""Gets a snapshot from a live server as a replica does, if possible without the disk of either side.
 
 Owns the handshake, and the framing of the snapshot. Must not know what the snapshot holds, nor why this node
 was chosen.
@@ -48,6 +48,17 @@ class ReadTooSlowly(Unreachable):
     """The server ended the transfer after we had paused, for example while a backup store was unavailable."""
 
 
+def send_options(connection: Connection, continues: bool) -> bool:
+    """Send the REPLCONF options, and return whether the server accepted our version.
+
+    A server may refuse any of them. Without `capa eof` it sends the snapshot through its RDB file.
+    """
+    options = [["capa", "eof", "capa", "psync2"], ["version", KNOWN_VERSION]]
+    if not continues:
+        options.append(["rdb-only", "1"])
+    return connection.call_each([["REPLCONF", *each] for each in options])[1] == b"OK"
+
+
 class ReplicaSnapshot:
     """A snapshot that is being received. `read(size)` returns up to `size` bytes, none at the end."""
 
@@ -60,13 +71,8 @@ class ReplicaSnapshot:
         self.is_complete = False
         self.rest = b""
         connection.set_timeout(PREPARING_TIMEOUT_S)
-        requests = [["REPLCONF", "capa", "eof", "capa", "psync2"], ["REPLCONF", "version", KNOWN_VERSION]]
-        if not continues:
-            requests.append(["REPLCONF", "rdb-only", "1"])
         try:
-            connection.call_each(
-                requests
-            )  # it does no harm if a server refuses options that it does not know
+            self.has_version = send_options(connection, continues)
             connection.send(["PSYNC", "?", "-1"])
             self.replication_id, self.offset = self.read_answer()
         except Unreachable as lost:

@@ -4,9 +4,10 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.engine.engine import Caller
+from gossamer.replication.position import offset_of
 from gossamer.replication.quorum.messages import MalformedMessage, Words, decode_report
 from gossamer.replication.quorum.service import QuorumService
-from gossamer.replication.rights import require_member
+from gossamer.replication.rights import require_allowed, require_member
 
 
 def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) -> None:
@@ -21,7 +22,10 @@ def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) ->
             service.start_timer()
             return
         if len(argv) == 4 and action == b"REPORT":
-            service.on_report(client, decode_report(argv[3]))
+            report = decode_report(argv[3])
+            host, _, port = report.sender.address.rpartition(b":")
+            require_allowed(client, host or client.address.rpartition(b":")[0], int(offset_of(port)) or -1)
+            service.on_report(client, report)
             return
     except MalformedMessage as error:
         raise CommandError(b"ERR Malformed quorum message: " + str(error).encode()) from error

@@ -14,6 +14,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.peers import NOT_ALLOWED, is_allowed_peer
 from gossamer.cluster.migration.key_sources import HAS_KEYS, close_request, fence_request
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
@@ -28,6 +29,8 @@ HAS_KEYS_REPLY: Final = b"-" + HAS_KEYS
 
 def cancel_move(router: Router, slot: i64, target: Node) -> None:
     """Close the slot on its target. Raises CommandError if it must stay open."""
+    if not is_allowed_peer(router.engine.config.settings.allowed_peers, target.ip, int(target.port)):
+        raise CommandError(b"ERR Slot %d stays open: %b: %b" % (slot, target.ip, NOT_ALLOWED.encode()))
     targets = router.engine.backends.migration_targets
     port = b"%d" % target.port
     targets.forget(target.ip, port)  # MIGRATE's cached connection may be logged in as another user

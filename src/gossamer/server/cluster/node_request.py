@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from gossamer.base.outgoing import OutgoingHandler
+from gossamer.base.peers import NOT_ALLOWED, is_allowed_peer
 from gossamer.cluster.nodes import Node
 from gossamer.config.config import Config
 from gossamer.resp.writer import ReplyWriter
@@ -25,6 +26,8 @@ def connect_to(connection: OutgoingConnection, config: Config, node: Node) -> No
 
         context = tls.client_context(config)
         port = node.port
+    if not is_allowed_peer(config.settings.allowed_peers, node.ip, int(port)):
+        raise OSError(NOT_ALLOWED)
     connection.connect(node.ip, int(port), context, config.settings.bind_source_addr)
 
 

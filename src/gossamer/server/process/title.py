@@ -5,12 +5,15 @@ into the environment after it, whose variables are moved first. If any of that i
 restricted /proc), the title stays unchanged.
 """
 
+from __future__ import annotations
+
 import ctypes
 import os
 import sys
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gossamer.config.config import Config
+if TYPE_CHECKING:
+    from gossamer.config.config import Config
 
 PR_SET_NAME: Final = 15
 NAME_MAX_BYTES: Final = 15  # limit of a thread's name, which `top` and `ps -e` show
@@ -56,6 +59,29 @@ def server_mode(config: Config) -> bytes:
     return b"[cluster]" if config.settings.cluster_enabled else b""
 
 
+def title_memory() -> tuple[int, int]:
+    """The address and size of the memory for a title; zeros if it cannot be found."""
+    try:
+        with open("/proc/self/stat", "rb") as file:
+            # Skip the name, which is in parentheses and may contain anything.
+            fields = [b"", b"", *file.read().rpartition(b")")[2].split()]
+        first, last, environment, end = (int(word) for word in fields[ARGUMENTS_AT - 1 : ARGUMENTS_AT + 3])
+    except (OSError, ValueError):
+        return 0, 0
+    if not 0 < first < last:
+        return 0, 0
+    if environment == last:
+        for name, value in os.environ.items():
+            os.environ[name] = value  # makes the C library copy the variable
+        last = end
+    return first, last - first
+
+
+def overwrite(start: int, size: int, title: bytes) -> None:
+    if size:
+        ctypes.memmove(start, title[: size - 1].ljust(size, b"\0"), size)
+
+
 class ProcessTitle:
     """The title of this process and of its children."""
 
@@ -69,23 +95,7 @@ class ProcessTitle:
         """Locate the command line's memory, and set the title now and whenever its template changes."""
         if not self.config.settings.set_proc_title:
             return
-        try:
-            with open("/proc/self/stat", "rb") as file:
-                # Skip the name, which is in parentheses and may contain anything.
-                fields = [b"", b"", *file.read().rpartition(b")")[2].split()]
-            first, last, environment, end = (
-                int(word) for word in fields[ARGUMENTS_AT - 1 : ARGUMENTS_AT + 3]
-            )
-        except (OSError, ValueError):
-            return
-        if not 0 < first < last:
-            return
-        if environment == last:
-            for name, value in os.environ.items():
-                os.environ[name] = value  # makes the C library copy the variable
-            last = end
-        self.start = first
-        self.size = last - first
+        self.start, self.size = title_memory()
         self.config.on_change("proc-title-template", self.show)
         self.show()
 
@@ -99,8 +109,7 @@ class ProcessTitle:
     def write(self, name: bytes) -> None:
         if self.size == 0:
             return
-        title = expanded(self.config, name)[: self.size - 1]
-        ctypes.memmove(self.start, title.ljust(self.size, b"\0"), self.size)
+        overwrite(self.start, self.size, expanded(self.config, name))
         try:
             ctypes.CDLL(None).prctl(PR_SET_NAME, os.path.basename(name)[:NAME_MAX_BYTES], 0, 0, 0)
         except (OSError, AttributeError):

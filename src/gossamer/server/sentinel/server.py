@@ -108,6 +108,7 @@ class SentinelServer:
         self.machine: Sentinel = Sentinel(lines.state, self.backend, log)
         self.links.machine = self.machine
         lines.state.port = self.announced_port()
+        lines.state.allowed_peers = config.settings.allowed_peers
         lines.load(self.backend, self.backend.is_executable, self.now_ms(), config.compat)
         self.engine.add_commands(sentinel_commands(self.engine, self.machine, self.now_ms))
         start_users(self.engine, config)

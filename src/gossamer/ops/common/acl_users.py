@@ -1,0 +1,70 @@
+"""Reads from ACL LIST which users can announce an address without being administrators. See SECURITY.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.base.glob import match
+from gossamer.base.peers import HELLO_CHANNEL
+
+ADMINISTRATION: Final = ("replicaof", "slaveof", "config|set", "acl|setuser")
+CATEGORIES: Final = {
+    **dict.fromkeys((*ADMINISTRATION, "psync", "sync", "replconf"), "@admin @slow @dangerous"),
+    "publish": "@pubsub @fast",
+    "info": "@slow @dangerous",
+    "cluster|nodes": "@slow",
+    "command|info": "@slow @connection",
+}
+
+
+@dataclass(frozen=True)
+class ListedUser:
+    name: str
+    selectors: list[list[str]]  # the rules of each; the root selector is first
+
+    def may_run(self, command: str) -> bool:
+        return any(allows_command(rules, command) for rules in self.selectors)
+
+    def may_publish_hello(self) -> bool:
+        return any(allows_command(rules, "publish") and allows_hello(rules) for rules in self.selectors)
+
+    def may_announce_replica(self, is_checked: bool) -> bool:
+        """`is_checked`: the server refuses the users of tools, as replication/rights.py does."""
+        if is_checked and self.is_tool_user():
+            return False
+        return self.may_run("replconf") and (self.may_run("psync") or self.may_run("sync"))
+
+    def is_tool_user(self) -> bool:
+        explores = self.may_run("cluster|nodes") or self.may_run("command|info")
+        return explores and self.may_run("info") and not {"~*", "%R~*"}.isdisjoint(self.selectors[0])
+
+
+def restricted_users(lines: Iterable[str]) -> list[ListedUser]:
+    """The enabled users that are no administrators."""
+    users = []
+    for line in lines:
+        name, _, rules = line.removeprefix("user ").partition(" ")
+        user = ListedUser(name, [part.removesuffix(")").split(" ") for part in rules.split(" (")])
+        if "on" in user.selectors[0] and not any(map(user.may_run, ADMINISTRATION)):
+            users.append(user)
+    return users
+
+
+def allows_command(rules: list[str], command: str) -> bool:
+    """A rule for one first argument counts too, because others may follow it. After REPLCONF ACK none is read."""
+    names = {"@all", command, command.partition("|")[0], *CATEGORIES[command].split()}
+    for rule in reversed(rules):
+        if rule.startswith(("+", "-")) and rule[1:] in names:
+            return rule[0] == "+"
+        if rule.startswith(f"+{command}|") and rule != "+replconf|ack" and command not in ADMINISTRATION:
+            return True
+    return False
+
+
+def allows_hello(rules: list[str]) -> bool:
+    patterns = [rule[1:].encode(errors="replace") for rule in rules if rule.startswith("&")]
+    if not patterns:
+        return "resetchannels" not in rules  # Redis 6.0 has no channel rules
+    return any(match(pattern, HELLO_CHANNEL, False) for pattern in patterns)
