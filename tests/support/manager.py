@@ -15,7 +15,6 @@ from contextlib import redirect_stderr, redirect_stdout
 from unittest import mock
 
 from gossamer.cli.main import main
-from gossamer.ops.common import session as cluster_session
 from gossamer.ops.common.client import Connection, Reply
 
 ID = re.compile(r"\b[0-9a-f]{40}\b")
@@ -97,7 +96,7 @@ def run_until(words: Sequence[str], at: int) -> bool:
     """Run the tool and kill it at the `at`-th step. Returns whether it finished successfully before that."""
     killer = Killer(at)
     try:
-        with mock.patch.object(cluster_session.Session.__init__, "__defaults__", (killer.connect, None)):
+        with mock.patch("gossamer.ops.common.session.Session.__init__.__defaults__", (killer.connect, None)):
             status, output, errors = run(words)
     except Killed:
         return False
