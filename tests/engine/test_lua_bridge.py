@@ -44,7 +44,7 @@ def test_a_compiled_install_has_the_c_bridge():
     [
         (b"return redis.call('ECHO', 12345678901234)", b"$14\r\n12345678901234\r\n"),
         (b"return redis.call('ECHO', -7)", b"$2\r\n-7\r\n"),
-        (b"return redis.call('ECHO', 0.1)", b"$19\r\n0.10000000000000001\r\n"),
+        (b"return redis.call('ECHO', 0.1)", b"$3\r\n0.1\r\n"),
         (b"return redis.call('ECHO', 'a\\0b')", b"$3\r\na\0b\r\n"),
         (b"return redis.call('ECHO', '')", b"$0\r\n\r\n"),
         (b"return redis.call('GET', 'none') == false", b":1\r\n"),

@@ -244,3 +244,32 @@ def send_passwords(rng, client):
 )
 def test_text_stays_text(check, seed, compat):
     check(random.Random(seed), compat)
+
+
+@pytest.mark.parametrize("main", [b"include users\nuser own on\n", b"user own on\ninclude users\n"])
+def test_the_users_of_an_included_file_survive_rewrites(main):
+    files = Files({b"/f.conf": main, b"users": b"user changed on ~a\nuser gone on nopass\nuser kept on ~k\n"})
+    for requests in (
+        [("SETUSER", "changed", "resetkeys"), ("DELUSER", "gone")],
+        [],
+        [("DELUSER", "gone")],
+        [],
+    ):
+        client, config = new_client(), start([b"/f.conf"], files)
+        start_users(client.engine, config)
+        for request in requests:
+            assert not client.call("ACL", *request).is_error
+        users = client.engine.acl.users
+        assert [users[name].root.keys_text() for name in (b"changed", b"kept")] == [b"", b"~k"]
+        assert client.call("AUTH", "gone", "any").is_error
+        files.files[b"/f.conf"] = rewritten(config, files.files[b"/f.conf"])
+    assert b"kept" not in files.files[b"/f.conf"]
+
+
+def test_unquoted_names_of_a_released_configuration_keep_their_meaning():
+    content = (Path(__file__).parents[1] / "data/released/rewritten-0.3.0.conf").read_bytes()
+    engine, config = new_engine(), loaded(content, REDIS_72)
+    start_users(engine, config)
+    user = engine.acl.login("jörg".encode(), b"pw")
+    assert [each.keys_text().decode() for each in user.all_selectors()] == ["~ä\\*:* ~f(x)", "~b:*"]
+    assert config.primary() == ("bücher.example".encode(), 1)

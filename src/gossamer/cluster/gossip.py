@@ -295,7 +295,7 @@ def read_extensions(core: Core, message: Message, sender: Node) -> None:
                 sender.sent_extensions |= mask_of(EXT_SHARD_ID)
         elif kind == EXT_HUMAN_NAME:
             human_name = extension.text()
-        elif kind == EXT_SHARD_ID and len(extension.data) == ID_BYTES:
+        elif kind == EXT_SHARD_ID and len(extension.data) == ID_BYTES and is_name(extension.data):
             shard_id = extension.data
         elif kind == EXT_FORGOTTEN:
             membership.read_forgotten(core, sender, extension.data)

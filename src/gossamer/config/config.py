@@ -125,6 +125,7 @@ class Config:
         self.settings: Settings = Settings()
         self.limits: Limits | None = None
         self.users: list[tuple[int, bytes, list[bytes]]] = []
+        self.included_users: dict[bytes, bool] = {}  # declared by an included file; False if overridden
         self.renamed_commands: list[tuple[int, bytes, list[bytes]]] = []
         self.modules: list[tuple[int, bytes, list[bytes]]] = []
         self.user_lines: Callable[[], list[bytes]] | None = None  # the ACL's users, for CONFIG REWRITE

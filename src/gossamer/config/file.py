@@ -199,9 +199,11 @@ class Loader:
         self.config: Config = config
         self.saw_save: bool = False
         self.depth: int = 0
+        self.is_rewritten: bool = False
 
     def load(self, text: bytes) -> None:
         """Read a text with everything that it includes; raises FileError or UnreadableFile."""
+        self.is_rewritten = GENERATED_MARK in text
         self.load_text(text)
         config = self.config
         if config.primary() is not None and config.settings.cluster_enabled:
@@ -273,14 +275,25 @@ class Loader:
         config.store(directive, value)
 
     def apply_user_line(self, number: int, line: bytes, words: list[bytes]) -> None:
-        for _, _, known in self.config.users:
-            if known[1] == words[1]:
+        """Declare a user once, except that a user saved by CONFIG REWRITE replaces that of an included file."""
+        config = self.config
+        is_included = self.depth > 0
+        for known in list(config.users):
+            if known[2][1] != words[1]:
+                continue
+            if not self.is_rewritten or is_included == config.included_users.get(words[1], False):
                 name = words[1].decode("utf-8", "replace")
                 raise ConfigError(
                     f"Error in user declaration '{name}': Duplicate user found. "
                     "A user can only be defined once in config files"
                 )
-        self.config.users.append((number, line, words))
+            config.included_users[words[1]] = False
+            if is_included:
+                return
+            config.users.remove(known)
+        config.users.append((number, line, words))
+        if is_included:
+            config.included_users[words[1]] = True
 
     def apply_sentinel_line(self, number: int, line: bytes, words: list[bytes]) -> None:
         """Apply a `sentinel` line. One without arguments comes from `--sentinel`."""
@@ -358,6 +371,8 @@ def rewritten(config: Config, old: bytes, everything: bool = False) -> bytes:
             page.put(name, name + b" " + row, forced and not (same and row == default_rows[index]))
         page.done(name)
     if config.user_lines is not None:
+        if config.included_users:
+            page.mark()  # see Loader.apply_user_line()
         for line in config.user_lines():
             # These are lines of an ACL file, in which quotes are ordinary characters.
             page.put(b"user", b" ".join([quote_if_needed(word) for word in line.split(b" ")]), True)
@@ -394,10 +409,13 @@ class Page:
         if line_indexes:
             self.lines[line_indexes.pop(0)] = line
         elif forced:
-            if not self.marked:
-                self.lines.append(GENERATED_MARK)
-                self.marked = True
+            self.mark()
             self.lines.append(line)
+
+    def mark(self) -> None:
+        if not self.marked:
+            self.lines.append(GENERATED_MARK)
+            self.marked = True
 
     def done(self, name: bytes) -> None:
         """Blank the directive's unused lines."""

@@ -130,7 +130,21 @@ def start_users(engine: Engine, config: Config) -> None:
             server = "Valkey" if config.compat.valkey_wording else "Redis"
             text = errors.decode("utf-8", "replace")
             raise UsersRefused(f"Aborting {server} startup because of ACL errors: {text}")
-    config.user_lines = lambda: [] if path else engine.acl.lines()
+    included = {
+        name: engine.acl.users[name].text() if applies else b""
+        for name, applies in config.included_users.items()
+    }
+    config.user_lines = lambda: [] if path else lines_to_save(engine, included)
+
+
+def lines_to_save(engine: Engine, included: dict[bytes, bytes]) -> list[bytes]:
+    """The `user` lines for CONFIG REWRITE. `included` has the rules of the users that included files declare.
+
+    Such a user gets a line only if it has changed, and a line without rights if it was deleted.
+    """
+    unchanged = {b"user %b %b" % (name, rules) for name, rules in included.items()}
+    deleted = [b"user %b off" % name for name in included if name not in engine.acl.users]
+    return [line for line in engine.acl.lines() if line not in unchanged] + deleted
 
 
 def spelled(text: str, compat: Compat) -> str:
