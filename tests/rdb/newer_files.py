@@ -56,6 +56,18 @@ def compressed(*blocks, content, codec=1, is_compressed=False):
     return b"VCS\x01%c\x00\x01" % codec + frame + struct.pack("<II", 0, xxhash.xxh32_intdigest(content))
 
 
+def zstd(content):
+    """Valkey's wrapper around a zstd frame with a checksum, whose one block is not compressed."""
+    block = (len(content) << 3 | 1).to_bytes(3, "little") + content
+    return (
+        ZSTD_HEAD
+        + b"\x28\xb5\x2f\xfd\x04\x38"
+        + block
+        + struct.pack("<Q", xxhash.xxh64_intdigest(content))[:4]
+    )
+
+
+ZSTD_HEAD = b"VCS\x01\x02\x00\x01"
 PLAIN = key(0, b"plain", text(b"value"))
 NAMES = (b"age", b"name")
 TEMPLATE = b"\xf2\x07\x02" + text(*NAMES)
@@ -102,6 +114,8 @@ WHOLE = {
     ),
     "version 17": (file(17, PLAIN), {b"plain": b"value"}),
     "version 81": (file(81, PLAIN), {b"plain": b"value"}),
+    "zstd": (zstd(file(81, PLAIN, has_checksum=False)), {b"plain": b"value"}),
+    "enterprise": (file(11, b"\x79" + number(16383), b"\x6b\x81" + b"\xff" * 8, PLAIN), {b"plain": b"value"}),
     "lz4": (compressed(*_BLOCKS, content=_CONTENT, is_compressed=True), {b"digits": b"0123456789" * 7}),
 }
 # Files with a key `k` that it cannot hold: what is left of that, and the name of the loss.
@@ -117,5 +131,6 @@ LOSSY = {
         "members no longer expire",
     ),
     "path hash": (file(81, PLAIN, key(23, b"k", PATH_HASH)), None, "path hashes, left out"),
+    "rate limiter": (file(17, key(36, b"k", number(LATER_MS)), PLAIN), None, "rate limiters, left out"),
     "long bitmap": (file(17, PLAIN, key(33, b"k", LONG_BITMAP)), None, "bitmaps longer than"),
 }

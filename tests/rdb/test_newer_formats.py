@@ -3,7 +3,9 @@
 import contextlib
 import io
 import json
+import random
 import struct
+import sys
 import tracemalloc
 
 import pytest
@@ -160,6 +162,11 @@ def test_file_tools_and_backups_keep_everything(name, tmp_path):
             [{"value": "timed", "expire_at_ms": new.LATER_MS}, "kept", {"value": "gone", "expire_at_ms": 5}],
             ("SPEXPIREAT", "k", new.LATER_MS, "MEMBERS", 1, "timed"),
         ),
+        (
+            "rate limiter",
+            {"arrival_time": str(new.LATER_MS)},
+            ("RESTORE", "k", 0, with_footer(b"\x24" + number(new.LATER_MS), 17), "REPLACE"),
+        ),
         ("path hash", {"a/b": {"f": "v", "g": "w"}}, ("PHSET", "k", "a/b", "FIELDS", 1, "g", "w")),
         (
             "long bitmap",
@@ -215,8 +222,7 @@ def test_protection_from_eviction_is_kept_or_named(target, tmp_path):
 UNKNOWN = {
     "version 18": file(18, PLAIN),
     "version 82": file(82, PLAIN),
-    "codec 2": new.compressed(b"?", content=b"?", codec=2),
-    "type 36": file(17, key(36, b"k", b"?")),
+    "codec 3": new.compressed(b"?", content=b"?", codec=3),
     "opcode 243": file(15, b"\xf3?"),
 }
 
@@ -232,7 +238,7 @@ def test_an_unknown_format_is_neither_damaged_nor_restorable(name, tmp_path):
     ):
         output = fails(*words).replace(str(tmp_path), "")
         assert name in output and "damaged" not in output.lower()
-    if name != "codec 2":  # replication does not compress without being asked
+    if name != "codec 3":  # replication does not compress without being asked
         window = Window(1767225600000, 1767225660000, [], [])
         line = ListedBackup(stored(tmp_path / "store", UNKNOWN[name]), window, []).line()
         assert "format unknown" in line and "restorable" not in line and "DAMAGED" not in line
@@ -261,6 +267,9 @@ DAMAGED = {
     "without a time": file(17, key(34, b"k", bytes(8) + packed(b"m"))),
     "path twice": file(81, key(23, b"k", b"\x02" + new.PATH_HASH[1:] * 2)),
     "not known": file(81, key(33, b"k", new.BITMAP)),
+    "opcode or value type 101": file(11, b"\x65\x3f", PLAIN),
+    "zstd frame is damaged": new.zstd(file(81, PLAIN))[:-4] + bytes(4),
+    "Bytes remain in the zstd frame": new.zstd(file(81, PLAIN) + b"more"),
     "LZ4 block is damaged": lz4_block(b"\x1fa\x01\x00" + b"\xff" * 60000 + b"\x00\x00"),
     "LZ4 block is larger": lz4_block(bytes(70000)),
     "LZ4 frame has a wrong checksum": new.compressed(file(81, PLAIN), content=b"other"),
@@ -295,3 +304,42 @@ def test_a_cut_compressed_file_is_salvaged(tmp_path):
     path = written(tmp_path, new.compressed(whole[:40], whole[40:], content=whole)[:-30])
     assert 'value of key "cut"' in fails("check-rdb", "--salvage", tmp_path / "rest.rdb", path)
     assert json.loads(succeeds("rdb", "-c", "json", tmp_path / "rest.rdb")) == [{"plain": "value"}]
+
+
+@pytest.mark.parametrize("has_checksum", [False, True])
+def test_a_zstd_stream_of_many_blocks_is_read_or_its_library_named(has_checksum, tmp_path, monkeypatch):
+    stream = pytest.importorskip("zstandard").ZstdCompressor(write_checksum=has_checksum).compressobj()
+    values = {"same": "x" * 500_000, "noise": random.Random(1).randbytes(200_000).hex()}
+    plain = file(81, *(key(0, name.encode(), number(len(v)) + v.encode()) for name, v in values.items()))
+    path = written(tmp_path, new.ZSTD_HEAD + stream.compress(plain) + stream.flush())
+    assert json.loads(succeeds("rdb", "-c", "json", path)) == [values]
+    monkeypatch.setitem(sys.modules, "zstandard", None)
+    with pytest.raises(CorruptError, match="pip install zstandard"):
+        read(path.read_bytes())
+
+
+def test_the_keys_of_databases_may_alternate(tmp_path):
+    keys = [(db, f"k{n}") for n, db in enumerate([2, 0, 1, 0, 2, 1, 0])]
+
+    def outputs(order):
+        records = [
+            b"\xfe%c\xfb\x03\x00" % db + key(0, name.encode(), text(name.encode())) for db, name in order
+        ]
+        path = written(tmp_path, file(81, *records))
+        lines = [succeeds("rdb", "-c", form, path) for form in ("diff", "memory", "justkeys", "justkeyvals")]
+        return (
+            [sorted(each.replace(",", " ").split()) for each in lines],
+            json.loads(succeeds("rdb", "--json", path))["databases"],
+            [line for line in succeeds("check-rdb", path).splitlines() if "  database" in line],
+        )
+
+    assert outputs(sorted(keys)) == outputs(keys)
+    path, merged = tmp_path / "dump.rdb", tmp_path / "merged.rdb"
+    expected = [{name: name for db, name in keys if db == each} for each in range(3)]
+    succeeds("rdb", "merge", path, merged)
+    assert json.loads(succeeds("rdb", "-c", "json", path, merged)) == expected * 2
+    assert json.loads(succeeds("rdb", "-c", "json", "-n", 1, "-n", 2, path)) == expected[1:]
+    succeeds("rdb", "-c", "protocol", "-f", tmp_path / "appendonly.aof", path)
+    for has_aof in ("no", "yes"):
+        with ServerProcess("gossamer", ["--appendonly", has_aof], directory=tmp_path) as server:
+            assert all(do(server, f"SELECT {db}", f"GET {name}") == name.encode() for db, name in keys)

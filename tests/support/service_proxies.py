@@ -55,7 +55,10 @@ class ManagedServer(Served):
 
 
 class FaultyS3(Served):
-    """Passes HTTP requests on, except those for which `fault(method, path)` returns a status or "close"."""
+    """Passes HTTP requests on, except those for which `fault(method, path)` returns a status or "close".
+
+    A status may be paired with an error code.
+    """
 
     def __init__(self, endpoint):
         self.fault = lambda method, path: None
@@ -72,8 +75,11 @@ class FaultyS3(Served):
                     self.close_connection = True
                     return
                 if fault:
-                    status = fault
-                    data = b'<?xml version="1.0"?>\n<Error><Code>Fault</Code><Message>As planned</Message></Error>'
+                    status, code = fault if isinstance(fault, tuple) else (fault, b"Fault")
+                    data = (
+                        b'<?xml version="1.0"?>\n<Error><Code>%b</Code><Message>As planned</Message></Error>'
+                        % code
+                    )
                     headers = [("Content-Length", str(len(data)))]
                 else:
                     with contextlib.closing(

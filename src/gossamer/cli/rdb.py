@@ -29,6 +29,7 @@ TYPES: Final = (
     "module",
     "array",
     "pathhash",
+    "gcra",
 )  # as in rdb/measure.py
 ONLY_FOR_COMMAND: Final = {
     "-b": "memory",

@@ -8,6 +8,7 @@ from gossamer.datatypes.value import Value
 
 LOST_MEMBER_EXPIRY: Final = "sets whose members no longer expire"
 LOST_PATH_HASH: Final = "path hashes, left out"
+LOST_RATE_LIMITER: Final = "rate limiters, left out"
 LOST_BITMAP: Final = "bitmaps longer than proto-max-bulk-len, left out"
 LOST_PROTECTION: Final = "keys that are no longer protected from eviction"
 

@@ -44,7 +44,7 @@ from typing import Final
 
 MAGIC_REDIS: Final = b"REDIS"
 MAGIC_VALKEY: Final = b"VALKEY"
-MAGIC_COMPRESSED: Final = b"VCS"  # Valkey's wrapper around a whole file; see lz4.py
+MAGIC_COMPRESSED: Final = b"VCS"  # Valkey's wrapper around a whole file; see compressed.py
 HEADER_BYTES: Final = 9
 
 # Versions: Redis 6.2 writes 9, 7.0 writes 10, 7.2 and Valkey 8 write 11, Redis 7.4 and 8.0 write 12,
@@ -71,6 +71,8 @@ VERSION_WITH_PATH_HASHES: Final = 81
 VERSION_VALKEY_LAST_READ: Final = 81
 
 # Opcodes: bytes that can appear in place of a type byte.
+OPCODE_RAM_LRU: Final = 107  # Redis Enterprise only; one length, which we ignore
+OPCODE_SLOT_NUMBER: Final = 121  # likewise
 OPCODE_NO_EVICTION: Final = 241  # REDIS only: the next key is never evicted
 OPCODE_HASH_TEMPLATE: Final = 242  # REDIS: a hash template; VALKEY: a command in a replica's snapshot
 OPCODE_SLOT_IMPORT: Final = 243  # VALKEY: a slot range that is being imported; REDIS: a module's key metadata
@@ -124,7 +126,8 @@ TYPE_HASH_TEMPLATE_ARRAY_REF: Final = 32
 TYPE_BITMAP: Final = 33
 TYPE_SET_LISTPACK_EX: Final = 34
 TYPE_SET_METADATA: Final = 35
-TYPE_RATE_LIMITER: Final = 36  # not read
+TYPE_RATE_LIMITER: Final = 36
+TYPE_BYTE_MAX: Final = 36  # higher bytes are opcodes
 TYPE_PATH_HASH: Final = 256 + 23  # the byte is 23, in files of VALKEY; see `type_of_byte`
 TYPE_LIMIT: Final = 512
 

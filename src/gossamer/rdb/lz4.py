@@ -11,8 +11,8 @@ from typing import Any, Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.errors import CorruptError, NewerVersionError
-from gossamer.rdb.format import MAGIC_COMPRESSED
+from gossamer.base.errors import CorruptError
+from gossamer.rdb.frame import Frame
 from gossamer.rdb.input import Input
 
 _FRAME_MAGIC: Final = b"\x04\x22\x4d\x18"
@@ -30,35 +30,10 @@ def xxh32(data: bytes) -> Any:
     return xxhash.xxh32(data)
 
 
-def open_compressed(source: Input) -> "Frame | None":
-    """Make `source` give the content of Valkey's compressed file, if it is one. Nothing may have been read yet.
-
-    VCS | version 1 | codec, 1: LZ4 | 0 | kind, 1: RDB | frame
-    """
-    if not source.begins_with(MAGIC_COMPRESSED):
-        return None
-    head = source.read_exactly(7)
-    if head[3] != 1 or head[5] != 0:
-        raise NewerVersionError(
-            "The compressed file has a header that is newer than this release of Gossamer reads", 3
-        )
-    if head[4] != 1:
-        raise NewerVersionError(
-            f"Compression codec {head[4]} is not known to this release of Gossamer (only LZ4 is)", 4
-        )
-    if head[6] != 1:
-        raise source.fail_at("Not an RDB file: the compressed stream is of another kind", 6)
-    frame = Frame(source.split_off())
-    source.read = frame.read
-    return frame
-
-
 @final
-class Frame:
-    """Decompresses one LZ4 frame from `stored`. Error offsets refer to the compressed input."""
-
+class Lz4Frame(Frame):
     def __init__(self, stored: Input) -> None:
-        self.stored: Input = stored
+        super().__init__("LZ4", stored)
         if stored.read_exactly(4) != _FRAME_MAGIC:
             raise stored.fail("LZ4 frame has a wrong magic number")
         descriptor = stored.read_exactly(2)
@@ -74,10 +49,9 @@ class Frame:
         self.content_bytes: int = 0
         self.content_sum: Any = xxh32(b"")
         self.window: bytes = b""
-        self.is_complete: bool = False
+        self.has_checksums = self.flags & (_BLOCK_CHECKSUMS | _CONTENT_CHECKSUM) != 0
 
     def read(self, size: int) -> bytes:
-        """The next block, whatever `size` is; nothing once the frame is complete and checked."""
         stored = self.stored
         while not self.is_complete:
             offset = stored.offset()
@@ -109,15 +83,6 @@ class Frame:
         if self.flags & _CONTENT_CHECKSUM and not self._next_is(self.content_sum):
             raise self.stored.fail("LZ4 frame has a wrong checksum")
         self.is_complete = True
-
-    def has_checksums(self) -> bool:
-        return self.flags & (_BLOCK_CHECKSUMS | _CONTENT_CHECKSUM) != 0
-
-    def close(self, source: Input) -> None:
-        """The content has been read: check the frame's end, and let `source` continue after it."""
-        if source.position < source.end or self.read(1):
-            raise source.fail("Bytes remain in the LZ4 frame behind the end of the snapshot")
-        source.continue_with(self.stored)
 
 
 def _length(block: bytes, position: i64, length: i64) -> tuple[i64, i64]:

@@ -14,6 +14,7 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.errors import NewerVersionError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import Value
+from gossamer.rdb.compressed import open_compressed
 from gossamer.rdb.format import (
     HEADER_BYTES,
     MAGIC_REDIS,
@@ -30,14 +31,16 @@ from gossamer.rdb.format import (
     OPCODE_IDLE,
     OPCODE_MODULE_AUX,
     OPCODE_NO_EVICTION,
+    OPCODE_RAM_LRU,
     OPCODE_RESIZE_DB,
     OPCODE_SELECT_DB,
     OPCODE_SLOT_IMPORT,
     OPCODE_SLOT_INFO,
+    OPCODE_SLOT_NUMBER,
+    TYPE_BYTE_MAX,
     TYPE_HASH,
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_MODULE_2,
-    TYPE_RATE_LIMITER,
     VERSION_FIRST,
     VERSION_LAST_READ,
     VERSION_VALKEY,
@@ -49,9 +52,9 @@ from gossamer.rdb.format import (
     VERSION_WITH_TEMPLATES,
     type_of_byte,
 )
+from gossamer.rdb.frame import Frame
 from gossamer.rdb.functions import read_function
 from gossamer.rdb.input import Input
-from gossamer.rdb.lz4 import Frame, open_compressed
 from gossamer.rdb.modules import copy_module
 from gossamer.rdb.templates import as_plain_hash, is_templated, read_template
 from gossamer.rdb.values import Decoder
@@ -182,7 +185,7 @@ class Reader:
         stop = source.offset() + limit_bytes
         while source.offset() < stop:
             code = source.byte()
-            if code >= OPCODE_NO_EVICTION:
+            if code > TYPE_BYTE_MAX:
                 if code == OPCODE_EOF:
                     self._read_checksum()
                     frame = self.frame
@@ -196,7 +199,7 @@ class Reader:
                 continue
             attributes.offset = source.offset() - 1
             if code >= TYPE_HASH_LISTPACK_EX_PRE_GA:
-                code = self._newer_type(code)
+                code = type_of_byte(int(code), self.is_valkey)
             attributes.value_type = code
             key = source.string()
             if raw_handler is not None:
@@ -220,11 +223,6 @@ class Reader:
             attributes.frequency = -1
             attributes.is_protected = False
         return False
-
-    def _newer_type(self, code: i64) -> i64:
-        if code == TYPE_RATE_LIMITER and not self.is_valkey and self.version >= VERSION_WITH_TEMPLATES:
-            raise self._not_read("a rate limiter (type 36)")
-        return type_of_byte(int(code), self.is_valkey)
 
     def _not_read(self, what: str) -> NewerVersionError:
         reason = f"The snapshot has {what}, which this release of Gossamer does not read"
@@ -318,8 +316,10 @@ class Reader:
             raise self._not_read("a module's key metadata (opcode 243)")
         elif code == OPCODE_HASH_TEMPLATE and self.is_valkey and self.version > VERSION_VALKEY:
             raise self._not_read("commands between its keys (opcode 242)")
+        elif (code == OPCODE_RAM_LRU or code == OPCODE_SLOT_NUMBER) and not self.is_valkey:
+            self.source.unsigned()
         else:
-            raise self.source.fail_at("Unknown opcode", self.source.offset() - 1)
+            raise self.source.fail_at(f"Unknown opcode or value type {code}", self.source.offset() - 1)
 
     def _skip_slot_import(self) -> None:
         """A slot migration of VALKEY that was in progress: its name, and ranges of slots."""

@@ -13,6 +13,7 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.lists import ListType
 from gossamer.rdb.modules import ModuleType
 from gossamer.rdb.path_hashes import PathHashType
+from gossamer.rdb.rate_limiters import RateLimiterType
 from gossamer.rdb.sets import SetType
 from gossamer.rdb.streams import StreamType
 from gossamer.rdb.strings import StringType
@@ -32,6 +33,7 @@ TYPES: Final[list[ValueType]] = [
     MODULE_TYPE,
     ArrayType(),
     PathHashType(),
+    RateLimiterType(),
 ]
 
 TYPES_BY_NAME: Final[dict[bytes, ValueType]] = {each.name: each for each in TYPES}
@@ -57,7 +59,7 @@ def kind_of(type_byte: i64) -> i64:
 def registered_name(text: bytes) -> bytes | None:
     """A type's name as it is registered, given in any case; None if there is no such type."""
     lower = text.lower()
-    if lower in TYPES_BY_NAME and not isinstance(TYPES_BY_NAME[lower], PathHashType):
+    if lower in TYPES_BY_NAME and not isinstance(TYPES_BY_NAME[lower], (PathHashType, RateLimiterType)):
         return lower
     for name in stored_types():
         if name.lower() == lower:

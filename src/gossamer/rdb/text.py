@@ -7,7 +7,7 @@ the expire times of fields.
 import json
 from collections.abc import Callable
 from json.encoder import encode_basestring_ascii
-from typing import Final, final
+from typing import Any, Final, final
 
 from librt.strings import BytesWriter
 from mypy_extensions import i64
@@ -121,10 +121,13 @@ class TextVisitor(ElementVisitor):
         """Like `pair`, but scores are formatted by `score_text`."""
 
     def on_database(self) -> None:
-        """Called when a new database begins."""
+        """Called when a key is in another database than the one before. A snapshot may return to a database."""
 
     def on_key(self, attributes: KeyAttributes) -> None:
         """Called when a new key begins."""
+
+    def end_snapshot(self) -> None:
+        """Called after each snapshot."""
 
     def finish(self) -> None:
         """Called after all snapshots were read."""
@@ -140,10 +143,19 @@ class KeysText(TextVisitor):
 
 @final
 class JsonText(TextVisitor):
-    """Writes a JSON list with an object for each database."""
+    """Writes a JSON list with an object for each database, in ascending order.
 
-    def __init__(self, sink: Write, escape: str = "") -> None:
+    The databases' keys may alternate. So only `first_database` is written at once; the text of each other one waits
+    in a file from `new_file` until the snapshot ends.
+    """
+
+    def __init__(self, sink: Write, escape: str, new_file: Callable[[], Any], first_database: int) -> None:
         super().__init__(sink, escape or "utf8")
+        self.output: Write = sink
+        self.new_file: Callable[[], Any] = new_file
+        self.first_database: int = first_database
+        self.open_database: int = -1  # the one whose object is open in the output
+        self.waiting: dict[int, Any] = {}
         self.is_first: bool = True
         self.is_utf8: bool = self.escape == "utf8"
         self.keeps_words: bool = self.escape != "base64"
@@ -167,8 +179,34 @@ class JsonText(TextVisitor):
             self.write(self.quoted(data, is_value))
 
     def on_database(self) -> None:
-        self.write(b"{" if self.is_first else b"},{")
+        self.flush()
         self.is_first = True
+        database = int(self.database)
+        if database == self.first_database:
+            self.continue_object(database)
+            return
+        if database in self.waiting:
+            self.is_first = False
+        else:
+            self.waiting[database] = self.new_file()
+        self.sink = self.waiting[database].write
+
+    def continue_object(self, database: int) -> None:
+        """Prepare the output for another key of this database."""
+        self.sink = self.output
+        self.write(b"," if database == self.open_database else b"{" if self.open_database < 0 else b"},{")
+        self.open_database = database
+
+    def end_snapshot(self) -> None:
+        self.flush()
+        self.database = -1
+        for database in sorted(self.waiting):
+            self.continue_object(database)
+            file = self.waiting.pop(database)
+            file.seek(0)
+            while text := file.read(FLUSH_BYTES):
+                self.write(text)
+            file.close()
 
     def on_key(self, attributes: KeyAttributes) -> None:
         self.out.write(LINE_END if self.is_first else b",\r\n")
@@ -255,7 +293,8 @@ class JsonText(TextVisitor):
             self.write(b"}")
 
     def finish(self) -> None:
-        self.write(b"]" if self.database < 0 else b"}]")
+        self.end_snapshot()
+        self.write(b"]" if self.open_database < 0 else b"}]")
 
 
 @final

@@ -12,8 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossamer.base.glob import match
-from gossamer.ops.browse.decoding import OUTPUT_MAX_BYTES, decode
+from gossamer.ops.browse.decoding import decode
 from gossamer.ops.browse.text import BrowseError, bytes_of_cell, cell, escape, pattern_of, unescape
+from gossamer.ops.shell.value_view import explain
 
 msgpack = pytest.importorskip("msgpack")
 zstandard = pytest.importorskip("zstandard")
@@ -75,7 +76,7 @@ def test_compressed_values_are_opened_and_bombs_are_cut_short(method):
         found = decode(bomb, True)
         peak = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
-        assert found["notes"] == ["Only the beginning was decompressed."] and peak < 8 * OUTPUT_MAX_BYTES
+        assert found["notes"] == ["Only the beginning was decompressed."] and peak < 16 << 20
 
 
 class WritesAFile:
@@ -128,3 +129,34 @@ def test_structures_that_would_explode_get_no_tree():
 def test_any_bytes_give_a_result_for_json(head, middle, tail):
     found = decode(head + middle + tail, True)
     assert found is None or json.loads(json.dumps(found)).keys() & {"tree", "cell"}
+
+
+@pytest.mark.parametrize("method", COMPRESSORS)
+def test_all_frames_are_read_and_a_cut_is_noted(method):
+    compress = (COMPRESSORS | {"zstd": zstandard.ZstdCompressor(write_content_size=False).compress})[method]
+    joined = compress(b"[1,") + compress(b"") + compress(b"2]")
+    assert decode(joined, True)["tree"] == ["array", [["number", "1"], ["number", "2"]]]
+    assert explain(joined).endswith("; decompressed:\n[\n  1,\n  2\n]")
+    long = compress(json.dumps([*range(100_000)]).encode())
+    for cut in (long[: len(long) // 2], long[:-1], joined + long[:5], joined + b"other bytes"):
+        assert decode(cut, True)["notes"] == ["Only the beginning was decompressed."]
+        assert "only its beginning" in explain(cut)
+
+
+def test_old_and_long_messagepack_is_recognized():
+    old = msgpack.packb({b"\xff": b"\xfe\0", "a": "é"}, use_bin_type=False)
+    assert decode(old, True)["tree"] == [
+        "object",
+        [["\\xff", ["bytes", "\\xfe\\x00"]], ["a", ["string", "é"]]],
+    ]
+    assert decode(msgpack.packb([7] * 50_001), True)["tree"] == ["array", [["number", "7"]] * 50_001]
+    tracemalloc.start()
+    found = decode(b"\xdd\0\1\0\0" * 500 + bytes(1 << 16), True)  # declares 500 long arrays
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert found is None and peak < 16 << 20
+
+
+def test_a_pickle_of_cachelib_is_recognized():
+    value = b"!" + pickle.dumps("cached")
+    assert decode(value, True)["tree"] == ["string", "cached"] and "pickle" in explain(value)

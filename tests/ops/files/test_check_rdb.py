@@ -13,7 +13,7 @@ from gossamer.datatypes.zsets import ZSet
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.check_rdb import CheckError, check_rdb, run
 from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, scan_rdb
-from gossamer.rdb.format import TYPE_PATH_HASH, TYPE_SET_METADATA
+from gossamer.rdb.format import TYPE_PATH_HASH, TYPE_RATE_LIMITER
 from rdb.content import DUMPS, LEGACY, Collector, collect, read_data, write_all
 
 NOW_MS = 1_700_000_000_000
@@ -81,7 +81,7 @@ def test_the_files_of_every_server_are_valid_and_fully_counted(name: str):
 
 def test_every_type_byte_that_is_read_has_a_name():
     unused = {6, 8}
-    assert set(FORMS) == {*range(TYPE_SET_METADATA + 1), TYPE_PATH_HASH} - unused
+    assert set(FORMS) == {*range(TYPE_RATE_LIMITER + 1), TYPE_PATH_HASH} - unused
 
 
 def test_a_truncation_is_reported_with_the_keys_that_survive_it():

@@ -116,6 +116,46 @@ def test_a_part_that_gets_no_answer_is_repeated_after_its_timeout(s3, monkeypatc
     assert store.get("large") == NOISE * 2 and next(attempts) > 1
 
 
+TIMED_OUT = (400, b"RequestTimeout")
+
+
+@pytest.fixture
+def small_parts(monkeypatch):
+    monkeypatch.setattr("gossamer.ops.stores.object_store.PAUSE_MAX_S", 0.101)
+    monkeypatch.setattr("gossamer.ops.stores.object_store.PART_BYTES", 5 << 20)
+    monkeypatch.setattr("gossamer.ops.stores.stores.PART_BYTES", 5 << 20)
+
+
+@pytest.mark.parametrize(
+    ("request_text", "faults"),
+    [
+        ("partNumber=1", [TIMED_OUT] * 2),
+        ("partNumber=6", [TIMED_OUT]),
+        ("?uploads", [TIMED_OUT]),
+        ("partNumber=2", [503, (400, b"ExpiredToken")]),
+    ],
+)
+def test_an_upload_starts_over_when_the_library_gives_up(s3, quick, small_parts, request_text, faults):
+    left = iter(faults)
+    s3.fault = lambda _, path: next(left, None) if request_text in path else None
+    store, pieces = open_location(s3.location), [NOISE[n:] for n in range(9)]
+    upload = store.begin("large")
+    for piece in pieces:
+        upload.write(piece)
+    upload.finish()
+    assert store.get("large") == b"".join(pieces) and not list(left)
+
+
+@pytest.mark.parametrize("fault", [TIMED_OUT, (400, b"ExpiredToken")])
+def test_an_upload_that_keeps_failing_ends(s3, quick, small_parts, monkeypatch, fault):
+    monkeypatch.setenv("GOSSAMER_STORE_RETRY", "0.2" if fault == TIMED_OUT else "300")
+    s3.fault = lambda _, path: fault if "partNumber=1" in path else None
+    store = open_location(s3.location)
+    with pytest.raises(StoreError, match=fault[1].decode()):
+        store.put("large", NOISE * 2)
+    assert store.files() == {}
+
+
 def test_a_download_resumes_after_many_failures(endpoint, s3, quick, monkeypatch):
     open_location(s3.location).put("file", NOISE)
     with closing(Link(s3.port, 0)) as link:

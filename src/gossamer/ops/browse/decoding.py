@@ -9,21 +9,21 @@ A value that is not shown as a tree is returned as a `cell`: its beginning as te
 from __future__ import annotations
 
 import json
-import zlib
+import re
+from contextlib import suppress
 from typing import Any, Final
 
 from gossamer.ops.browse.pickles import Call, Pairs, Sequenced, Symbol, pickle_structure
 from gossamer.ops.browse.text import Document, cell, escape, plain_text
+from gossamer.ops.common.compression import NEEDS_EXTRA, decompress
 
-OUTPUT_MAX_BYTES: Final = 2 << 20
 TEXT_MAX_BYTES: Final = 64 << 10
 TREE_MAX_CHARACTERS: Final = 4 << 20
 NODES_MAX: Final = 200_000
 DEPTH_MAX: Final = 100
 LAYERS_MAX: Final = 3
-ZSTD_WINDOW_MAX_BYTES: Final = 128 << 20
+UNDECODED: Final = re.compile("[\udc80-\udcff]")  # bytes that were not UTF-8
 MSGPACK_CONTAINERS: Final = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
-NEEDS_EXTRA: Final = "needs the ops extra: pip install 'WHEEL_OR_CLONE[ops]'"
 
 Node = list[Any]
 
@@ -57,50 +57,13 @@ def decode(data: bytes, is_whole: bool) -> Document | None:
     return {"formats": formats, "notes": notes, "cell": cell(data, TEXT_MAX_BYTES)}
 
 
-def decompress(data: bytes, notes: list[str]) -> tuple[str, bytes, bool] | None:
-    """Remove one layer of compression; None if the data is not compressed.
-
-    Returns the name of the format, at most OUTPUT_MAX_BYTES of output, and whether the output is complete.
-    """
-    if data.startswith(b"\x28\xb5\x2f\xfd"):
-        return decompress_zstd(data, notes)
-    is_gzip = data.startswith(b"\x1f\x8b\x08")
-    if not is_gzip and not (len(data) > 6 and data[0] & 0x8F == 8 and int.from_bytes(data[:2]) % 31 == 0):
-        return None
-    stream = zlib.decompressobj(zlib.MAX_WBITS | 32)
-    try:
-        output = stream.decompress(data, OUTPUT_MAX_BYTES)
-    except zlib.error:
-        return None
-    if not (is_gzip or stream.eof or len(output) >= TEXT_MAX_BYTES):
-        return None  # a zlib header is so short that text can look like one
-    return "gzip" if is_gzip else "zlib", output, stream.eof and not stream.unused_data
-
-
-def decompress_zstd(data: bytes, notes: list[str]) -> tuple[str, bytes, bool] | None:
-    try:
-        import zstandard
-    except ImportError:
-        notes.append(f"This is zstd, which {NEEDS_EXTRA}")
-        return None
-    decompressor = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_MAX_BYTES)
-    try:
-        with decompressor.stream_reader(data, read_across_frames=True) as reader:
-            output = reader.read(OUTPUT_MAX_BYTES + 1)
-        declared = zstandard.frame_content_size(data)
-    except zstandard.ZstdError as error:
-        notes.append(f"This looks like zstd, but cannot be decompressed: {error}")
-        return None
-    return "zstd", output[:OUTPUT_MAX_BYTES], declared <= len(output) <= OUTPUT_MAX_BYTES
-
-
 def parse(data: bytes, notes: list[str]) -> tuple[str, object] | None:
     if data.lstrip()[:1] in (b"{", b"["):
         try:
             return "JSON", parse_json(data)
         except ValueError:
             pass
-    if (structure := pickle_structure(data)) is not None:
+    if (structure := pickle_structure(data.removeprefix(b"!"))) is not None:  # cachelib adds the prefix
         notes.append("The pickle was not loaded: this is what its opcodes describe.")
         return "pickle", structure[0]
     if data[:1] and data[0] in MSGPACK_CONTAINERS and plain_text(data) is None:
@@ -129,12 +92,16 @@ def parse_msgpack(data: bytes, notes: list[str]) -> tuple[str, object] | None:
         notes.append(f"This may be MessagePack, which {NEEDS_EXTRA}")
         return None
     try:
+        # Unpacking allocates each array at its declared length, so first check that the items are there.
+        checker = msgpack.Unpacker()
+        checker.feed(data)
+        checker.skip()
         value = msgpack.unpackb(
             data,
             strict_map_key=False,
             object_pairs_hook=Pairs,
             ext_hook=lambda code, content: Symbol(f"extension {code}: {escape(content)}"),
-            max_array_len=min(len(data), NODES_MAX // 4),
+            unicode_errors="surrogateescape",  # before 2013, the format had one type for text and bytes
         )
     except (ValueError, TypeError, msgpack.UnpackException):
         return None
@@ -184,6 +151,9 @@ def scalar(value: object) -> tuple[str, str]:
     if isinstance(value, Number | Symbol):
         return "number" if isinstance(value, Number) else "symbol", str(value)
     if isinstance(value, str):
+        if UNDECODED.search(value):
+            with suppress(UnicodeEncodeError):  # JSON and pickles can hold other surrogates too
+                return "bytes", escape(value.encode(errors="surrogateescape"))
         return "string", value
     if isinstance(value, bytes | bytearray):
         return "bytes", escape(bytes(value))

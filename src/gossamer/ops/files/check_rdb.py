@@ -63,8 +63,8 @@ def content_lines(findings: RdbFindings) -> list[str]:
     """What the file holds, or what it holds before the damage."""
     magic = MAGIC_VALKEY if findings.is_valkey else MAGIC_REDIS
     lines = [f"format       {magic.decode()} version {findings.version}"]
-    if findings.is_compressed:
-        lines[0] += ", compressed with LZ4; offsets of keys count decompressed bytes"
+    if findings.codec:
+        lines[0] += f", compressed with {findings.codec}; offsets of keys count decompressed bytes"
     lines += [
         f"aux          {name.decode('latin-1')} = {aux_text(name, value)}" for name, value in findings.aux
     ]
@@ -111,7 +111,7 @@ def aux_text(name: bytes, value: bytes) -> str:
 
 def checksum_text(findings: RdbFindings) -> str:
     if findings.has_frame_checksums:
-        return "right (those of the LZ4 frame)"
+        return f"right (those of the {findings.codec} frame)"
     if findings.version < VERSION_WITH_CHECKSUM:
         return f"none: version {findings.version} has no checksum"
     if findings.checksum == 0:

@@ -13,10 +13,10 @@ from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.base.limits import Limits
 from gossamer.base.quoting import quote
 from gossamer.ops.common.progress import Progress
+from gossamer.rdb.compressed import open_compressed
 from gossamer.rdb.format import HEADER_BYTES, VERSION_WITH_CHECKSUM
 from gossamer.rdb.input import Input
 from gossamer.rdb.key_counts import DatabaseCount, KeyCounts
-from gossamer.rdb.lz4 import open_compressed
 from gossamer.rdb.reader import Reader, Visitor
 from gossamer.rdb.registry import TYPES
 
@@ -82,7 +82,7 @@ class RdbFindings(Visitor):
     end_offset: int = HEADER_BYTES  # end of the last complete key, or of the header
     complete: bool = False  # everything is there, with end mark and checksum
     checksum: int = 0  # as stored in the file; 0: none
-    is_compressed: bool = False  # then the offsets of keys count decompressed bytes
+    codec: str = ""  # of a compressed file; then the offsets of keys count decompressed bytes
     has_frame_checksums: bool = False
     protected: int = 0  # keys that are never evicted
     damage: RdbDamage | None = None
@@ -153,10 +153,10 @@ def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: 
         findings.add_counts(counts)
         findings.damage = damage_of(file, findings, reader, error)
     if reader.frame is not None:
-        findings.is_compressed, findings.has_frame_checksums = True, reader.frame.has_checksums()
+        findings.codec, findings.has_frame_checksums = reader.frame.codec, reader.frame.has_checksums
     end_offset = int(source.offset())
     rest = source.data[source.position : source.end]
-    if findings.complete and findings.version >= VERSION_WITH_CHECKSUM and not findings.is_compressed:
+    if findings.complete and findings.version >= VERSION_WITH_CHECKSUM and not findings.codec:
         position = file.tell()
         file.seek(end_offset - CHECKSUM_BYTES)
         findings.checksum = int.from_bytes(file.read(CHECKSUM_BYTES), "little")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from tempfile import SpooledTemporaryFile
 from typing import Final
 
 from gossamer.rdb.escapes import ESCAPES, backslashed, pieces_of, spelled, spelled_key, utf8_of
@@ -14,10 +15,14 @@ FORMULA: Final = re.compile(rb"[=+\-@\t\r]")
 NEEDS_QUOTES: Final = re.compile(rb'[,"\r\n]')
 
 
-def text_format(command: str, write: Write, escape: str, expires: bool, later_s: int) -> TextVisitor:
+def text_format(
+    command: str, write: Write, escape: str, expires: bool, later_s: int, first_database: int = 0
+) -> TextVisitor:
     if command == "protocol":
         return ProtocolText(write, escape, expires, later_s)
-    formats = {"json": JsonText, "diff": DiffText, "justkeys": KeysText, "justkeyvals": KeyValsText}
+    if command == "json":
+        return JsonText(write, escape, lambda: SpooledTemporaryFile(1 << 20), first_database)
+    formats = {"diff": DiffText, "justkeys": KeysText, "justkeyvals": KeyValsText}
     return formats[command](write, escape)
 
 

@@ -122,7 +122,8 @@ def write_text(sources: Sequence[Source], request: TextRequest, output: Output, 
             measure_source(source, table, progress, request.selection.key_filter(), True, request.server)
         table.end()
         return
-    text = text_format(request.command, output.write, request.escape, request.expires, request.later_s)
+    first = min(request.selection.databases, default=0)
+    text = text_format(request.command, output.write, request.escape, request.expires, request.later_s, first)
     try:
         write_keys(sources, request, text, progress)
     finally:
@@ -141,7 +142,10 @@ def write_keys(
             raw_handler = ElementReader(text, request.selection.key_filter())
         head = Head(raw_handler)
         head.extras = extras
-        read_source(source, raw_handler, head, progress)
+        try:
+            read_source(source, raw_handler, head, progress)
+        finally:
+            text.end_snapshot()
     text.finish()
     if isinstance(text, ProtocolText):
         write_extras(text, extras, request)

@@ -17,6 +17,8 @@ from gossamer.ops.stores.retries import TemporaryFailure
 STATUS: Final = re.compile(r"status code: (\d{3})([A-Za-z ]*)")
 TEMPORARY_STATUSES: Final = ("408", "429", "500", "502", "503", "504", "520", "521", "522", "523", "524")
 TEMPORARY_CODES: Final = ("RequestTimeout", "SlowDown", "InternalError", "ConditionalRequestConflict")
+# The library repeats a request with its first signature, so after a long wait a new request may still succeed.
+STALE_CODES: Final = ("ExpiredToken", "RequestTimeTooSkewed", "AuthenticationFailed")
 CREDENTIAL_REQUEST: Final = re.compile(r"/latest/api/token|/computeMetadata/v1/|/metadata/identity/")
 NETWORK_CAUSES: Final = (  # (pattern, explanation); the first pattern found in the causes applies
     ("dns error", "the host name cannot be resolved"),
@@ -45,6 +47,7 @@ def explained(error: Exception) -> tuple[str, bool]:
         body = " ".join(re.sub(r"<[^>]*>|\?\S+", " ", text[status.end() :].lstrip(":")).split())[:BODY_MAX]
         reason = f"{code}: {element('Message', text)}".rstrip(": ") if code else body
         is_temporary = status[1] in TEMPORARY_STATUSES or code in TEMPORARY_CODES
+        is_temporary |= code in STALE_CODES and bool(re.search(r"after \d+ retries", text))
         return f"{reason} (HTTP {status[1]}{status[2].rstrip()})".lstrip(), is_temporary
     for pattern, reason in NETWORK_CAUSES if "HTTP error" in text else ():
         if re.search(pattern, causes):

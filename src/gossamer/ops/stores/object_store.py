@@ -14,12 +14,16 @@ from __future__ import annotations
 import importlib.util
 import os
 import queue
+import re
+import shutil
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Final, TypeVar
+from functools import partial
+from typing import IO, Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from gossamer.ops.stores.object_errors import translated
@@ -29,6 +33,7 @@ SCHEMES: Final = frozenset(("s3", "s3a", "gs", "az", "azure", "abfs", "abfss", "
 AZURE_SCHEMES: Final = frozenset(("az", "azure", "abfs", "abfss"))
 PART_BYTES: Final = 32 << 20  # one part of an upload: object stores accept at most 10,000 parts
 PARTS_AT_ONCE: Final = 2
+SPOOL_MAX_BYTES: Final = 1 << 30  # of an upload's local copy; the temporary directory may be in memory
 CHUNK_BYTES: Final = 1 << 18
 ABORT_WAIT_S: Final = 10.0
 # The library retries silently, so it only covers brief failures; `Retries` handles longer ones.
@@ -215,11 +220,66 @@ class ObjectReader:
         self.chunks = iter(())
 
 
-class MultipartUpload:
-    """Feeds the library's `put` in a thread. Unlike the library's file-like writer, `put` aborts a failed upload.
+class UploadLost(Exception):
+    """An upload failed temporarily, and has no local copy. Writing the file again may succeed."""
 
-    Only the library can resend a single part, so it does the retrying here instead of `Retries`.
+
+class MultipartUpload:
+    """An upload in parts, which starts over from a local copy if the library gives up on a part.
+
+    Only the library can resend a single part, and it does not after a status such as S3's 400 RequestTimeout.
     """
+
+    def __init__(self, url: str, path: str, retries: Retries) -> None:
+        self.retries = retries
+        self.new_attempt = partial(UploadAttempt, url, path, retries)
+        self.attempt = self.new_attempt()
+        self.sent_bytes = 0
+        self.spool: IO[bytes] | None = None  # holds `sent_bytes`
+
+    def send(self, part: bytes) -> None:
+        """Hand over a part. An empty one completes the object."""
+        try:
+            self.attempt.send(part)
+        except TemporaryFailure as failure:
+            if self.sent_bytes and self.spool is None:
+                raise UploadLost(failure) from None
+            self.retries.warn(f"{failure}; starting the upload again", True)
+            self.retries.run(partial(self.start_over, part))
+        if not (part and self.keep(part)):
+            self.drop_spool()
+        self.sent_bytes += len(part)
+
+    def start_over(self, part: bytes) -> None:
+        self.attempt = self.new_attempt()
+        if self.spool is not None:
+            self.spool.seek(0)
+            while earlier := self.spool.read(PART_BYTES):
+                self.attempt.send(earlier)
+        self.attempt.send(part)
+
+    def keep(self, part: bytes) -> bool:
+        """Add a part to the local copy; False if there is no room, which matters only if the upload fails."""
+        try:
+            if not self.sent_bytes:
+                self.spool = tempfile.TemporaryFile(buffering=0)
+            room = min(SPOOL_MAX_BYTES, shutil.disk_usage(tempfile.gettempdir()).free // 4) - self.sent_bytes
+            return self.spool is not None and len(part) <= room and self.spool.write(part) == len(part)
+        except OSError:
+            return False
+
+    def drop_spool(self) -> None:
+        if self.spool is not None:
+            self.spool.close()
+        self.spool = None
+
+    def abort(self) -> None:
+        self.drop_spool()
+        self.attempt.abort()
+
+
+class UploadAttempt:
+    """Feeds the library's `put` in a thread. Unlike the library's file-like writer, `put` aborts a failed upload."""
 
     def __init__(self, url: str, path: str, retries: Retries) -> None:
         store = open_store(url, uploads=True, retry_s=retries.period_s)[0]
@@ -235,7 +295,11 @@ class MultipartUpload:
             with translated():
                 store.put(path, self.content(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
         except TemporaryFailure as error:
-            self.problem = TemporaryFailure(f"the upload failed, and its parts may remain: {error}")
+            # After any other failure the library has used up the retry period.
+            may_restart = self.retries.period_s and re.search(r"\(HTTP 40[039]\b", str(error))
+            self.problem = (
+                error if may_restart else OSError(f"the upload failed, and its parts may remain: {error}")
+            )
         except BaseException as error:  # raised again in the writing thread
             self.problem = error
 
