@@ -1,7 +1,7 @@
 """The layers: imports point down only, without cycles, and nothing below the server does I/O.
 
-The table is ARCHITECTURE.md's. An import inside a function or under TYPE_CHECKING counts like any other: what
-is forbidden is the knowledge, not only the loading. Code that needs three things from a higher layer is
+The table is ARCHITECTURE.md's. An import inside a function, under TYPE_CHECKING or by import_module() counts like any
+other: what is forbidden is the knowledge, not only the loading. Code that needs three things from a higher layer is
 passed those three.
 """
 
@@ -9,6 +9,7 @@ import ast
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
@@ -89,6 +90,9 @@ def imports_of(module: str, path: Path, known: dict[str, Path]) -> Iterator[Use]
                 yield Use(module, target, node.lineno)
         elif isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in IO_BUILTINS:
             yield Use(module, f"{node.func.id}()", node.lineno)
+        elif isinstance(node, ast.Call) and node.args and isinstance(name := node.args[0], ast.Constant):
+            if getattr(node.func, "attr", getattr(node.func, "id", "")) in ("import_module", "__import__"):
+                yield Use(module, resolve_name(name.value, package), node.lineno)
 
 
 def all_uses(root: Path) -> list[Use]:
@@ -241,6 +245,9 @@ def test_nothing_below_the_server_does_io(uses: list[Use]) -> None:
 
 
 PLANTED = [
+    ("cycle", "engine/client.py", "import_module('gossamer.engine.engine').Engine"),
+    ("cycle", "engine/client.py", "importlib.import_module('.engine', __package__)"),
+    ("io", "engine/client.py", "__import__('time')"),
     ("upward", "datatypes/zsets.py", "from gossamer.keyspace import database"),
     ("upward", "datatypes/zsets.py", "def late() -> None:\n    import gossamer.engine.dispatch"),
     ("upward", "resp/parser.py", "from ..engine import dispatch"),

@@ -46,12 +46,6 @@ def test_fractions_fill_the_unit_interval() -> None:
     assert 0.99 < max(drawn) < 1.0
 
 
-def test_the_requested_number_of_hex_digits_is_returned() -> None:
-    digits = Random64(5).hex_digits(40)
-    assert len(digits) == 40
-    assert set(digits) <= set(b"0123456789abcdef")
-
-
 @pytest.mark.parametrize(("limit", "count"), [(1, 1), (5, 0), (6, 2), (6, 1), (9, 9), (40, 5)])
 def test_distinct_numbers_are_distinct_and_uniform(limit: int, count: int) -> None:
     rng = Random64(count)

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.sources
 FUNCTIONS = {
     name: inspect.signature(function)
     for name, function in vars(simd).items()
-    if inspect.isfunction(function) and function.__module__ == simd.__name__
+    if inspect.isfunction(function) and function.__module__ == simd.__name__ and name != "__annotate__"
 }
 LEVELS = ("portable", "popcnt", "avx2", "avx512")
 

@@ -8,7 +8,7 @@ import pytest
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
-from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
+from gossamer.datatypes.lists import PACKED, PACKED_MAX_BYTES, PLAIN, List
 from gossamer.resp.writer import ReplyWriter
 from support.servers import ServerAbsent, ServerProcess, start_peer
 from support.wire import WireClient
@@ -199,12 +199,21 @@ def test_a_copy_and_a_reloaded_list_are_equal_and_independent(compat: Compat) ->
         if not walk.model:
             continue
         copy = walk.value.copy()
-        loaded = List.from_nodes(copy.node_containers(), copy.node_data(), walk.limits)
+        loaded = List.from_nodes(*nodes_of(copy), walk.limits)
         rebuilt = List.from_elements(walk.model, walk.limits)
         for other in (copy, loaded, rebuilt):
             assert other.elements() == walk.model
             other.pop(True)
         assert walk.value.elements() == walk.model
+
+
+def nodes_of(value: List) -> tuple[list[int], list[bytes]]:
+    """The container type and the bytes of each node, as RDB holds them."""
+    nodes, has_plain = value.sealed_nodes(), value.has_plain_nodes()
+    return (
+        [PLAIN if node.raw and has_plain else PACKED for node in nodes],
+        [listpack.encode([node.data]) if node.raw and not has_plain else node.data for node in nodes],
+    )
 
 
 def pushed(limits: Limits, elements: list[bytes]) -> List:
@@ -327,7 +336,7 @@ def test_nodes_and_encoding_are_those_of_a_real_server(peer: tuple[Compat, Serve
             if walk.rng.random() < 0.8:
                 continue  # asking for the nodes seals the open ends, which are to be met open too
             copy = walk.value.copy()
-            assert (copy.node_containers(), copy.node_data()) == dumped_nodes(client), argv[:3]
+            assert nodes_of(copy) == dumped_nodes(client), argv[:3]
 
 
 @pytest.mark.peers
@@ -350,5 +359,5 @@ def test_nodes_under_a_threshold_are_those_of_a_real_server(
             assert not client.call(*argv).is_error
             if walk.model and walk.rng.random() < 0.2:
                 copy = walk.value.copy()
-                assert (copy.node_containers(), copy.node_data()) == dumped_nodes(client), argv[:3]
+                assert nodes_of(copy) == dumped_nodes(client), argv[:3]
         client.call("DEBUG", "QUICKLIST-PACKED-THRESHOLD", "0")

@@ -66,8 +66,8 @@ def helm():
     if program is None:
         pytest.skip("helm is not installed")
 
-    def run(values, *words):
-        command = [program, *(words or ("template", "orders")), CHART, "-f", "-"]
+    def run(values, *words, chart=CHART):
+        command = [program, *(words or ("template", "orders")), chart, "-f", "-"]
         return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
 
     return run
@@ -148,6 +148,30 @@ def test_values_that_cannot_work_are_refused_with_the_reason(helm, values, reaso
 
 
 @pytest.mark.peers
+@pytest.mark.parametrize(
+    ("installed", "wanted", "is_same"),
+    [
+        ("64Mi", "64Mi", True),
+        ("1536Mi", "1.5Gi", True),
+        ("107374182400m", "0.1Gi", True),
+        ("64Mi", "1Gi", False),
+        ("64Mi", "64M", False),
+    ],
+)
+def test_an_upgrade_cannot_resize_the_sentinels_volumes(helm, tmp_path, installed, wanted, is_same):
+    """The API server, whose answer replaces `lookup` here, respells quantities."""
+    claim = {"spec": {"resources": {"requests": {"storage": installed}}}}
+    found = json.dumps({"orders-sentinel": {"spec": {"volumeClaimTemplates": [claim]}}})
+    checks = shutil.copytree(CHART, tmp_path / "chart") / "templates" / "checks.yaml"
+    lookup = 'lookup "apps/v1" "StatefulSet" .Release.Namespace'
+    checks.write_text(checks.read_text().replace(lookup, f"get (fromJson `{found}`)"))
+    values = {"fullnameOverride": "orders", "topology": "sentinel", "sentinel": {"storageSize": wanted}}
+    done = helm(values, chart=tmp_path / "chart")
+    assert done.returncode == 0 if is_same else "cannot change sentinel.storageSize" in done.stderr, (
+        done.stderr
+    )
+
+
 def test_passwords_and_directives_arrive_unchanged(helm):
     password, config = 'a "b\\ #: {{ é', 'notify-keyspace-events "Ex"\n  # a: b\nsave ""'
     found = {

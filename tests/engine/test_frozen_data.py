@@ -8,7 +8,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.limits import POLICY_RANDOM
 from gossamer.config.config import Config
 from gossamer.engine.clients.pausing import BY_FAILOVER
-from gossamer.engine.commands.config import connect_config
+from gossamer.engine.commands.config import EngineSettings
 from gossamer.keyspace.eviction import Evictor
 from gossamer.keyspace.expiry import ExpireCycle
 from support.engines import EngineClient, new_engine
@@ -27,7 +27,7 @@ def client():
     """Database 0 holds only an expired key, database 1 a hash with an expired field."""
     clock = ManualClock()
     client = EngineClient(new_engine(clock, VALKEY_91))
-    connect_config(client.engine, Config(VALKEY_91))
+    EngineSettings(client.engine, Config(VALKEY_91)).connect()
     for line in ("SET k 1 PX 10", "HSET h a 1 b 2", "HPEXPIRE h 10 FIELDS 1 a", "MOVE h 1"):
         client.call(*line.split())
     clock.advance_ms(50)

@@ -124,7 +124,7 @@ def test_a_client_without_certificate_is_accepted_if_optional(certificates, wish
     server, client = pair(certificates, client_certificate=False, tls_auth_clients=wish)
     connect(server, client)
     assert server.established
-    assert server.peer_certificate() is None
+    assert server.object.getpeercert(True) is None
 
 
 @pytest.mark.parametrize("wish", ["yes", "optional"])

@@ -9,6 +9,8 @@ import pickle
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+from unittest.mock import MagicMock, Mock
 
 import pytest
 import redis
@@ -295,3 +297,18 @@ def test_a_blocking_command_has_no_timeout_but_the_one_that_was_given() -> None:
         (fakeredis.FakeRedis.from_url("redis://timeouts?socket_timeout=2"), 2),
     ):
         assert client.connection_pool.make_connection().socket_timeout == timeout_s
+
+
+def test_the_version_is_that_of_fakeredis() -> None:
+    assert tuple(map(int, fakeredis.__version__.split("."))) >= (2, 41, 0)
+
+
+@pytest.mark.parametrize("settings", [{}, {"host": "localhost", "port": 63791, "db": 1}])
+@pytest.mark.parametrize(
+    "double", [MagicMock, Mock, SimpleNamespace, lambda **given: Mock(redis.BlockingConnectionPool, **given)]
+)
+def test_a_mocked_pool_gives_its_settings(double, settings) -> None:
+    pool = double(connection_kwargs=settings) if settings else double()
+    client = fakeredis.FakeRedis(connection_pool=pool)
+    assert client.set("mocked", 1) and settings.items() <= client.connection_pool.connection_kwargs.items()
+    assert asyncio.run(fakeredis.FakeAsyncRedis(connection_pool=pool).getdel("mocked")) == b"1"

@@ -32,7 +32,7 @@ sentinel:
   # How long restarted replicas wait for an absent primary, which may have more data, before one replaces it.
   primaryGraceSeconds: 120
   config: "" # directives of sentinel.conf
-  storageSize: 64Mi
+  storageSize: 64Mi # cannot be changed in an installed release
   resources:
     requests: {cpu: 50m, memory: 96Mi}
     limits: {memory: 192Mi}

@@ -12,7 +12,6 @@ __all__: Final = ["Random64"]
 
 _MASK32: Final = 0xFFFFFFFF
 _FEW_DRAWS: Final = 16  # up to this many, a linear search for duplicates is faster than a set
-_HEX: Final = b"0123456789abcdef"
 
 
 @final
@@ -111,12 +110,3 @@ class Random64:
         high: i64 = self.next_u32() >> 5
         low: i64 = self.next_u32() >> 6
         return float(high * 0x4000000 + low) * (1.0 / 9007199254740992.0)
-
-    def hex_digits(self, count: i64) -> bytes:
-        """`count` lowercase hex digits, as used in run and node IDs."""
-        digits = bytearray()
-        index: i64 = 0
-        while index < count:
-            digits.append(_HEX[self.next_u32() & 15])
-            index += 1
-        return bytes(digits)

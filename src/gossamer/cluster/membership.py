@@ -19,7 +19,6 @@ from gossamer.cluster import roles
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.wire import (
-    FAILED,
     HANDSHAKE,
     HAS_EXTENSIONS,
     HAS_LOST_LEADER,
@@ -28,7 +27,6 @@ from gossamer.cluster.wire import (
     MEETING,
     MYSELF,
     NO_ADDRESS,
-    PFAIL,
     PRIMARY,
     REPLICA,
     SUPPORTS_HANDOVER,
@@ -262,8 +260,3 @@ def record_sender(message: Message, sender: Node) -> None:
     sender.has_lost_leader = message.features & HAS_LOST_LEADER != 0
     if message.message_flags & HAS_EXTENSIONS:
         sender.supports_extensions = True
-
-
-def is_reachable(node: Node) -> bool:
-    """Whether a node has an address, and is neither suspected nor failed."""
-    return node.flags & (NO_ADDRESS | FAILED | PFAIL) == 0

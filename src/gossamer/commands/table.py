@@ -43,7 +43,6 @@ NO_AUTH: Final = 1 << 14
 MAY_REPLICATE: Final = 1 << 15
 NO_ASYNC_LOADING: Final = 1 << 17
 NO_MULTI: Final = 1 << 18
-MOVABLE_KEYS: Final = 1 << 19
 ALLOW_BUSY: Final = 1 << 20
 PROTECTED: Final = 1 << 22
 

@@ -45,7 +45,6 @@ CARDINALITY_AT: Final = 8
 STALE_AT: Final = 15
 STALE: Final = 0x80
 IS_DENSE: Final = 0
-IS_SPARSE: Final = 1
 DENSE_HEAD: Final = 0x004C4C5948  # "HYLL" and the encoding
 SPARSE_HEAD: Final = 0x014C4C5948
 EMPTY: Final = b"HYLL\x01" + bytes(11) + b"\x7f\xff"

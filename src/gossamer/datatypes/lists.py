@@ -298,19 +298,6 @@ class List(Value):
         """Whether RDB saves an oversized element as a PLAIN node, rather than in a listpack of its own."""
         return self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
 
-    def node_containers(self) -> list[int]:
-        """The RDB container type of each node: PLAIN or PACKED."""
-        plain_nodes = self.has_plain_nodes()
-        return [PLAIN if node.raw and plain_nodes else PACKED for node in self.sealed_nodes()]
-
-    def node_data(self) -> list[bytes]:
-        """Per node, the bytes that RDB holds: a listpack, or the element itself if its container is PLAIN."""
-        plain_nodes = self.has_plain_nodes()
-        return [
-            listpack.encode([node.data]) if node.raw and not plain_nodes else node.data
-            for node in self.sealed_nodes()
-        ]
-
     def positions(self, element: bytes, rank: i64, limit: i64, max_compared: i64) -> list[int]:
         """Indexes of elements equal to `element`.
 

@@ -14,12 +14,13 @@ import redis.client
 import redis.connection
 import redis.retry
 
-from gossamer import __version__ as __version__
 from gossamer.fakeredis import aioredis as aioredis
 from gossamer.fakeredis.aioredis import FakeAsyncRedis, FakeAsyncRedisConnection
 from gossamer.testing.fakes.clients import FakeClient, FakeSyncConnection
 from gossamer.testing.fakes.server import FakeServer
 from gossamer.testing.fakes.tcp import TcpFakeServer
+
+__version__ = "2.42.0"  # of the fakeredis that is emulated: test suites choose their branches by it
 
 
 class FakeRedisConnection(FakeSyncConnection, redis.connection.Connection):

@@ -23,7 +23,6 @@ LIMIT_STEP_BYTES: Final = 16384  # a buffer grows by this much between two check
 _UNLIMITED: Final = i64(0x7FFFFFFFFFFFFFFF)
 _SMALL: Final = 1024
 _LINE_END: Final = 0x0A0D  # CR LF, in one store
-_BULK_HEADS: Final = [b"$%d\r\n" % n for n in range(_SMALL)]
 # Preceded by the CR LF of the previous bulk string.
 _LATER_BULK_HEADS: Final = [b"\r\n$%d\r\n" % n for n in range(_SMALL)]
 

@@ -11,7 +11,6 @@ import atexit
 import errno
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, cast
 
@@ -23,6 +22,7 @@ from gossamer.replication.quorum.messages import FOLLOWER, OFF, PENDING
 from gossamer.testing.clock import TestClock
 from gossamer.testing.directives import NEED_A_PROCESS, OF_ONE_SERVER, Options, Value
 from gossamer.testing.faults import Fault, commands_named
+from gossamer.testing.process.server import InChildProcess
 from gossamer.testing.runtime import handover
 from gossamer.testing.runtime.forks import watch_forks
 from gossamer.testing.runtime.history import History, busy_clients
@@ -30,7 +30,7 @@ from gossamer.testing.runtime.host import Directory
 from gossamer.testing.runtime.migration_targets import MOCKS, InProcessMigrationTargets
 from gossamer.testing.runtime.runtime import LOCAL, DataInstance, Runtime
 from gossamer.testing.runtime.state import Snapshot, capture, restore
-from gossamer.testing.startable import Startable
+from gossamer.testing.startable import NOT_STARTED, Startable
 from gossamer.testing.transport.sockets import ClientSocket
 
 if TYPE_CHECKING:
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     import redis.asyncio
 
 WAIT_S = 120.0  # in the servers' time
-NOT_STARTED = "this server is not started: use `with`, or start()"
 
 watch_forks()
 
@@ -49,8 +48,7 @@ class Server(Startable):
     def __new__(cls, *positional: Any, process: bool = False, **options: Any) -> Self:
         """`process=True`: run the server in its own process."""
         if process and cls is Server:
-            subclass = import_module("gossamer.testing.process.server").ProcessServer
-            return cast(Self, super().__new__(subclass))
+            return cast(Self, super().__new__(ProcessServer))
         return super().__new__(cls)
 
     def __init__(
@@ -455,6 +453,10 @@ class Server(Startable):
         with self.runtime.lock:
             self.running().run(lambda: restore(self.running().server, self.execute, snapshot))
             self.runtime.iterate()
+
+
+class ProcessServer(InChildProcess, Server):
+    """A server in a child process: for a real `kill -9`, forking workers, or measurements."""
 
 
 class Node(Server):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Self
 
+NOT_STARTED = "this server is not started: use `with`, or start()"
+
 
 class Startable:
     def start(self) -> Self:

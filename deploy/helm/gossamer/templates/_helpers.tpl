@@ -32,6 +32,12 @@ gossamer/primary-name: {{ .Values.sentinel.primaryName | quote }}
 {{- end }}
 {{- end -}}
 
+{{/* A quantity in bytes. The API server respells quantities: 1.5Gi becomes 1536Mi. */}}
+{{- define "gossamer.bytes" -}}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
+{{- mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .)) | ceil -}}
+{{- end -}}
+
 {{/* The following take a list: the root context, and the suffix of a component's name, such as "-sentinel". */}}
 
 {{- define "gossamer.labels" -}}

@@ -26,6 +26,14 @@
 {{- fail "a quorum needs more than half of its present members: lower sentinel.replicas in smaller steps" }}
 {{- end }}
 {{- end }}
+{{- if eq $v.topology "sentinel" }}
+{{- range dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-sentinel" $name)) }}
+{{- $installed := .spec.resources.requests.storage }}
+{{- if ne (include "gossamer.bytes" $installed) (include "gossamer.bytes" $v.sentinel.storageSize) }}
+{{- fail (printf "Kubernetes cannot change sentinel.storageSize in a StatefulSet: to enlarge the volumes, edit their claims (installed: %s)" $installed) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if eq $v.durability "quorum" }}
 {{- if or (eq $v.topology "standalone") (lt (int (get $v $v.topology).replicas) 2) }}
 {{- fail "durability quorum needs the topology sentinel or cluster, with sentinel.replicas or cluster.replicas of at least 2" }}

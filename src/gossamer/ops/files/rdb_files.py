@@ -63,7 +63,6 @@ BOOKKEEPING: Final = "streams without"  # prefix of the losses that affect only 
 # `convert` and `merge` only list these losses and still succeed: scripts rely on that.
 DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE, LOST_PROTECTION)
 ANY_LOSS: Final = ("",)
-DUPLICATES: Final = ("refuse", "first", "last")
 
 Ranges = Sequence[tuple[int, int]]
 Accepted = tuple[str, ...]  # the losses that are not errors, by the beginning of their descriptions

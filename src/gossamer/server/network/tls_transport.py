@@ -115,10 +115,6 @@ class TlsTransport(Transport):
                 pass  # the peer's close_notify is not required
         return self.output()
 
-    def peer_certificate(self) -> bytes | None:
-        """The peer's certificate in DER, if it presented one."""
-        return self.object.getpeercert(True)
-
     def peer_names(self, field: bytes) -> list[bytes]:
         if field == b"off" or not self.object.server_side:
             return []

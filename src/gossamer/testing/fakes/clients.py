@@ -26,6 +26,7 @@ from gossamer.testing.transport.connections import (
     adapt_new_pool,
     in_process_class,
     in_process_pool,
+    is_mock,
 )
 
 OWN_ARGUMENTS = ("server", "version", "server_type", "connected")
@@ -81,6 +82,8 @@ class FakeAsyncConnectionBase(FakeConnectionBase, AsyncInProcess):
 
 def is_in_process(pool: Any) -> bool:
     """Whether all connections of a pool, present and future, stay in this process."""
+    if is_mock(pool):
+        return False
     lists = ("_available_connections", "_in_use_connections", "_connections")
     kinds = [pool.connection_class, *(type(made) for name in lists for made in list(getattr(pool, name, ())))]
     return all(isinstance(kind, type) and issubclass(kind, InProcess) for kind in kinds)

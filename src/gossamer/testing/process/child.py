@@ -18,12 +18,11 @@ from typing import IO, Any
 
 from gossamer.server.host import AddTimer, Host
 from gossamer.server.main import run
+from gossamer.testing.process.server import LOG_FILE, SEED_VARIABLE
 from gossamer.testing.runtime.host import Directory
 from gossamer.testing.transport.ports import Ports
 
 PARENT_CHECK_MS = 100
-SEED_VARIABLE = "GOSSAMER_TEST_SERVER_SEED"
-LOG_FILE = "server.log"
 
 
 class TestHost(Host):

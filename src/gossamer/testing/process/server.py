@@ -12,25 +12,29 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from gossamer.base.errors import CommandError
-from gossamer.ops.common.client import Connection, Refused
-from gossamer.ops.common.targets import Access, Address, Tls
 from gossamer.server.process.system import IS_POSIX
 from gossamer.testing.directives import Options, Value
-from gossamer.testing.process.child import LOG_FILE, SEED_VARIABLE
 from gossamer.testing.runtime.host import Directory
-from gossamer.testing.server import NOT_STARTED, Server
+from gossamer.testing.runtime.runtime import Runtime
+from gossamer.testing.startable import NOT_STARTED, Startable
 from gossamer.testing.transport.ports import LOCAL
 
 if TYPE_CHECKING:
     import redis
     import redis.asyncio
 
+SEED_VARIABLE = "GOSSAMER_TEST_SERVER_SEED"
+LOG_FILE = "server.log"
 REFUSES_TO_END = "can't exit"  # logged when a shutdown cannot save
-RUNNING: set[ProcessServer] = set()  # keeps unreferenced servers and their files until this process exits
+RUNNING: set[InChildProcess] = set()  # keeps unreferenced servers and their files until this process exits
 
 
-class ProcessServer(Server):
-    """A server in a child process: for a real `kill -9`, forking workers, or measurements."""
+class InChildProcess(Startable):
+    """A mixin for Server, with the methods that differ for a server in a child process."""
+
+    options: Options
+    runtime: Runtime
+    wanted_port: int
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
@@ -147,6 +151,9 @@ class ProcessServer(Server):
         return Redis.from_url(self.url, **options)
 
     def execute(self, *words: Value) -> Any:
+        from gossamer.ops.common.client import Connection, Refused  # slow to import, and rarely needed
+        from gossamer.ops.common.targets import Access, Address, Tls
+
         access = Access(*self.options.login(), tls=Tls(verifies=False) if self.has_only_tls() else None)
         with Connection(Address(LOCAL, self.port), access) as connection:
             try:

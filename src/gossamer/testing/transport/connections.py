@@ -201,8 +201,17 @@ def in_process_class(given: Any, ours: type) -> type:
     return given if issubclass(given, InProcess) else type(given.__name__, (ours.__bases__[0], given), {})
 
 
+def is_mock(pool: Any) -> bool:
+    """Whether this is a test double of a pool. isinstance() cannot tell, because a mock with a spec passes it."""
+    return hasattr(pool, "mock_calls") or not hasattr(pool, "connection_class")
+
+
 def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = None) -> Any:
     """A new pool with the settings of `pool`, which is left alone: it may be connected to a real server."""
+    if is_mock(pool):
+        given = getattr(pool, "connection_kwargs", None)
+        pool = ConnectionPool()
+        pool.connection_kwargs = given if isinstance(given, dict) else {}
     if kind is None:
         library = sys.modules[ours.__bases__[-1].__module__]
         blocks = isinstance(pool, library.BlockingConnectionPool)
