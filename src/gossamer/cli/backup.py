@@ -13,7 +13,9 @@ from gossamer.cli.values import duration_s, not_empty
 
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} psync replconf"
 SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list client|no-touch"
-RETENTION_STATUS: Final = "0 success; 1 error; 2 usage error; 3 retention skipped: the key count collapsed"
+RETENTION_STATUS: Final = (
+    "0 success; 1 error; 2 usage error; 3 with --keep: the backup is stored, but the source was emptied"
+)
 CHECK_STATUS: Final = "0 success; 1 error; 2 usage error; 3 a check failed"
 
 
@@ -142,7 +144,9 @@ SYSTEM: Final = Option(
 RETENTION: Final = (
     KEEP,
     SYSTEM,
-    flag("--allow-shrink", help="apply retention even though over half of the keys have disappeared"),
+    flag(
+        "--allow-shrink", help="accept every drop in key count so far, and release the backups that they pin"
+    ),
 )
 
 SUBCOMMANDS: Final = (
@@ -230,7 +234,6 @@ SUBCOMMANDS: Final = (
         [STORE, *RETENTION, KEY_FILE],
         Writes.FILES,
         ["gossamer backup prune /var/backups/redis --keep daily=7,weekly=4 --dry-run"],
-        exit_status=RETENTION_STATUS,
         failures=failures,
     ),
     Subcommand(

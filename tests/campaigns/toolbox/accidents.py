@@ -16,7 +16,7 @@ from campaigns.toolbox.rounds import ACCIDENTS, Plan, Round, Run, Violation
 from campaigns.toolbox.systems import System, call, eventually, info
 
 MARKER = b"gossamer:restore:unfinished"
-SHARD_KEYS = 400  # enough for the loss of one shard to count as a collapse
+SHARD_KEYS = 400  # enough for a shard that loses them to count as emptied
 
 
 def add_keys(round_: Round) -> Content:
@@ -60,7 +60,7 @@ def expect_recovery(round_: Round, full: Content, *options: str) -> None:
     """The unattended restore refuses, and the backup that it names has everything."""
     run = round_.start_tool(*RESTORE, "--if-empty", "--if-backup-exists", *options)
     if run.succeeds():
-        raise Violation("exit status 0 with a collapsed backup")
+        raise Violation("exit status 0 with the backup of an emptied shard")
     if not (named := re.search(r"last full one is (store/[\d-]+(?: --to latest)?)", run.output())):
         raise Violation("the last full backup is not named")
     source, *to = named[1].split()
@@ -72,9 +72,11 @@ def backup(round_: Round) -> None:
     full = add_keys(round_)
     round_.tool("backup", "SOURCE", "store")
     lose_data(round_)
-    for _ in range(2):
-        if round_.start_tool("backup", "SOURCE", "store", "--keep", "last=1").succeeds():
-            raise Violation("retention accepts a collapse")
+    if round_.start_tool("backup", "SOURCE", "store", "--keep", "last=1").succeeds():
+        raise Violation("the emptied shard is not reported")
+    round_.tool("backup", "SOURCE", "store", "--keep", "last=1")
+    if len(list(round_.folder.glob("store/*/manifest.json"))) != 2:
+        raise Violation("retention keeps other backups than the pinned and the last one")
     expect_recovery(round_, full)
 
 

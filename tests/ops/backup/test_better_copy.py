@@ -75,7 +75,7 @@ def test_a_collapsed_backup_is_restored_only_on_request(source, target, tmp_path
     fill(source)
     run("backup", source, tmp_path)
     do(source, "FLUSHALL", "SET only 1")
-    assert [run("backup", source, tmp_path, *keep) for keep in ([], ["--keep", "last=9"])] == [0, 3]
+    assert [run("backup", source, tmp_path, *keep) for keep in (["--keep", "last=9"], [])] == [3, 0]
     full = tmp_path / names(tmp_path)[0]
     for options in ([], UNATTENDED, ["--to", "latest"]):
         capfd.readouterr()
@@ -161,7 +161,7 @@ def test_keys_that_only_an_archive_has_outlive_an_empty_restart(source, target, 
         assert run("restore", tmp_path, target, *UNATTENDED) == 1  # its snapshot is empty
         restart(source)
         wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
-    assert run("backup", "prune", tmp_path, "--keep", "last=1") == 3
+    assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
     assert run("restore", tmp_path, target, "--to", "latest") == 1
     full = tmp_path / names(tmp_path)[0]
     assert f"{full} --to latest" in capfd.readouterr().err
@@ -218,7 +218,7 @@ def test_a_live_copy_keeps_the_keys_of_one_shard_that_restarts_empty(target):
             before = data(*cluster.nodes)
             restart(cluster.nodes[1])
             running.end()
-    assert "0 keys instead of 30" in str(running.problem)
+    assert "has lost data in a restart: 30 copied keys" in str(running.problem)
     assert {name: value for name, value in data(target).items() if name[1] != MARKER} == before
 
 
@@ -356,7 +356,7 @@ def test_a_live_copy_keeps_writes_that_its_source_lost_from_its_aof(target, lost
             restart_without(source, lost, arrived=lambda: wait_until(lambda: state(source) == state(target)))
             running.switch.set()
             running.end()
-        assert "may have lost writes" in str(running.problem) and key in str(running.problem)
+        assert "has lost data in a restart" in str(running.problem) and key in str(running.problem)
         assert state(target) != state(source)
         if key == "new":
             with copying(source.port, target.port, replaces=True) as running:
@@ -418,15 +418,17 @@ def test_writes_to_other_shards_during_an_intact_restart_are_no_loss(target, tmp
     assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET {b}") == b"new"
 
 
-def test_a_small_shard_that_restarts_empty_is_a_collapse(tmp_path, capfd):
+@pytest.mark.parametrize(("count", "status"), [(5, 0), (50, 3)])
+def test_a_shard_that_restarts_empty_pins_its_last_backup(tmp_path, capfd, count, status):
     with ClusterOfProcesses(["redis-server"], 3, 0, AT_ONCE) as cluster:
         for node, tag in zip(cluster.nodes, "bca", strict=True):
-            fill(node, 5, f"{{{tag}}}")
+            fill(node, count, f"{{{tag}}}")
         assert run("backup", cluster.nodes[0], tmp_path) == 0
         restart(cluster.nodes[1])
         wait_until(cluster.agrees)
-        assert run("backup", cluster.nodes[0], tmp_path, "--keep", "last=1") == 3
-    assert "fell from 5 to 0" in capfd.readouterr().err and len(names(tmp_path)) == 2
+        assert run("backup", cluster.nodes[0], tmp_path, "--keep", "last=1") == status
+    assert run("backup", "list", tmp_path) == status
+    assert f"fell from {count} to 0" in capfd.readouterr().err and len(names(tmp_path)) == 2
 
 
 # -- failovers ------------------------------------------------------------------------------------------------

@@ -45,11 +45,18 @@ AT_ONCE = ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"]
 
 
 @contextmanager
-def following(port: int, place: Path, key: bytes | None = None, every_s: float = 0.05) -> Iterator[list[str]]:
+def following(
+    port: int,
+    place: Path,
+    key: bytes | None = None,
+    every_s: float = 0.05,
+    base_s: float = 86400.0,
+    **backup: Any,
+) -> Iterator[list[str]]:
     """`backup follow` while the block runs; its lines."""
     lines: list[str] = []
     stop = threading.Event()
-    options = FollowOptions(BackupOptions(key), every_s)
+    options = FollowOptions(BackupOptions(key, **backup), every_s, base_s)
     target = parse_target(f"127.0.0.1:{port}")
     problems: list[Exception] = []
 

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from gossamer.cli.main import main
+from gossamer.ops.backup.drops import Census
 from gossamer.ops.backup.records import (
     NAME_FORM,
     Manifest,
@@ -15,7 +16,7 @@ from gossamer.ops.backup.records import (
     read_catalog,
     write_manifest,
 )
-from gossamer.ops.backup.retention import collapse, parse_keep, removable
+from gossamer.ops.backup.retention import leftovers, parse_keep, reasons_to_keep
 from gossamer.ops.stores.stores import Store, StoreError, open_location
 from ops.backup.test_follow import AT_ONCE
 from ops.backup.test_released_stores import STORES
@@ -59,7 +60,9 @@ def backup_at(store, at, is_complete=True, hours=0, source="s"):
 
 
 def leaving(store, rules):
-    return removable(store, backups_in(store)[-1], parse_keep(rules) if rules else {}, NOW)
+    catalog = read_catalog(store)
+    reasons = reasons_to_keep(store, catalog, catalog.backups[-1], Census(0, {}), parse_keep(rules), NOW)
+    return [name for name in reasons if not reasons[name]], leftovers(store, catalog, NOW)
 
 
 def test_the_newest_of_each_period_is_kept_and_leftovers_are_deleted(store):
@@ -67,10 +70,9 @@ def test_the_newest_of_each_period_is_kept_and_leftovers_are_deleted(store):
     old_leftover = backup_at(store, NOW - timedelta(days=2, hours=1), False)
     backup_at(store, NOW - timedelta(hours=1), False)
     store.put("20200101-000000/postgres.dump", b"not ours")
-    expired, leftovers = leaving(store, "daily=3,weekly=2,monthly=2")
+    expired, unfinished = leaving(store, "daily=3,weekly=2,monthly=2")
     assert set(names) - set(expired) == {names[0], names[1], names[3], "20261213-150000", "20261130-150000"}
-    assert leftovers == [old_leftover]
-    assert leaving(store, "")[0] == []
+    assert unfinished == [old_leftover]
     assert set(leaving(store, "daily=0")[0]) == set(names[1:])
 
 
@@ -94,24 +96,13 @@ def test_a_damaged_backup_displaces_no_intact_one(store):
     assert leaving(store, "last=2")[0] == names[:1]
 
 
-def test_an_emptied_shard_or_database_is_a_collapse():
-    def backup(*keys):
-        shards = [ShardRecord("", "", "", [[n, n]], 0, each) for n, each in enumerate(keys)]
-        return Manifest("", "", "", "", 0, shards=shards)
-
-    full = {"0": 500}
-    assert "slots 2-2" in collapse(backup(full, full, full), backup(full, full, {}))
-    assert "database 3" in collapse(backup({"0": 500, "3": 200}), backup(full))
-    assert not collapse(backup(full, full), backup({"0": 900}))
-
-
 @pytest.mark.peers
 @pytest.mark.parametrize("accepted_by", ["backup", "prune"])
-def test_nothing_is_removed_after_a_collapse_until_it_is_accepted(server, store, capfd, accepted_by):
+def test_the_backup_before_a_flush_is_pinned_until_the_flush_is_accepted(server, store, capfd, accepted_by):
     assert back_up(server, store) == 0
     server.value("FLUSHALL")
-    assert [back_up(server, store, "--keep", "last=1") for _ in range(3)] == [3, 3, 3]
-    assert counts(store) == [10, 0, 0, 0] and "fell from 10 to 0" in capfd.readouterr().err
+    assert [back_up(server, store, "--keep", "last=1") for _ in range(3)] == [3, 0, 0]
+    assert counts(store) == [10, 0] and "fell from 10 to 0" in capfd.readouterr().err
     first = f"127.0.0.1:{server.port}" if accepted_by == "backup" else "prune"
     assert main(["backup", first, store.location, "--keep", "last=9", "--allow-shrink"]) == 0
     assert back_up(server, store, "--keep", "last=1") == 0 and counts(store) == [0]

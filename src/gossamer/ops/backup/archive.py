@@ -2,23 +2,7 @@
 
 archiver.py writes the archive to a store: a directory or a remote location. This module owns the format and the names
 of segments, and the window: the times that they cover without a gap. Must not know the content of the stream.
-
-    20261217-095500/stream/0/<from>-<to>-<first ms>-<last ms>.zst     offsets in 16 hexadecimal digits
-    | time of arrival, ms u64 LE | size u32 LE | bytes | ...           the bytes that arrived at that time
-
-A segment holds the bytes after the offset <from>, up to <to>. Short segments are later joined into longer
-ones. If several segments hold the same bytes, the longest one is read. Empty files beside them say which
-moments can be restored:
-
-    checkpoint-<ms>-<offset>     every write up to that time is stored, and ends at that offset
-    late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
-    keys-<offset>-<count>        the source's key count at that offset; a replay is checked against it
-
-Other empty files record events:
-
-    stream/closed                        `backup follow` has stopped writing this archive
-    stream/unknown-commands              a replay needs --replay-server
-    stream/0/restarted-after-<backup>    the shard restarted between that backup's archive and this one
+docs/design/backup-format.md describes the files.
 """
 
 from __future__ import annotations
@@ -172,6 +156,10 @@ def unknown_marker(name: str) -> str:
     return f"{name}/stream/unknown-commands"
 
 
+def flush_marker(name: str) -> str:
+    return f"{name}/stream/flushed"
+
+
 def restart_marker(name: str, shard: int, previous: str) -> str:
     return f"{stream_folder(name, shard)}/restarted-after-{previous}"
 
@@ -203,6 +191,7 @@ class Window:
     checkpoints: list[tuple[int, int]] = field(default_factory=list)
     is_closed: bool = False
     has_unknown_commands: bool = False
+    has_flush: bool = False
     restarted_after: str = ""  # the backup whose archive may have writes that the source then lost
     restarted_shards: list[int] = field(default_factory=list)
 
@@ -255,6 +244,7 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
     first_ms = max((shard.taken_ms for shard in manifest.shards), default=0)
     window = Window(first_ms, NO_END_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files)
     window.has_unknown_commands = unknown_marker(manifest.name) in files
+    window.has_flush = flush_marker(manifest.name) in files
     for index, shard in enumerate(manifest.shards):
         own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
         marker = restart_marker(manifest.name, index, "")

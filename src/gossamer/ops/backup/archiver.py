@@ -26,11 +26,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.base.info import number_in
 from gossamer.ops.backup.archive import (
     SEGMENT_BYTES,
     KeyCount,
     SegmentWriter,
     closed_marker,
+    flush_marker,
     moment_text,
     restart_marker,
     stream_folder,
@@ -47,12 +49,12 @@ from gossamer.ops.backup.create import (
 from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
 from gossamer.ops.backup.records import MANIFEST, snapshot_damage
-from gossamer.ops.backup.restarts import has_restarted_since
+from gossamer.ops.backup.restarts import DIFFERING_KEYS, NO_KEYS, proof_of_loss
 from gossamer.ops.backup.states import State
 from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.data.replica_feed import ReplicaFeed
-from gossamer.ops.data.shards import SlotsMoved, info_if_reachable
+from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 ITERATION_S: Final = 0.1
@@ -65,6 +67,9 @@ STALLED_S: Final = 3.0  # after this long without storing, the archiver stops co
 HELD_BYTES: Final = 4 * SEGMENT_BYTES
 INSPECT_S: Final = 60.0  # between two listings of the backup's own snapshots
 RECENT_COUNTS: Final = 16
+UPTIME_PRECISION_S: Final = 2
+RECENT_RESTART_S: Final = 3600  # after an older one, ordinary writes would explain any difference
+FLUSHES: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SFLUSH"))
 PING: Final = b"*1\r\n$4\r\nping\r\n"
 
 
@@ -226,7 +231,7 @@ class Archiver:
         self.started_s = self.stored_s = self.matched_s = time.monotonic()
         self.checkpoint_ms = 0
         self.inspected_s = self.started_s
-        self.unknown: set[bytes] = set()  # the commands that were warned of
+        self.marked: set[bytes] = set()  # the commands that `mark_commands` has seen
         self.damage = ""  # why nothing of this backup can be restored any more
         self.timeline = Timeline(len(backup.shards), self.receivers)
 
@@ -240,7 +245,7 @@ class Archiver:
         self.threads.append(threading.Thread(target=run))
         self.threads[-1].start()
 
-    def begin(self, stop: threading.Event) -> None:
+    def begin(self, stop: threading.Event, previous: Archiver | None) -> None:
         """Store the snapshots, the manifest and the first checkpoint. Raises BackupError if stopped early."""
         manifest = self.backup.manifest
         known_names()  # loaded now, so that it delays no write
@@ -257,29 +262,40 @@ class Archiver:
         except SlotsMoved:  # starting over would leave no archive for as long as the resharding lasts
             manifest.method = "replay"
             self.print_line("slots moved meanwhile; a restore of this backup will replay its archive")
-        self.backup.finish(self.mark_restart)
+        self.backup.finish(lambda earlier: self.mark_restart(earlier, previous))
         self.matched_s = time.monotonic()
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
         while not self.is_live.wait(ITERATION_S) and not stop.is_set() and self.problem is None:
             pass
 
-    def mark_restart(self, earlier: Sequence[State]) -> None:
-        """Store a marker if the source restarted after the last archive ended.
-
-        That archive may hold writes that the source lost.
-        """
+    def mark_restart(self, earlier: Sequence[State], previous: Archiver | None) -> None:
+        """Mark the shards that restarted after the last archive ended: it may hold writes that they lost."""
         backup = self.backup
         end = next((state for state in reversed(earlier) if state.window is not None), None)
         if end is None:
             return
-        for index, shard in enumerate(backup.shards):
-            primary = info_if_reachable(shard.primary, backup.target.access, backup.connect)
-            if primary and has_restarted_since(end, primary, self.timeline.now_ms()):
-                backup.store.put(restart_marker(backup.manifest.name, index, end.backup.name), b"")
-                self.print_line(
-                    f"warning: {shard.primary.address} has restarted. If it lost writes, the archive of "
-                    f"{end.backup.name} has them; `restore --to latest` compares the two"
-                )
+        gap_s = min((self.timeline.now_ms() - end.at_ms) / 1000 + UPTIME_PRECISION_S, RECENT_RESTART_S)
+        # Otherwise the keys may differ by writes that were made before the restart, and not archived.
+        has_all_writes = previous is not None and end.at_ms >= previous.timeline.write_ms
+        offsets = {s.replication_id: at.offset for s, at in zip(end.backup.shards, end.shards, strict=True)}
+        offsets |= {r.feed.replication_id: r.confirmed_offset for r in previous.receivers} if previous else {}
+        for index, info in enumerate(backup.infos):
+            is_same = (
+                f"process {info.get('run_id')}" in end.backup.identifiers
+                or info.get("master_replid") in offsets
+            )
+            if is_same or number_in(info, "uptime_in_seconds", RECENT_RESTART_S) >= gap_s:
+                continue
+            proof = proof_of_loss(info) if has_all_writes else NO_KEYS
+            if (offset := offsets.get(info.get("master_replid2", ""))) is not None:
+                if number_in(info, "second_repl_offset") > offset:
+                    continue
+                proof = DIFFERING_KEYS  # it has loaded an older snapshot
+            backup.store.put(restart_marker(backup.manifest.name, index, end.backup.name), proof.encode())
+            self.print_line(
+                f"note: {backup.shards[index].primary.address} has restarted. If it lost writes, the archive of "
+                f"{end.backup.name} has them; `restore --to latest` compares the two"
+            )
 
     def stop(self) -> str:
         """Store the rest of the stream and end the threads. Returns a message if some writes are not archived."""
@@ -435,7 +451,7 @@ class Archiver:
         try:
             if timeline.confirmed_ms and self.find_damage():
                 return
-            self.report_unknown_commands()
+            self.mark_commands()
             self.in_parallel(lambda receiver: receiver.writer.flush())
             if timeline.is_confirmed and timeline.confirmed_ms > self.checkpoint_ms:
                 while timeline.late:
@@ -455,13 +471,16 @@ class Archiver:
             self.print_line("the store works again")
         self.store_error, self.stored_s = "", time.monotonic()
 
-    def report_unknown_commands(self) -> None:
+    def mark_commands(self) -> None:
+        """Store a marker for the first flush in the stream, and for unknown commands."""
         with self.timeline.arrived:
-            names = self.timeline.moves.names - self.unknown
+            names = self.timeline.moves.names - self.marked
+        if names & FLUSHES and not self.backup.options.allows_shrink:
+            self.receivers[0].writer.store.put(flush_marker(self.backup.manifest.name), b"")
         if new := unknown_among(names):
             self.receivers[0].writer.store.put(unknown_marker(self.backup.manifest.name), b"")
             self.print_line(f"warning: {remedy_for(new)}")
-            self.unknown.update(new)
+        self.marked |= names
 
     def find_damage(self) -> bool:
         """Whether the manifest or a snapshot is gone. The stream is then useless, and a new backup is needed."""

@@ -116,6 +116,7 @@ class ShardCopy:
         self.stopping = threading.Event()
         self.problem: BaseException | None = None
         self.process = ""  # the run ID of the primary that last continued the stream
+        self.is_behind = False  # more writes were waiting after the last ones that were read
         self.done_offset = -1
         self.written_offset = -1  # the offset after the last write; only PINGs follow it
         self.thread = threading.Thread(target=self.run, name=f"copy of {self.name}")
@@ -142,6 +143,7 @@ class ShardCopy:
             data = self.feed.read(0 if number else ITERATION_S)
             if arrived := stream.units(data):
                 self.written_offset = self.feed.offset
+                self.is_behind = number > 0
                 units += arrived
             if len(data) < BEHIND_BYTES:
                 break
@@ -291,6 +293,10 @@ class SourceShards:
         if refreshes:
             self.reading.refresh()
         infos = self.reading.on_primaries(confirmed_info)
+        while any(fields.get("loading") == "1" for fields in infos.values()):  # its history is not known yet
+            if self.stop.wait(ITERATION_S):
+                raise DataError(f"stopped while {self.reading.target} was loading its data")
+            infos = self.reading.on_primaries(confirmed_info)
         primaries = data_shards(self.reading.system)
         continued: dict[ShardCopy, tuple[Shard, int]] = {}
         for shard in primaries:
@@ -332,7 +338,8 @@ class SourceShards:
         """End a thread whose shard is gone, or whose stream cannot continue."""
         copy.stop()
         if copy.feed.replication_id:
-            self.guard.dropped.append(copy.written())
+            is_exact = not (copy.is_behind or self.applier.stale or self.applier.needs_repair)
+            self.guard.dropped.append(replace(copy.written(), is_exact=is_exact))
         self.shards.remove(copy)
         self.applier.needs_repair = True
         problem = copy.problem

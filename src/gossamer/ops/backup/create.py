@@ -20,6 +20,7 @@ from typing import Final, Protocol
 
 from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.base.info import info_fields
+from gossamer.ops.backup.drops import take_census, write_census
 from gossamer.ops.backup.records import (
     Manifest,
     ShardRecord,
@@ -29,7 +30,7 @@ from gossamer.ops.backup.records import (
     write_manifest,
 )
 from gossamer.ops.backup.retention import apply_retention, remove_backup
-from gossamer.ops.backup.states import State, collapse_at, in_order, snapshot_state, states_of
+from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
@@ -68,7 +69,7 @@ class BackupOptions:
     keep: dict[str, int] = field(default_factory=dict)
     scans: bool = False  # use SCAN and DUMP even if replication is allowed
     system: str = ""  # groups the backups of one server or cluster; empty: systems.py chooses the name
-    allows_shrink: bool = False  # apply retention even if over half of the keys are gone
+    allows_shrink: bool = False  # accept every drop in key count (drops.py)
     allows_loss: bool = False  # accept that a SCAN backup lacks search indexes or function libraries
     shows_progress: bool | None = False  # None: only on a terminal
 
@@ -164,6 +165,15 @@ def shards_to_save(system: System) -> list[Shard]:
     except DataError as error:
         raise BackupError(f"no backup: {error}") from None
     return data_shards(system)
+
+
+def full_info(shard: Shard, target: Target, connect: Connect) -> dict[str, str]:
+    """The primary's INFO with command statistics; empty if it is down, and the backup comes from a replica."""
+    try:
+        with connect(shard.primary.address, target.access) as connection:
+            return info_of(connection, "all")
+    except (Unreachable, Refused):
+        return {}
 
 
 def server_name(connection: Connection) -> str:
@@ -267,16 +277,23 @@ class Backup:
             self.print_line(f"warning: {error}")
         identify(manifest, catalog.backups, self.target, self.system, self.connect)
         states = states_of(self.store, catalog.of_system(manifest.system))
-        self.order_after(states, is_certain=not catalog.unreadable)
-        if prepare is not None and not self.options.allows_shrink:
-            prepare(states)
+        self.order_after(states)
+        self.infos = [full_info(shard, self.target, self.connect) for shard in self.shards]
+        earlier = [] if self.options.allows_shrink else states
+        self.census = take_census(self.store, earlier, snapshot_state(manifest), self.infos)
+        manifest.is_baseline = not self.census.drops and not catalog.unreadable
+        for line in self.census.messages(self.store, manifest.begun_ms):
+            self.print_line(f"{line}, which is pinned")
+        if prepare is not None:
+            prepare(earlier)
         for damage in snapshot_damage(self.store, manifest):
             raise BackupError(f"no backup: {self.store.where(manifest.name)} was changed meanwhile: {damage}")
+        write_census(self.store, manifest, self.census)
         write_manifest(self.store, manifest, self.options.key)
         return manifest
 
-    def order_after(self, states: list[State], is_certain: bool) -> None:
-        """Order this backup after those that existed when it began, and warn if over half of the keys are gone."""
+    def order_after(self, states: list[State]) -> None:
+        """Order this backup after those that existed when it began."""
         manifest = self.manifest
         elapsed_ms = int((time.monotonic() - self.started_s) * 1000)  # an archive may have grown by so much
         earlier = [state for state in states if state.backup.name in self.predecessors]
@@ -284,17 +301,12 @@ class Backup:
         if latest_ms > manifest.begun_ms:
             manifest.order_ms = latest_ms + 1
         own = snapshot_state(manifest)
-        states = in_order([*states, own])
-        for later in [state for state in states if state.backup.name in self.predecessors]:
+        for later in earlier:
             if later.window is None and own.is_behind(later):
                 self.print_line(
                     f"warning: the source lacks writes that {later} has, so a restore prefers that one"
                 )
                 break
-        found = None if self.options.allows_shrink else collapse_at(states, own)
-        if found:
-            self.print_line(f"warning: {found}; restore refuses this backup unless --allow-shrink accepts it")
-        manifest.is_baseline = self.options.allows_shrink or (is_certain and not found)
 
 
 def create_backup(
@@ -314,7 +326,7 @@ def create_backup(
             time.sleep(RETRY_S * attempt)
     manifest = backup.finish()
     print_line(summary_line(manifest))
-    apply_retention(store, manifest, options.keep, options.key, print_line)
+    apply_retention(store, manifest, backup.census, options.keep, options.key, print_line)
     return manifest
 
 

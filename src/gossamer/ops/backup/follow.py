@@ -67,7 +67,7 @@ def follow(
                     print_line,
                     connect,
                 )
-                following = begin(Archiver(backup, open_store, options.segment_s, print_line), stop)
+                following = begin(Archiver(backup, open_store, options.segment_s, print_line), stop, archiver)
             except FAILURES as error:
                 if archiver is None and not isinstance(error, ReadTooSlowly):
                     raise
@@ -79,7 +79,7 @@ def follow(
                 print_line(summary_line(backup.manifest) + "; every write is archived from now on")
             if previous is not None:
                 previous.stop()  # only now, so that no write falls between the two archives
-            settings = replace(settings, system=backup.manifest.system, allows_shrink=False)
+            settings = replace(settings, system=backup.manifest.system)
             watch(archiver, previous.checkpoint_ms if previous else 0, options, stop, print_line)
     finally:
         if archiver is not None:
@@ -94,9 +94,9 @@ def stoppable(open_store: Callable[[], Store], stop: threading.Event) -> Store:
     return store
 
 
-def begin(archiver: Archiver, stop: threading.Event) -> Archiver:
+def begin(archiver: Archiver, stop: threading.Event, previous: Archiver | None) -> Archiver:
     try:
-        archiver.begin(stop)
+        archiver.begin(stop, previous)
     except BaseException:
         archiver.stop()
         with suppress(StoreError):  # retention removes it later
@@ -117,7 +117,12 @@ def watch(
             is_applied = True
             try:
                 apply_retention(
-                    backup.store, backup.manifest, options.backup.keep, options.backup.key, print_line
+                    backup.store,
+                    backup.manifest,
+                    backup.census,
+                    options.backup.keep,
+                    options.backup.key,
+                    print_line,
                 )
             except StoreError as error:
                 print_line(f"warning: {error}")  # archiving matters more

@@ -19,13 +19,15 @@ from gossamer.ops.backup.create import (
     BackupOptions,
     check_path,
     create_backup,
+    full_info,
     shards_to_save,
 )
+from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
 from gossamer.ops.backup.follow import FollowOptions, follow
 from gossamer.ops.backup.listing import list_backups
-from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog, write_manifest
-from gossamer.ops.backup.retention import Collapsed, apply_retention, read_back, removable
-from gossamer.ops.backup.states import newest_snapshot, states_of
+from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog
+from gossamer.ops.backup.retention import apply_retention, read_back
+from gossamer.ops.backup.states import newest_snapshot, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error, print_line
@@ -48,13 +50,13 @@ FAILURES: Final = (
 )  # fmt: skip
 
 
-def run_backup(source: Target, store: str, options: BackupOptions) -> int:
-    try:
-        if is_dry_run():
-            return show_plan(source, open_location(store), options)
-        create_backup(source, open_location(store), options, print_line)
-    except Collapsed as error:  # most keys have disappeared, so retention was skipped
-        print_error(str(error))
+def run_backup(source: Target, location: str, options: BackupOptions) -> int:
+    store = open_location(location)
+    if is_dry_run():
+        return show_plan(source, store, options)
+    census = read_census(store, create_backup(source, store, options, print_line))
+    if options.keep and census and (drop := census.emptied()) and drop.at_ms == census.at_ms:
+        print_error(f"the backup is stored, but {drop.describe(store)}")
         return UNHEALTHY
     return 0
 
@@ -70,13 +72,16 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
         keys = {name[2:]: key_count({name: text}) for name, text in fields.items()}
         slots = [list(each) for each in shard.primary.slots]
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
-    # Later backups are compared with the baseline to detect lost keys.
-    manifest.system, manifest.is_baseline = options.system, options.allows_shrink
-    backups = read_catalog(store).backups
+    manifest.system = options.system
+    catalog = read_catalog(store)
+    backups = catalog.backups
     identify(manifest, backups, source, system, Connection)
     manifest.order_ms = max((backup.position_ms() + 1 for backup in backups), default=0)
     print_line(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
-    show_retention(store, manifest, options.keep)
+    earlier = [] if options.allows_shrink else states_of(store, catalog.of_system(manifest.system))
+    infos = [full_info(shard, source, Connection) for shard in shards_to_save(system)]
+    census = take_census(store, earlier, snapshot_state(manifest), infos)
+    apply_retention(store, manifest, census, options.keep, options.key, print_line)
     return 0
 
 
@@ -122,23 +127,15 @@ def prune(location: str, options: BackupOptions) -> int:
     backups = [each for each in backups_in(store, options.key, options.system) if each.start_time() <= now]
     if not backups:
         raise StoreError(f"{location}: no backup")
-    stored = newest_snapshot(states_of(store, backups)).backup
-    newest = replace(stored, is_baseline=stored.is_baseline or options.allows_shrink)
-    try:
-        if is_dry_run():
-            show_retention(store, newest, options.keep)
-            return 0
-        read_back(store, newest, options.key)
-        if newest != stored:
-            write_manifest(store, newest, options.key)
-        apply_retention(store, newest, options.keep, options.key, print_line, is_checked=True)
-    except Collapsed as error:
-        print_error(str(error))
-        return UNHEALTHY
+    states = states_of(store, backups)
+    newest = newest_snapshot(states)
+    census = census_at(store, states, newest)
+    if options.allows_shrink:  # later counts are compared with the latest ones, which may be an archive's
+        census = replace(counted(states[-1]), flushes=census.flushes) if states[-1].window else census
+        census = replace(census, drops=[], accepted_ms=newest.at_ms)
+    if not is_dry_run():
+        read_back(store, newest.backup, options.key)
+        if census != read_census(store, newest.backup):
+            write_census(store, newest.backup, census)
+    apply_retention(store, newest.backup, census, options.keep, options.key, print_line, is_checked=True)
     return 0
-
-
-def show_retention(store: Store, newest: Manifest, rules: dict[str, int]) -> None:
-    expired, unfinished = removable(store, newest, rules, datetime.now(UTC))
-    for line in [f"would remove {name}" for name in [*expired, *unfinished]] or ["nothing would be removed"]:
-        print_line(line)

@@ -1,7 +1,7 @@
 """`gossamer backup list`: the backups in a store, their recovery windows, and whether they are fresh.
 
 A recovery window is the period to which a backup can be restored by replaying its archive: the replication stream that
-`backup follow` stored. A collapse is the loss of over half the keys (states.py).
+`backup follow` stored.
 
 Health is judged from manifests and file sizes alone; `gossamer backup verify` reads the contents.
 """
@@ -10,16 +10,16 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Container
 from dataclasses import asdict, dataclass
 from typing import Final
 
 from gossamer.ops.backup.archive import Window, archive_of, backup_damage, window_text
+from gossamer.ops.backup.drops import Census, restorable_census
 from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
-from gossamer.ops.backup.states import collapse_at, states_of
+from gossamer.ops.backup.states import states_of
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import duration_text, size_text
-from gossamer.ops.common.targets import shown_name, without_passwords
+from gossamer.ops.common.targets import without_passwords
 from gossamer.ops.stores.stores import Store
 
 CLOCKS_DIFFER_S: Final = 300.0  # tolerated clock skew; a backup dated further ahead has a wrong time
@@ -85,17 +85,15 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
             print_error(
                 f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count"
             )
-    collapses = {}
+    censuses = {}
     for name in systems:
         states = states_of(store, catalog.of_system(name))
-        if found := collapse_at(states, states[-1]):
-            collapses[name] = (
-                f"{location}: {shown_name(name)}: {found}; if that is intended, make a backup with --allow-shrink"
-            )
+        censuses[name] = restorable_census(store, states, states[-1])
+    is_emptied = any([census.report(store) for census in censuses.values()])
     if form == "json":
         print(json.dumps([each.document() for each in entries], indent=1))
     elif form == "metrics":
-        print_metrics(location, systems or {system: []}, len(catalog.unreadable), collapses)
+        print_metrics(location, systems or {system: []}, len(catalog.unreadable), censuses)
     else:
         for line in [each.line() for each in entries] or [
             f"{location}: no backup{system and ' of ' + system}"
@@ -104,12 +102,12 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
     damage = [str(error) for error in catalog.unreadable.values()]
     damage += [f"{location}/{each.backup.name}: {text}" for each in entries for text in each.damage]
     stale = [] if max_age_s is None else too_old(location, systems or {system: []}, max_age_s)
-    for line in [*damage, *collapses.values(), *stale]:
+    for line in [*damage, *stale]:
         print_error(line)
     # A failure status would stop the metrics file from being updated.
     is_reported = form == "metrics" and max_age_s is None
     is_empty = not entries and form == "text"  # in JSON and metrics, an empty list is a valid result
-    return not stale and (is_reported or not (is_empty or damage or collapses))
+    return not stale and (is_reported or not (is_empty or damage or is_emptied))
 
 
 def too_old(location: str, systems: dict[str, list[ListedBackup]], max_age_s: float) -> list[str]:
@@ -124,7 +122,7 @@ def too_old(location: str, systems: dict[str, list[ListedBackup]], max_age_s: fl
 
 
 def print_metrics(
-    location: str, systems: dict[str, list[ListedBackup]], unreadable: int, collapsed: Container[str]
+    location: str, systems: dict[str, list[ListedBackup]], unreadable: int, censuses: dict[str, Census]
 ) -> None:
     """One series for each system. The label `system` appears only if there are several."""
     metrics = {
@@ -133,19 +131,22 @@ def print_metrics(
         "count": "Intact backups.",
         "last_size_bytes": "Stored size of the newest intact backup.",
         "damaged": "Backups with missing or truncated files, or with an unreadable manifest.",
-        "collapsed": "1 if over half of the keys are gone in the latest state.",
+        "collapsed": "1 if a flush or a restart has emptied the source or a shard.",
+        "pinned": "Backups that are pinned by a drop in key count which expiry does not explain.",
     }
     rows = {}
     for system, entries in systems.items():
         intact = [each.backup for each in entries if not each.damage]
         labels = label("store", location) + ("," + label("system", system) if len(systems) > 1 else "")
         size_bytes = intact[-1].stored_bytes() if intact else 0
+        census = censuses.get(system, Census(0, {}))
         rows[labels] = (
             *newest_times_s(entries),
             len(intact),
             size_bytes,
             len(entries) - len(intact) + unreadable,
-            system in collapsed,
+            census.emptied() is not None,
+            len({drop.backup for drop in census.drops if not drop.is_routine}),
         )
     for index, (name, text) in enumerate(metrics.items()):
         print_line(f"# HELP gossamer_backup_{name} {text}")

@@ -25,10 +25,11 @@ from gossamer.ops.backup.archive import (
     window_text,
     with_counts,
 )
+from gossamer.ops.backup.drops import FEW_KEYS, is_almost_empty, restorable_census
 from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, read_catalog
 from gossamer.ops.backup.replay import ReplayedSnapshot
-from gossamer.ops.backup.restarts import changed_keys, restarted_slots, restarts_before
-from gossamer.ops.backup.states import State, collapse_at, end_of, loss, newest_snapshot, states_of
+from gossamer.ops.backup.restarts import changes_across
+from gossamer.ops.backup.states import State, end_of, newest_snapshot, restarts_before, states_of
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
@@ -55,7 +56,8 @@ class Choice:
     replay_server: str = ""  # the command that starts the server which replays an archive; empty: Gossamer
     scans: bool = False  # read a live system by SCAN and DUMP even if replication is allowed
     allows_loss: bool = False
-    allows_shrink: bool = False  # accept a source that has lost most of its keys
+    allows_shrink: bool = False  # accept a source that was emptied, or lost writes in a restart
+    db: int = -1  # only this database
 
     def is_unattended(self) -> bool:
         return False
@@ -66,7 +68,7 @@ class NoBackup(DataError):
 
 
 class CollapsedBackup(DataError):
-    """The chosen backup lacks most of the keys of another backup, or lacks writes that its source lost in a restart."""
+    """The chosen backup is of an emptied source, or lacks writes that its source lost in a restart."""
 
 
 def may_be_store(word: str) -> bool:
@@ -138,46 +140,52 @@ def check_no_manifest_is_lost(store: Store) -> None:
 def check_key_count(
     store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: PrintLine
 ) -> None:
-    """Refuse a state that has lost most of its keys.
-
-    Deletions within an archive were deliberate, and only get a warning.
-    """
-    if found := collapse_at(states, chosen):
-        full, text = found.before, f"{chosen}: {found}"
-        is_refused = choice.is_unattended() or chosen.window is None or full.backup is not chosen.backup
-    elif choice.is_unattended() and chosen.window is None and loss(states[-1], chosen):
-        full, is_refused = states[-1], True
-        text = f"{chosen} has {chosen.key_count():,} keys, but {full} has {full.key_count():,}"
-    else:
-        return
-    text += f"; the last full one is {store.where(full.backup.name)}{' --to latest' if full.window else ''}"
-    if is_refused and not choice.allows_shrink:
-        raise CollapsedBackup(f"{text}. Name that as the source, or pass --allow-shrink")
-    print_line(f"warning: {text}")
+    """Refuse a state in which the selected data is practically gone, and warn of other drops."""
+    census, latest = restorable_census(store, states, chosen), states[-1]
+    drop, problem = census.emptied(choice.db), ""
+    # An operator who asks for the end of an archive gets it, with any flush in it.
+    if drop and (choice.is_unattended() or drop.backup != chosen.backup.name):
+        problem = f"{chosen}: {drop.describe(store)}"
+    elif (
+        choice.is_unattended()
+        and chosen.key_count() < FEW_KEYS
+        and is_almost_empty(latest.key_count(), chosen.key_count())
+    ):
+        full = store.where(latest.backup.name)
+        problem = f"{chosen} has {chosen.key_count()} keys; the last full one is {full} --to latest"
+    if problem and not choice.allows_shrink:
+        raise CollapsedBackup(f"{problem}. Name that as the source, or pass --allow-shrink")
+    for line in [f"warning: {problem}"] if problem else census.messages(store):
+        print_line(line)
 
 
 def check_restarts(
     store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: PrintLine
 ) -> None:
-    """Refuse an archive that began after a restart, unless its snapshot has all data of the previous archive's end."""
+    """Refuse an archive that began after a restart which is proven to have lost writes; warn if it may have."""
     for before, after in restarts_before(states, chosen):
+        is_accepted = after.backup.begun_ms <= restorable_census(store, states, chosen).accepted_ms
+        if is_accepted or is_almost_empty(before.key_count(), after.backup.key_count()):
+            return  # `check_key_count` judges an emptied source
         assert before.window is not None
         earlier, later = store.where(before.backup.name), store.where(chosen.backup.name)
         if not before.window.periods() or backup_damage(store, before.backup):
             print_line(f"warning: the source restarted after {earlier}, which is too damaged to compare")
             continue
-        changed = changed_keys(
-            replayed_parts(store, before.backup, before.window, choice),
-            snapshot_parts(store, after.backup, choice.key),
-            restarted_slots(after),
-            Progress(sys.stderr, False),
+        parts = replayed_parts(store, before.backup, before.window, choice)
+        changed, is_lost = changes_across(
+            store, after, parts, snapshot_parts(store, after.backup, choice.key)
         )
-        if changed.counts:
+        text = (
+            f"the source restarted before backup {after.backup.name}, and {'has' if is_lost else 'may have'} lost "
+            f"writes: {'; '.join(loss_lines(changed))}. For the state before the restart, restore {earlier} --to latest"
+        )
+        if is_lost:
             raise CollapsedBackup(
-                f"the source restarted before backup {after.backup.name}, and may have lost writes: "
-                f"{'; '.join(loss_lines(changed))}. For the state before the restart, restore {earlier} --to latest; "
-                f"for the latest one, restore {later} --to latest, or pass --allow-shrink"
+                f"{text}; for the latest one, restore {later} --to latest, or pass --allow-shrink"
             )
+        if changed.counts:
+            print_line(f"warning: {text}")
 
 
 def parts_of_backups(

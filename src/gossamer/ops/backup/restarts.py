@@ -1,66 +1,81 @@
-"""Finds writes that an archive has, and that its source lost in a restart.
+"""Tells the writes that a server lost in a restart from those that its clients have made since.
 
-An archive is the replication stream that `backup follow` stores after a backup's snapshot. `backup follow` marks a
-backup that it makes after a restart, because only it can see the source's uptime. `restore` then compares the keys at
-the end of the old archive with those in the new snapshot, because that needs a replay of the archive. A write between
-the restart and the new snapshot looks like a lost one, so if any key differs, the operator must choose.
+After a restart from an AOF, a server has a new replication history, so only its keys can be compared with an earlier
+copy. A difference proves a loss only if no command that the server has executed since its start can have caused it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.base.info import number_in
-from gossamer.ops.backup.states import State, loss, snapshot_state
+from gossamer.base.info import number_in, subfields
+from gossamer.ops.backup.archive import restart_marker
+from gossamer.ops.backup.states import State
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import MISSING, OTHER_EXPIRY, OTHER_TYPE, OTHER_VALUE, Comparison
 from gossamer.ops.data.dataset import Part, Scope, label
 from gossamer.ops.data.sides import Side
+from gossamer.ops.stores.stores import Store
 from gossamer.rdb.conversion import Losses
 
-RECENT_S: Final = 3600  # an older restart is ignored: ordinary writes would explain any differences
-UPTIME_PRECISION_S: Final = 2
+# Which keys prove a loss. An archive's restart marker stores one of these words.
+NO_KEYS: Final = ""
+MISSING_KEYS: Final = "missing"
+DIFFERING_KEYS: Final = "differing"
+
+# Any other command may have deleted keys. Those of a script or transaction are counted under their own names.
+READING: Final = frozenset(
+    "asking auth client cluster|info cluster|myid cluster|nodes cluster|shards cluster|slots command config|get "
+    "config|set dbsize dump eval evalsha exec exists fcall ft._list function get hello hget hgetall info keys mget "
+    "multi pexpiretime ping psync pttl publish readonly replconf role scan script select subscribe time type".split()
+)
+NEVER_DELETING: Final = frozenset(
+    "append decr decrby hincrby hmset hset incr incrby lpush mset rpush sadd set setex setnx xadd zadd zincrby".split()
+)
 
 
-def has_restarted_since(end: State, primary: dict[str, str], now_ms: int) -> bool:
-    """Whether a primary's INFO shows that it started recently, and after the end of the archive."""
-    uptime_s = number_in(primary, "uptime_in_seconds", RECENT_S)
-    own = {f"process {primary.get('run_id')}", f"replication {primary.get('master_replid')}"}
-    if uptime_s >= RECENT_S or own.intersection(end.backup.identifiers):
-        return False
-    return uptime_s <= (now_ms - end.at_ms) / 1000 + UPTIME_PRECISION_S
+def proof_of_loss(info: dict[str, str]) -> str:
+    """Which keys prove a loss, by `INFO ALL` of the restarted server. Ask for it after reading the keys."""
+    executed = {
+        name.removeprefix("cmdstat_").lower()
+        for name, text in info.items()
+        if name.startswith("cmdstat_") and number_in(subfields(text), "calls")
+    }
+    was_replica = number_in(info, "second_repl_offset") > 0  # or may have been; a full sync is not counted
+    if not executed or was_replica or number_in(info, "evicted_keys"):
+        return NO_KEYS
+    writes = {name for name in executed - READING if name.partition("|")[0] not in READING}
+    if not writes:
+        return DIFFERING_KEYS
+    return MISSING_KEYS if writes <= NEVER_DELETING and not number_in(info, "expired_keys") else NO_KEYS
 
 
-def restarts_before(states: Sequence[State], end: State) -> Iterator[tuple[State, State]]:
-    """Go back from `end` while each archive began after a restart. Yields the ends of the (earlier, later) archive."""
-    ends = {state.backup.name: state for state in states if state.window and state is not end}
-    while end.window and (before := ends.pop(end.window.restarted_after, None)):
-        if loss(before, snapshot_state(end.backup)):
-            return  # losing over half of the keys has its own checks (states.py), and may have been accepted
-        yield before, end
-        end = before
+def is_proven(proof: str, is_missing: bool) -> bool:
+    return proof == DIFFERING_KEYS or (proof == MISSING_KEYS and is_missing)
 
 
-def restarted_slots(end: State) -> set[int]:
-    """The slots of the shards that restarted before an archive began. The others went on accepting writes."""
+def changes_across(
+    store: Store, end: State, before: Sequence[Part], after: Sequence[Part]
+) -> tuple[Losses, bool]:
+    """The keys that changed in the shards that restarted before the archive `end`, and whether they prove a loss."""
     assert end.window is not None
-    shards = [end.backup.shards[index] for index in end.window.restarted_shards]
-    ranges = [found for shard in shards for found in shard.slots or [[0, SLOTS - 1]]]
-    return {slot for first, last in ranges for slot in range(first, last + 1)}
-
-
-def changed_keys(
-    before: Sequence[Part], after: Sequence[Part], slots: set[int], progress: Progress
-) -> Losses:
-    """The keys of `before` in these slots that `after` lacks, or has with another content."""
-    found = Losses()
+    proofs: dict[int, str] = {}  # by slot
+    for index in end.window.restarted_shards:
+        proof = store.get(restart_marker(end.backup.name, index, end.window.restarted_after)).decode(
+            "latin-1"
+        )
+        for first, last in end.backup.shards[index].slots or [[0, SLOTS - 1]]:
+            proofs |= dict.fromkeys(range(first, last + 1), proof)
+    changed, is_lost, progress = Losses(), False, Progress(sys.stderr, False)
     with closing(Comparison(Side(before), Side(after), Scope(), "keep", progress)) as comparison:
         comparison.scan()
         for name, what in comparison.differing_keys():
-            if what in (MISSING, OTHER_TYPE, OTHER_VALUE, OTHER_EXPIRY) and key_slot(name[1]) in slots:
-                found.add("keys are missing or different", label(*name))
-    return found
+            if what in (MISSING, OTHER_TYPE, OTHER_VALUE, OTHER_EXPIRY) and key_slot(name[1]) in proofs:
+                changed.add("keys are missing or different", label(*name))
+                is_lost |= is_proven(proofs[key_slot(name[1])], what == MISSING)
+    return changed, is_lost

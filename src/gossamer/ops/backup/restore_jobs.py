@@ -9,10 +9,11 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.backup.drops import restorable_census
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
 from gossamer.ops.backup.records import Manifest, backups_at
 from gossamer.ops.backup.restore import BackupRestoreOptions, restore
-from gossamer.ops.backup.states import collapse_at, newest_snapshot, states_of
+from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.console import print_error, print_line
@@ -36,10 +37,7 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
     states = states_of(store, backups)
     manifests = dict.fromkeys([newest_snapshot(states).backup.name, states[-1].backup.name])
     status = max(verify_one(store, b, choice, show_progress) for b in backups if b.name in manifests)
-    if found := collapse_at(states, states[-1]):
-        print_error(f"FAILED: {found}; if that is intended, make a backup with --allow-shrink")
-        return UNHEALTHY
-    return status
+    return UNHEALTHY if restorable_census(store, states, states[-1]).report(store) else status
 
 
 def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: bool | None) -> int:

@@ -4,17 +4,18 @@ A system is the server or cluster that was backed up. A backup's archive is the 
 `backup follow` stored after its snapshots. A state is a snapshot or the end of an archive (states.py).
 
 Invariants: only the backups of one system are considered. None is removed before the newest one has been read
-back from the store, or while over half of the keys are gone (a collapse). A backup is removed only if it precedes
+back from the store. A backup is removed only if it precedes
 the newest one both by replication history and by time. An archive is kept or removed as a whole.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from gossamer.ops.backup.archive import backup_damage
+from gossamer.ops.backup.archive import backup_damage, moment_text
+from gossamer.ops.backup.drops import CENSUS, PIN_MS, Census
 from gossamer.ops.backup.records import (
     MANIFEST,
     NAME_FORM,
@@ -23,8 +24,8 @@ from gossamer.ops.backup.records import (
     open_shard,
     read_catalog,
 )
-from gossamer.ops.backup.restarts import restarts_before
-from gossamer.ops.backup.states import State, collapse_at, loss, snapshot_state, states_of
+from gossamer.ops.backup.states import State, states_of
+from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
 ABANDONED_AFTER: Final = timedelta(days=1)  # without a manifest, or without a write to the archive
@@ -38,10 +39,7 @@ PERIODS: Final[dict[str, Callable[[datetime], tuple[int, ...]]]] = {
 }
 
 Rules = dict[str, int]
-
-
-class Collapsed(StoreError):
-    """Retention was skipped because most keys have disappeared."""
+Reasons = Iterator[tuple[str, str]]  # a backup's name, and why it is kept
 
 
 def parse_keep(text: str) -> Rules:
@@ -57,10 +55,6 @@ def parse_keep(text: str) -> Rules:
     return rules
 
 
-def collapse(before: Manifest, after: Manifest) -> str:
-    return loss(snapshot_state(before), snapshot_state(after))
-
-
 # -- what is kept -------------------------------------------------------------------------------------------
 
 
@@ -71,12 +65,12 @@ def newest_by_period(backups: Iterable[Manifest], period: str, count: int) -> di
     return dict(sorted(newest.items(), reverse=True)[:count])
 
 
-def kept(backups: Sequence[Manifest], rules: Rules) -> set[str]:
-    """The names to keep: the last ones, and the newest of each of the last N hours, days ... that have a backup."""
-    names = {backup.name for backup in backups[-max(1, rules.get("last", 0)) :]}
-    for period in PERIODS.keys() & rules.keys():
-        names.update(newest_by_period(backups, period, rules[period]).values())
-    return names
+def kept_by_rules(backups: Sequence[Manifest], rules: Rules) -> Reasons:
+    for backup in backups[-max(1, rules.get("last", 0)) :]:
+        yield backup.name, "last"
+    for period in PERIODS:
+        for name in newest_by_period(backups, period, rules.get(period, 0)).values():
+            yield name, period
 
 
 def may_be_growing(end: State, snapshots: Sequence[State], now: datetime) -> bool:
@@ -93,7 +87,7 @@ def may_be_growing(end: State, snapshots: Sequence[State], now: datetime) -> boo
 
 def kept_archives(
     states: Sequence[State], backups: Sequence[Manifest], rules: Rules, now: datetime
-) -> set[str]:
+) -> Reasons:
     """The archives that reach into a kept hour or day, the one that ends last, and those that may be growing.
 
     Without an hourly or daily rule, the rule with the shortest period decides.
@@ -104,27 +98,53 @@ def kept_archives(
     snapshots = [state for state in states if state.window is None]
     ends = {state.backup.name: state for state in states if state.window is not None}
     last = next((state.backup for state in reversed(states) if state.backup.follows), None)
-    names = {states[-1].backup.name}
+    if states[-1].window:
+        yield states[-1].backup.name, "its archive has the latest writes"
     for backup in (each for each in backups if each.follows):
         state = ends.get(backup.name)
         end = datetime.fromtimestamp(state.at_ms / 1000, UTC) if state else backup.start_time()
         is_recent = (backup is last or state is None) and now - end < ABANDONED_AFTER
-        is_growing = state is not None and may_be_growing(state, snapshots, now)
-        if is_recent or is_growing or any(PERIODS[period](end) >= first for period, first in oldest.items()):
-            names.add(backup.name)
-    return names
+        if any(PERIODS[period](end) >= first for period, first in oldest.items()):
+            yield backup.name, "its archive reaches into a kept period"
+        elif is_recent or (state is not None and may_be_growing(state, snapshots, now)):
+            yield backup.name, "its archive may still grow"
 
 
-def expired(store: Store, states: Sequence[State], newest: State, rules: Rules, now: datetime) -> list[str]:
-    """The backups before `newest` that the rules do not keep. A damaged backup never replaces an intact one."""
-    earlier = [state.backup for state in states[: states.index(newest)] if state.window is None]
-    earlier = [backup for backup in earlier if backup.begun_ms < newest.backup.begun_ms]
-    backups = [*earlier, newest.backup]
-    intact = [*(backup for backup in earlier if not backup_damage(store, backup)), newest.backup]
-    names = kept(backups, rules) | kept(intact, rules) | kept_archives(states, backups, rules, now)
-    latest = next((state for state in reversed(states) if state.window), newest)
-    names |= {before.backup.name for before, _ in restarts_before(states, latest)}
-    return [backup.name for backup in earlier if backup.name not in names]
+def pinned(states: Sequence[State], census: Census) -> Reasons:
+    for drop in {
+        drop.backup: drop for drop in sorted(census.drops[::-1], key=lambda d: d.is_emptied)
+    }.values():
+        until = "the keys are back" if drop.is_emptied else moment_text(drop.at_ms + PIN_MS)
+        yield drop.backup, f"pinned until {until}: {drop.text}"
+    for state in states:
+        until_ms = state.backup.begun_ms + PIN_MS
+        if (
+            state.window
+            and state.window.restarted_after
+            and state.backup.begun_ms > max(census.accepted_ms, census.at_ms - PIN_MS)
+        ):
+            yield state.window.restarted_after, f"pinned until {moment_text(until_ms)}: the source restarted"
+
+
+def reasons_to_keep(
+    store: Store, catalog: Catalog, newest: Manifest, census: Census, rules: Rules, now: datetime
+) -> dict[str, list[str]]:
+    """Each backup of the system of `newest`, the oldest first, with the reasons to keep it; none if it has expired."""
+    others = [each for each in catalog.of_system(newest.system) if each.name != newest.name]
+    states = states_of(store, [*others, newest])
+    backups = [state.backup for state in states if state.window is None]
+    earlier = [each for each in backups[: backups.index(newest)] if each.begun_ms < newest.begun_ms]
+    intact = [each for each in earlier if not backup_damage(store, each)]
+    reasons = {b.name: [] if b is newest or b in earlier else ["dated after the newest"] for b in backups}
+    for name, reason in (
+        *kept_by_rules([*earlier, newest], rules),
+        *kept_by_rules([*intact, newest], rules),  # a damaged backup never replaces an intact one
+        *kept_archives(states, [*earlier, newest], rules, now),
+        *pinned(states, census),
+    ):
+        if name in reasons and reason not in reasons[name]:
+            reasons[name].append(reason)
+    return reasons
 
 
 def leftovers(store: Store, catalog: Catalog, now: datetime) -> list[str]:
@@ -134,7 +154,8 @@ def leftovers(store: Store, catalog: Catalog, now: datetime) -> list[str]:
         for name in catalog.unfinished
         if now - datetime.strptime(name, NAME_FORM).replace(tzinfo=UTC) > ABANDONED_AFTER
         and all(
-            file[len(name) + 1 :].startswith(("shard-", "stream/", CLAIMED)) for file in store.files(name)
+            file[len(name) + 1 :].startswith(("shard-", "stream/", CENSUS, CLAIMED))
+            for file in store.files(name)
         )
     ]
 
@@ -164,29 +185,27 @@ def remove_backup(store: Store, name: str) -> None:
     store.delete([f"{name}/{MANIFEST}", *files])
 
 
-def removable(store: Store, newest: Manifest, rules: Rules, now: datetime) -> tuple[list[str], list[str]]:
-    """The expired backups that `newest` supersedes, and the leftovers. Raises Collapsed."""
-    catalog = read_catalog(store)
-    if not rules:
-        return [], leftovers(store, catalog, now)
-    others = [each for each in catalog.of_system(newest.system) if each.name != newest.name]
-    states = states_of(store, [*others, newest])
-    snapshot = next(state for state in states if state.backup is newest and state.window is None)
-    if found := collapse_at(states, snapshot):
-        raise Collapsed(f"nothing was removed: {found}; if that is intended, pass --allow-shrink once")
-    return expired(store, states, snapshot, rules, now), leftovers(store, catalog, now)
-
-
 def apply_retention(
     store: Store,
     newest: Manifest,
+    census: Census,
     rules: Rules,
     key: bytes | None,
     print_line: Callable[[str], None],
     is_checked: bool = False,
 ) -> None:
-    """Check the newest backup of a system, then remove what has expired. Raises StoreError and Collapsed."""
-    names, unfinished = removable(store, newest, rules, datetime.now(UTC))
+    """Check the newest backup of a system, then remove what has expired. Raises StoreError."""
+    catalog, now = read_catalog(store), datetime.now(UTC)
+    reasons = reasons_to_keep(store, catalog, newest, census, rules, now) if rules else {}
+    names, unfinished = [name for name in reasons if not reasons[name]], leftovers(store, catalog, now)
+    if is_dry_run():
+        for line in [f"would keep {name}: {', '.join(why)}" for name, why in reasons.items() if name and why]:
+            print_line(line)
+        for line in [f"would remove {name}" for name in [*names, *unfinished]] or [
+            "nothing would be removed"
+        ]:
+            print_line(line)
+        return
     if names and newest.needs_replay() and (damage := backup_damage(store, newest)):
         raise StoreError(f"nothing was removed: backup {newest.name} is damaged: {damage[0]}")
     if names and not is_checked:

@@ -1,36 +1,41 @@
 """Stops a live copy before a source that has lost data deletes the same data from the target.
 
 A live copy (live_copy.py) keeps a target equal to a running source.
-After a break in a shard's replication history, that shard's copied keys are counted in both systems by SCAN, and
-`base/copies.py` decides from the counts. Keys are counted only after a break, since resharding changes the counts.
-If the new history is unrelated to the old one, as after a restart from an AOF, counts cannot show whether the last
-writes were lost, so the keys' values are compared. The histories are saved in a key of the target (copy_marker.py), so
-they survive a restart of the copy.
+After a break in a shard's replication history, its keys are compared with the target's. The copy stops if a loss is
+proven (restarts.py); otherwise the target's differing keys are saved in a file, and it goes on. The histories are saved
+in a key of the target (copy_marker.py), so they survive a restart of the copy.
 """
 
 from __future__ import annotations
 
 import json
-from collections import Counter
-from collections.abc import Iterable, Sequence
+import tempfile
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
-from gossamer.base.copies import CONTINUES, UNRELATED, Copy, objection, relation
+from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.base.crc16 import key_slot
 from gossamer.base.info import copy_in
+from gossamer.ops.backup.drops import is_almost_empty
 from gossamer.ops.backup.live_comparison import LiveComparer
-from gossamer.ops.common.discovery import SLOTS, Shard, System, as_list
-from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
-from gossamer.ops.data.dataset import DataError, Scope, label, loss_lines
+from gossamer.ops.backup.restarts import is_proven, proof_of_loss
+from gossamer.ops.common.discovery import SLOTS, Shard, System
+from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.data.compare import EXTRA, MISSING, OTHER_BOOKKEEPING, Comparison
+from gossamer.ops.data.dataset import DataError, KeyTally, Name, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot
-from gossamer.ops.data.router import RouterLink, SystemRouter
-from gossamer.ops.data.server_info import databases_of
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import data_shards
+from gossamer.ops.data.snapshot_file import SnapshotFile, writing
 from gossamer.rdb.conversion import Losses
+from gossamer.rdb.format import VERSION_LAST
 
-SCAN_COUNT: Final = 1000
+BATCH_KEYS: Final = 1000
+EMPTIED_MIN_KEYS: Final = 100  # fewer may be a queue that was drained just after the restart
 
 
 @dataclass
@@ -41,20 +46,10 @@ class ShardPosition:
     slots: list[tuple[int, int]]  # first and last of each range
     history: Copy
     process: str = ""  # the run ID of its primary
+    is_exact: bool = True  # the target had every write when the stream ended
 
     def is_continued_by(self, candidate: Copy) -> bool:
         return relation(candidate, self.history) == CONTINUES
-
-    def is_related_to(self, primary: dict[str, str]) -> bool:
-        """Whether a primary, given by its INFO, shares this history or is the same process.
-
-        The run ID counts because a process that frees its backlog changes its replication ID but keeps its data.
-        """
-        is_same = bool(self.process) and primary.get("run_id") == self.process
-        return is_same or relation(copy_in(primary), self.history) != UNRELATED
-
-    def slot_set(self) -> set[int]:
-        return slots_in(self.slots)
 
 
 def slots_in(ranges: Iterable[tuple[int, int]]) -> set[int]:
@@ -93,28 +88,17 @@ def recorded(record: bytes, source: System) -> list[ShardPosition]:
     ]
 
 
-def keys_by_slot(router: SystemRouter, scope: Scope) -> Counter[int]:
-    def scan(link: RouterLink) -> Counter[int]:
-        counts: Counter[int] = Counter()
-        for db_index in filter(scope.covers_db, databases_of(link)):
-            cursor = b""
-            while cursor != b"0":
-                position, keys = as_list(
-                    link.select(db_index).call("SCAN", cursor or b"0", "COUNT", SCAN_COUNT)
-                )
-                assert isinstance(position, bytes)
-                cursor = position
-                names = (key for key in as_list(keys) if isinstance(key, bytes))
-                counts.update(int(key_slot(key)) for key in names if scope.covers(db_index, key))
-        return counts
-
-    return sum(router.on_primaries(scan).values(), Counter())
+def endangered(comparison: Comparison, slots: set[int]) -> Iterator[tuple[Name, str]]:
+    """The target's keys in these slots that a repair would delete or overwrite."""
+    for name, what in comparison.differing_keys():
+        if what not in (MISSING, OTHER_BOOKKEEPING) and key_slot(name[1]) in slots:
+            yield name, what
 
 
 class SourceGuard:
     def __init__(self, comparer: LiveComparer) -> None:
         self.comparer = comparer
-        self.reading, self.writing, self.scope = comparer.reading, comparer.writing, comparer.scope
+        self.reading, self.writing = comparer.reading, comparer.writing
         # The shards whose streams have ended. Cleared once every shard is followed again.
         self.dropped: list[ShardPosition] = []
         # The last check that passed: number of dropped shards, source processes.
@@ -126,58 +110,57 @@ class SourceGuard:
     def check(self, running: Sequence[ShardPosition] = ()) -> None:
         """Raise DataError unless the source may replace what the target has of the dropped shards."""
         while self.dropped:
-            info_snapshot = InfoSnapshot(self.reading)
-            if self.accepted == (len(self.dropped), info_snapshot.processes()):
+            source = InfoSnapshot(self.reading)
+            if self.accepted == (len(self.dropped), source.processes()):
                 return
-            primaries = {str(address): copy_in(fields) for address, fields in info_snapshot.nodes.items()}
-            if broken := [
-                each for each in self.dropped if not any(map(each.is_continued_by, primaries.values()))
-            ]:
-                self.check_counts(broken, primaries)
-                self.check_contents(broken, self.unrelated_slots(info_snapshot, [*self.dropped, *running]))
-            self.accepted = len(self.dropped), info_snapshot.processes()
+            histories = {address: copy_in(fields) for address, fields in source.nodes.items()}
+            broken = [each for each in self.dropped if not any(map(each.is_continued_by, histories.values()))]
+            for shard in data_shards(self.reading.system):
+                history = histories.get(shard.primary.address, Copy(0))
+                if not any(each.is_continued_by(history) for each in [*self.dropped, *running]):
+                    for each in broken:
+                        if slots := slots_in(each.slots) & slots_in(ranges_of(shard)):
+                            self.check_shard(each, shard, history, slots)
+            self.accepted = len(self.dropped), source.processes()
 
-    def check_counts(self, broken: list[ShardPosition], primaries: dict[str, Copy]) -> None:
-        offered = keys_by_slot(self.reading, self.scope)
-        held = keys_by_slot(self.writing, self.scope.in_target())
-        for each in broken:
-            slots = each.slot_set()
-            each.history.keys = sum(held[slot] for slot in slots)
-            candidate = Copy(sum(offered[slot] for slot in slots))
-            if (
-                same := primaries.get(each.name)
-            ) and same.previous_id:  # no failover: it has the same address
-                candidate.add_ancestor(same.previous_id, same.previous_offset, True)
-            if reason := objection(candidate, each.history):
-                raise self.refusal(f"{each.name} has lost data: {reason}")
-
-    def unrelated_slots(self, source: InfoSnapshot, known: Sequence[ShardPosition]) -> set[int]:
-        """The slots of the primaries that have no history in common with any followed shard."""
-        slots: set[int] = set()
-        for shard in data_shards(self.reading.system):
-            fields = source.nodes.get(shard.primary.address, {})
-            if not any(each.is_related_to(fields) for each in known):
-                slots |= slots_in(ranges_of(shard))
-        return slots
-
-    def check_contents(self, broken: list[ShardPosition], unrelated: set[int]) -> None:
-        """Raise DataError if copied keys in the `unrelated` slots are missing or different in the source.
-
-        Keys that only the source has are ignored: copying them overwrites nothing.
-        """
-        suspects = [each for each in broken if each.history.replication_id and each.slot_set() & unrelated]
-        if not suspects:
-            return
-        slots = unrelated & slots_in(found for each in suspects for found in each.slots)
-        changed = Losses()
+    def check_shard(self, copied: ShardPosition, shard: Shard, history: Copy, slots: set[int]) -> None:
+        address = shard.primary.address
+        if str(address) == copied.name and history.previous_id == copied.history.replication_id != "":
+            lost = f"{copied.history.offset - history.previous_offset:,} bytes of the replication history"
+            raise self.refusal(f"{address} has lost data: it restarted without the last {lost}")
         with closing(self.comparer.compare()) as comparison:
-            for name, what in comparison.differing_keys():
-                if what not in (MISSING, OTHER_BOOKKEEPING) and key_slot(name[1]) in slots:
-                    changed.add("copied keys are missing or different there", label(*name))
-        if changed.counts:
-            names = ", ".join(each.name for each in suspects)
-            keys = "; ".join(loss_lines(changed))
-            raise self.refusal(f"{names} has a new replication history, and may have lost writes: {keys}")
+            changed, missing = Losses(), 0
+            for name, what in endangered(comparison, slots):
+                changed.add("copied keys are missing or different there", label(*name))
+                missing += what == EXTRA
+            if not changed.counts:
+                return
+            keys, left = "; ".join(loss_lines(changed)), min(history.keys, comparison.source_keys)
+            info = self.reading.on_primaries(lambda link: info_of(link, "all")).get(address, {})
+            has_restarted = copied.process not in ("", info.get("run_id"))
+            if missing >= EMPTIED_MIN_KEYS and is_almost_empty(missing + left, left):
+                raise self.refusal(f"{address} has lost data, and is almost empty: {keys}")
+            if has_restarted and copied.is_exact and is_proven(proof_of_loss(info), missing > 0):
+                raise self.refusal(f"{address} has lost data in a restart: {keys}")
+            text = f"warning: {address} has a new replication history, and may have lost writes: {keys}"
+            if not is_dry_run():
+                path = self.save(name for name, _ in endangered(comparison, slots))
+                text += f". The copy goes on, and their earlier values are in {path}"
+            self.comparer.print_line(text)
+
+    def save(self, names: Iterator[Name]) -> str:
+        """Write keys of the target into a new RDB file. Returns its path."""
+        with writing(tempfile.gettempdir()):
+            path, tally = tempfile.mkdtemp(prefix="gossamer-copy-") + "/replaced.rdb", KeyTally()
+        with SnapshotFile(path, VERSION_LAST) as file:
+            while batch := list(islice(names, BATCH_KEYS)):
+                for _, entry in KeyReader(self.writing).read(batch):
+                    if entry is not None:
+                        file.add(entry, tally)
+            if tally.losses.counts:
+                raise self.refusal(f"cannot save the differing keys: {'; '.join(loss_lines(tally.losses))}")
+            file.finish()
+        return path
 
     def refusal(self, text: str) -> DataError:
         return DataError(

@@ -1,26 +1,20 @@
-"""The states of a system that a store can restore, from the earliest to the latest, and collapses between them.
+"""The states of a system that a store can restore, from the earliest to the latest.
 
 A system is the server or cluster that was backed up. A backup's archive is the replication stream that
-`backup follow` stored after its snapshot. A state is a backup's snapshot or the end of its archive. A collapse is
-the loss of over half the keys.
+`backup follow` stored after its snapshot. A state is a backup's snapshot or the end of its archive.
 Two states that share a replication history are ordered by it (`base/copies.py`). Others are ordered by time,
 corrected by `Manifest.order_ms`.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final
 
-from gossamer.base.copies import BEHIND, CONTINUES, Copy, has_collapsed, relation
+from gossamer.base.copies import BEHIND, CONTINUES, Copy, relation
 from gossamer.ops.backup.archive import Window, archive_of
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.stores.stores import Store
-
-PART_MIN_KEYS: Final = 100  # smaller databases and shards vary too much to judge
-EMPTIED_MIN_KEYS: Final = 10  # the threshold for a shard that became empty; 1 if it may have restarted
 
 
 @dataclass(eq=False)
@@ -102,72 +96,9 @@ def newest_snapshot(states: Sequence[State]) -> State:
     return next(state for state in reversed(states) if state.window is None)
 
 
-# -- a collapse in key count --------------------------------------------------------------------------------
-
-
-def counts_by_slots(state: State) -> dict[str, int]:
-    return {
-        "slots " + ",".join(f"{a}-{b}" for a, b in record.slots): shard.keys
-        for record, shard in zip(state.backup.shards, state.shards, strict=True)
-        if record.slots
-    }
-
-
-def counts_by_database(backup: Manifest) -> Counter[str]:
-    return sum((Counter(shard.keys) for shard in backup.shards), Counter())
-
-
-def continues_all(before: State, after: State) -> bool:
-    """Whether no shard has begun a new replication history."""
-    known = {shard.replication_id for shard in before.shards} - {""}
-    return all(shard.replication_id in known for shard in after.shards)
-
-
-def loss(before: State, after: State) -> str:
-    """Describe a loss of over half the keys, overall or in one shard or large database. Empty if there is none."""
-    total = before.key_count()
-    if has_collapsed(total, after.key_count()):
-        return f"the key count fell from {total:,} to {after.key_count():,}"
-    slots = counts_by_slots(after)
-    parts = [(part, count, slots[part]) for part, count in counts_by_slots(before).items() if part in slots]
-    for part, count, left in parts:
-        if count and not left and (count >= EMPTIED_MIN_KEYS or not continues_all(before, after)):
-            return f"the key count of {part} fell from {count:,} to 0"
-    if before.window is None and after.window is None:  # an archive does not count by database
-        databases = counts_by_database(after.backup)
-        major = [each for each in counts_by_database(before.backup).items() if each[1] * 10 >= total]
-        parts += [(f"database {index}", count, databases[index]) for index, count in major]
-    for part, count, left in parts:
-        if count >= PART_MIN_KEYS and has_collapsed(count, left):
-            return f"the key count of {part} fell from {count:,} to {left:,}"
-    return ""
-
-
-@dataclass
-class Collapse:
-    before: State  # the last state that had not collapsed
-    text: str
-
-    def __str__(self) -> str:
-        return f"{self.text} since {self.before}"
-
-
-def collapse_at(states: Sequence[State], state: State) -> Collapse | None:
-    """The key count collapse that `state` shows; None if there is none, or it was accepted.
-
-    Later states are compared with the last one that had not collapsed, so a second nearly empty backup hides
-    nothing.
-    """
-    full = states[0]
-    for each in states[1 : states.index(state) + 1]:
-        is_accepted = each.backup.is_baseline and each.window is None
-        if is_accepted or not (loss(full, each) or hides_loss(full, each)):
-            full = each
-    text = "" if full is state else loss(full, state)
-    return Collapse(full, text) if text else None
-
-
-def hides_loss(full: State, later: State) -> bool:
-    """Whether an archive's snapshot shows a loss in one database, which the archive's total key counts would hide."""
-    is_smaller_archive = later.window is not None and later.key_count() < full.key_count()
-    return is_smaller_archive and bool(loss(full, snapshot_state(later.backup)))
+def restarts_before(states: Sequence[State], end: State) -> Iterator[tuple[State, State]]:
+    """Go back from `end` while each archive began after a restart. Yields the ends of the (earlier, later) archive."""
+    ends = {state.backup.name: state for state in states if state.window and state is not end}
+    while end.window and (before := ends.pop(end.window.restarted_after, None)):
+        yield before, end
+        end = before

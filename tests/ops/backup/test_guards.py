@@ -1,0 +1,180 @@
+"""Restarts and flushes under a live copy or `backup follow`, and stores in which 0.3.0 saw a loss."""
+
+import re
+import shutil
+import tempfile
+import threading
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from gossamer.ops.backup.archiver import LATE_MS
+from ops.backup.test_better_copy import AOF, UNATTENDED, fill, names, run, size, source, target  # noqa: F401
+from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
+from ops.backup.test_live_copy import copying
+from ops.backup.test_released_stores import STORES
+from support.data_path import data, do
+from support.servers import ServerProcess, free_port, wait_until
+
+# ruff: noqa: F811
+pytestmark = pytest.mark.peers
+RDB = ["--save", "900 1"]
+
+
+@pytest.fixture(autouse=True)
+def temporary_files(tmp_path_factory, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path_factory.mktemp("temporary")))
+
+
+def start_busy(server, *commands):
+    """Start a server, whose clients write before any tool has reconnected."""
+    port, server.port = server.port, free_port()
+    server.start()
+    server.wait_for_info(loading=0)
+    do(server, *commands, f"CONFIG SET port {port}")
+    server.port = port
+
+
+@contextmanager
+def incrementing(server):
+    def write():
+        while not stop.wait(0.005):
+            with suppress(OSError, EOFError):  # it is restarting
+                server.call("INCR", "hits")
+
+    stop, thread = threading.Event(), threading.Thread(target=write)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+def backups_begun(lines):
+    return sum("archived from now on" in line for line in lines)
+
+
+@pytest.mark.parametrize("persistence", [AOF, RDB], ids=["aof", "rdb"])
+@pytest.mark.parametrize("kind", ["redis-server", "valkey-server", "gossamer"])
+def test_a_clean_restart_of_a_busy_source_stops_no_copy_and_no_restore(target, tmp_path, kind, persistence):
+    with ServerProcess(kind, [*AT_ONCE, *persistence]) as source:
+        fill(source, 20)
+        with copying(source.port, target.port) as running, following(source.port, tmp_path) as lines:
+            with incrementing(source):
+                wait_until(lambda: do(target, "EXISTS hits"))
+                source.terminate()
+                start_busy(source, "INCR hits", ["DEL", *(f"key:{n}" for n in range(15))])
+            wait_until(lambda: persistence is RDB or backups_begun(lines) == 2)
+            running.switch_over()
+            do(source, "CLIENT UNPAUSE")
+        assert data(target) == data(source)
+        do(target, "FLUSHALL")
+        assert run("restore", tmp_path, target, "--to", "latest", *UNATTENDED) == 0
+        assert data(target) == data(source)
+
+
+def test_a_live_copy_waits_for_a_source_that_loads_slowly(target):
+    slow = ["--key-load-delay", "5000", "--loading-process-events-interval-bytes", "1024"]
+    with ServerProcess("redis-server", [*AT_ONCE, *RDB, *slow]) as source:
+        fill(source, prefix="x" * 15)
+        with copying(source.port, target.port) as running:
+            source.terminate()
+            source.start()
+            running.switch_over()
+        assert data(target) == data(source) and sum("keys copied" in line for line in running.lines) == 1
+
+
+@pytest.mark.parametrize(
+    ("persistence", "write", "is_proven"),
+    [(AOF, "INCR hits", True), (AOF, "DEL key:1", False), (RDB, "DEL key:1", True)],
+)
+def test_writes_that_a_busy_source_lost_stay_recoverable(
+    target, tmp_path, capfd, persistence, write, is_proven
+):
+    store, files = tmp_path / "store", tmp_path / "files"
+    with ServerProcess("redis-server", [*AT_ONCE, *persistence]) as source:
+        fill(source, 20)
+        with copying(source.port, target.port) as running, following(source.port, store) as lines:
+            source.wait_for_info(rdb_bgsave_in_progress=0)
+            do(source, "INCR hits", "SAVE")
+            shutil.copytree(source.directory, files)
+            do(source, "SET lost 1")
+            wait_until(lambda: do(target, "EXISTS lost"))
+            archived_until(store, now_ms() + LATE_MS)
+            source.crash()
+            shutil.copytree(files, source.directory, dirs_exist_ok=True)
+            start_busy(source, write)
+            wait_until(lambda: backups_begun(lines) == 2)
+            running.switch.set()
+            running.end()
+    assert bool(running.problem) == is_proven
+    if not is_proven:
+        assert run("restore", re.search(r"\S+\.rdb", "\n".join(running.lines))[0], target, "--replace") == 0
+    assert do(target, "GET lost") == b"1"
+    do(target, "FLUSHALL")
+    assert run("backup", "prune", store, "--keep", "last=1") == 0
+    before = store / names(store)[0]
+    assert run("restore", store, target, "--to", "latest") == is_proven
+    assert f"{before} --to latest" in "".join(capfd.readouterr())
+    assert (
+        run("restore", before, target, "--to", "latest", "--replace") == 0 and do(target, "GET lost") == b"1"
+    )
+    assert run("backup", "prune", store, "--keep", "last=9", "--allow-shrink") == 0
+    assert run("restore", store, target, "--to", "latest", "--replace") == 0
+
+
+def test_writes_between_the_end_of_an_archive_and_a_restart_are_no_loss(target, tmp_path):
+    with ServerProcess("redis-server", [*AT_ONCE, *AOF]) as source:
+        with following(source.port, tmp_path):
+            fill(source, 20)
+        do(source, "DEL key:1")
+        source.terminate()
+        source.start()
+        with following(source.port, tmp_path):
+            pass
+    assert run("restore", tmp_path, target, "--to", "latest") == 0 and size(target) == 19
+
+
+def test_allow_shrink_holds_for_every_backup_of_an_archiver(source, tmp_path):
+    fill(source)
+    with following(source.port, tmp_path, base_s=0.5, keep={"last": 1}, allows_shrink=True) as lines:
+        (full, *_) = names(tmp_path)
+        do(source, "FLUSHALL")
+        wait_until(lambda: f"removed {full}" in lines or backups_begun(lines) > 5)
+    assert full not in names(tmp_path) and run("backup", "list", tmp_path) == 0
+
+
+def test_prune_accepts_a_flush_inside_the_newest_archive(source, target, tmp_path):
+    fill(source)
+    with following(source.port, tmp_path):
+        do(source, "FLUSHALL", "SET only 1")
+    latest = ["restore", tmp_path, target, "--to", "latest", *UNATTENDED]
+    assert (run("backup", "list", tmp_path), run(*latest)) == (3, 1)
+    assert run("backup", "prune", tmp_path, "--keep", "last=2", "--allow-shrink") == 0
+    assert run("backup", "list", tmp_path) == run(*latest) == 0 and do(target, "KEYS *") == [b"only"]
+    assert run("backup", source, tmp_path, "--keep", "last=2") == 0
+
+
+def test_a_store_that_0_3_0_blocked_after_a_busy_day_works_again(target, tmp_path):
+    shutil.copytree(STORES / "busy-day", tmp_path, dirs_exist_ok=True)
+    assert b"order_ms" in (tmp_path / names(tmp_path)[-1] / "manifest.json").read_bytes()
+    assert run("backup", "list", tmp_path) == run("backup", "verify", tmp_path) == 0
+    assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
+    assert len(names(tmp_path)) == 2  # the last one, and one with a later date
+    assert run("restore", tmp_path, target, *UNATTENDED) == 0
+    assert size(target) == 31 and do(target, "GET night") == b"3"
+
+
+def test_a_store_that_0_3_0_blocked_after_a_clean_restart_works_again(target):
+    assert (
+        run("restore", STORES / "restarted", target, "--to", "latest") == 0 and do(target, "GET hits") == b"2"
+    )
+
+
+def test_a_store_that_0_3_0_blocked_after_a_flush_keeps_its_full_backup(target, tmp_path):
+    shutil.copytree(STORES / "flushed", tmp_path, dirs_exist_ok=True)
+    assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
+    full, _ = names(tmp_path)
+    assert run("restore", tmp_path, target) == 1
+    assert run("restore", tmp_path / full, target) == 0 and size(target) == 20

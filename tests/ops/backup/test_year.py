@@ -1,0 +1,201 @@
+"""Nightly backups of a real server: ordinary days need no flag and no operator, and accidents stay recoverable."""
+
+import random
+import re
+from contextlib import ExitStack
+from datetime import datetime, timedelta
+
+import pytest
+
+from gossamer.ops.backup import create, jobs, retention
+from ops.backup.test_better_copy import UNATTENDED, names, run
+from ops.backup.test_follow import AT_ONCE
+from support.data_path import do
+from support.servers import ServerProcess
+
+pytestmark = pytest.mark.peers
+KEEP = ["--keep", "daily=7,weekly=4"]
+# The old keys expire or are consumed, and new ones take their place.
+REPLACE = """
+for _, key in ipairs(redis.call('KEYS', ARGV[1] .. ':*')) do redis.call('PEXPIREAT', key, 1) end
+for n = 1, ARGV[2] do redis.call('SET', ARGV[1] .. ':' .. n, unpack(ARGV, 3)) end
+"""
+CONTENT = """
+local all = redis.call('KEYS', '*')
+for i, key in ipairs(all) do all[i] = key .. '=' .. redis.call('GET', key) end
+return all
+"""
+
+
+def content(server):
+    return [sorted(do(server, f"SELECT {db}", ["EVAL", CONTENT, 0])) for db in range(3)]
+
+
+class Site:
+    def __init__(self, stack, store):
+        self.stack, self.store, self.day = stack, store, 0
+        self.server, self.target = self.start("redis-server"), self.start("redis-server")
+
+    def start(self, kind):
+        return self.stack.enter_context(ServerProcess(kind, [*AT_ONCE, "--hz", "500"]))
+
+    def hold(self, prefix, count, db=0, ttl=False):
+        do(self.server, f"SELECT {db}", ["EVAL", REPLACE, 0, prefix, count, self.day, *["EX", 9000] * ttl])
+
+    def restart(self, kind=None):
+        """A clean restart that leaves no replication history, as from an AOF."""
+        self.server.wait_for_info(rdb_bgsave_in_progress=0)
+        do(self.server, "SAVE")
+        for _ in range(2):
+            self.server.crash()
+            self.server.kind = kind or self.server.kind
+            self.server.start()
+            self.server.wait_for_info(loading=0)
+            do(self.server, "SAVE")
+
+    def fail_over(self):
+        old, self.server = self.server, self.start(self.server.kind)
+        do(self.server, ["REPLICAOF", "127.0.0.1", old.port])
+        self.server.wait_for_info(master_link_status="up")
+        do(self.server, "REPLICAOF NO ONE")
+        old.crash()
+
+    def night(self, keep=KEEP):
+        self.day += 1
+        return run("backup", self.server, self.store, *keep)
+
+    def restored(self, source, *options):
+        """The restored data; None if the restore is refused."""
+        do(self.target, "FLUSHALL")
+        return content(self.target) if run("restore", source, self.target, *options) == 0 else None
+
+    def is_healthy(self):
+        return run("backup", "list", self.store) == 0 and self.restored(self.store, *UNATTENDED) == content(
+            self.server
+        )
+
+    def ordinary_day(self, rng):
+        load = 1 if self.day % 7 > 4 else 40 if rng.random() < 0.05 else 4
+        self.hold("user", 30 + self.day // 10)
+        self.hold("session", load * rng.randint(10, 20), ttl=True)
+        self.hold("job", rng.choice([0, 0, 0, 1, 20, 150]), db=1)
+        if rng.random() < 0.1:
+            do(self.server, "SELECT 2", "FLUSHDB")  # a deployment clears the cache
+        else:
+            self.hold("page", load * 10, db=2, ttl=True)
+        if self.day == 200:
+            self.restart("valkey-server")
+        elif self.day % 23 == 22:
+            self.restart()
+        elif self.day % 61 == 60:
+            self.fail_over()
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    class Calendar(datetime):
+        @classmethod
+        def now(cls, tz=None):
+            return datetime(2024, 1, 1, 3, tzinfo=tz) + timedelta(days=site.day)
+
+    for module in (create, jobs, retention):
+        monkeypatch.setattr(module, "datetime", Calendar)
+    with ExitStack() as stack:
+        site = Site(stack, tmp_path)
+        yield site
+
+
+def test_an_ordinary_year_needs_no_flag_and_no_operator(site):
+    rng = random.Random(1)
+    while site.day < 365:
+        site.ordinary_day(rng)
+        assert site.night() == 0, site.day
+        assert site.day % 5 or site.is_healthy(), site.day
+        assert len(names(site.store)) <= 11
+    assert run("backup", "verify", site.store) == 0
+
+
+def restart_empty(site):
+    site.server.crash()
+    site.server.start()
+
+
+ACCIDENTS = {  # and whether the evidence blocks a restore
+    "flush": (lambda site: do(site.server, "FLUSHALL"), True),
+    "empty restart": (restart_empty, True),
+    "one database flushed": (lambda site: do(site.server, "FLUSHDB"), False),
+    "users deleted": (lambda site: site.hold("user", 0), False),
+    "flush, then sessions": (lambda s: (do(s.server, "FLUSHALL"), s.hold("session", 999, ttl=True)), False),
+}
+
+
+@pytest.mark.parametrize("name", ACCIDENTS)
+def test_an_accident_is_reported_and_stays_recoverable_while_retention_goes_on(site, capfd, name):
+    accident, blocks = ACCIDENTS[name]
+    rng, keep = random.Random(2), ["--keep", "last=1"]
+    for _ in range(4):
+        site.ordinary_day(rng)
+        assert site.night(keep) == 0
+    wanted = content(site.server)
+    accident(site)
+    capfd.readouterr()
+    assert site.night(keep) == 3 * blocks
+    pinned = re.search(r"warning: .* last full one is (\S+),", capfd.readouterr().out)[1]
+    assert [site.night(keep) for _ in range(6)] == [0] * 6 and len(names(site.store)) == 2
+    assert site.is_healthy() != blocks and site.restored(pinned) == wanted
+    assert run("backup", "prune", site.store, *keep, "--dry-run") == 0
+    assert f"would keep {pinned[-15:]}: pinned until" in capfd.readouterr().out
+    for db in range(3):
+        site.hold("user", 100, db)
+    assert site.night(keep) == 0 and site.is_healthy() and len(names(site.store)) == 1
+
+
+def test_one_busy_day_stops_neither_retention_nor_restores(site):
+    site.hold("user", 30)
+    for day in range(12):
+        site.hold("session", 3000 if day == 2 else 70, ttl=True)
+        assert site.night(["--keep", "daily=2"]) == 0 and site.is_healthy()
+    assert len(names(site.store)) == 2
+
+
+@pytest.mark.parametrize("jobs", [1, 500])
+def test_a_queue_that_drains_every_other_hour_blocks_nothing_and_pins_little(site, jobs):
+    for hour in range(10):
+        site.day = hour / 24
+        site.hold("job", 0 if hour % 2 else jobs)
+        assert site.night(["--keep", "last=1"]) == 0 and site.is_healthy()
+    assert len(names(site.store)) == 3
+
+
+@pytest.mark.parametrize("left", [0, 5])
+def test_a_flush_of_keys_with_ttls_stays_recoverable_however_late_it_is_noticed(site, left):
+    site.hold("session", 200, ttl=True)
+    site.night()
+    wanted = content(site.server)
+    do(site.server, "FLUSHALL")
+    site.hold("session", left, ttl=True)
+    assert site.night() == 3 and site.restored(site.store) is None
+    site.day += 90
+    assert site.night(["--keep", "last=1"]) == 0 and site.is_healthy() == bool(left)
+    assert site.restored(site.store / names(site.store)[0]) == wanted
+
+
+def test_a_flushed_database_blocks_only_its_own_restore(site):
+    site.hold("user", 50)
+    site.hold("order", 50, db=1)
+    site.night()
+    do(site.server, "SELECT 1", "FLUSHDB")
+    assert site.night() == 0 and site.is_healthy()
+    assert site.restored(site.store, "--db", 0) and site.restored(site.store, "--db", 1) is None
+
+
+@pytest.mark.parametrize("text", ["{", "[]", '{"at_ms": 1, "keys": {"the source": "x"}, "drops": []}'])
+def test_a_damaged_census_loses_no_pin(site, capfd, text):
+    site.hold("user", 50)
+    site.night()
+    do(site.server, "FLUSHALL")
+    site.night()
+    full, empty = names(site.store)
+    (site.store / empty / "census.json").write_text(text)
+    assert site.night(["--keep", "last=1"]) == 0 and "is damaged" in capfd.readouterr().err
+    assert names(site.store)[0] == full and site.restored(site.store) is None
