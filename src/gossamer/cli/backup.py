@@ -5,13 +5,13 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.connection import DISCOVERY, READ_SNAPSHOT, TARGET_HELP, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.runner import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, not_empty
 
-SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} psync replconf"
+SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} {READ_SNAPSHOT}"
 SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list client|no-touch"
 RETENTION_STATUS: Final = (
     "0 success; 1 error; 2 usage error; 3 with --keep: the backup is stored, but the source was emptied"
@@ -205,7 +205,7 @@ SUBCOMMANDS: Final = (
         ],
         Writes.FILES,
         ["gossamer backup follow @orders s3://backups/orders --keep daily=7"],
-        needs=f"{SNAPSHOT_COMMANDS} cluster|info",
+        needs=f"{SNAPSHOT_COMMANDS} psync cluster|info",
         failures=failures,
     ),
     Subcommand(

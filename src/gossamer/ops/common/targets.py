@@ -149,7 +149,7 @@ class Access:
     allowed_peers: str = (
         ""  # if set, other addresses than these and `named` are not contacted (base/peers.py)
     )
-    named: tuple[Address, ...] = ()  # with `allowed_peers`: the target's seeds
+    named: tuple[Address, ...] = field(default=(), compare=False)  # with `allowed_peers`: the target's seeds
     logs_in_only_at: frozenset[Address] | None = None  # if set, other addresses are contacted without a login
 
     def allows(self, address: Address) -> bool:

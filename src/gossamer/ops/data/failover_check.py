@@ -125,6 +125,8 @@ class FailoverCheck:
         self.lock = threading.Lock()
         self.sentinels: list[Address] = []
         self.sentinel_name = ""
+        self.trusts_sentinels = True  # false if an application may have announced them
+        self.members = set(target.seeds)  # the addresses that the user or the system has named
         self.replicas: dict[Address, float] = {}  # until when the promotion of each counts as a failover
         self.skipped: dict[Address, float] = {}  # until when each is not asked
         self.listen_s = 0.0  # when to look for Sentinels again
@@ -134,6 +136,7 @@ class FailoverCheck:
     def observe(self, system: System) -> None:
         """Record a newly discovered topology."""
         self.system = system
+        self.members.update(system.seeds())
         if system.sentinels:
             self.sentinels, self.sentinel_name = system.sentinels, system.sentinel_name
         until_s = time.monotonic() + DETACHED_S
@@ -203,6 +206,7 @@ class FailoverCheck:
             self.listen_s = 0.0
         elif hello := next_hello(primary):
             self.sentinels, self.sentinel_name = [hello.sentinel], hello.name
+            self.trusts_sentinels = hello.is_trusted
             self.replicas.setdefault(hello.primary, math.inf)  # in case the Sentinel refuses our login
 
     def failover_of(self, primary: DiscoveredNode, fields: dict[str, str]) -> str:
@@ -236,8 +240,11 @@ class FailoverCheck:
         started_s = time.monotonic()
         if started_s < self.skipped.get(address, 0.0):
             return None
+        access = self.target.access
+        if not self.trusts_sentinels and address not in self.members:
+            access = access.without_login()
         try:
-            with self.connect(address, self.target.access) as connection:
+            with self.connect(address, access) as connection:
                 return read(connection)
         except LoginRefused:
             self.skipped[address] = started_s + RETRY_S
