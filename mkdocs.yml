@@ -47,6 +47,7 @@ nav:
       - Browsing data: browse.md
       - RDB analysis: rdb.md
       - Backups: backups.md
+      - Data safety: data-safety.md
       - Backup stores: stores.md
       - Restore and compare: restore.md
   - Reference:
@@ -69,4 +70,5 @@ nav:
       - Pods: design/pods.md
       - Search: design/search.md
       - Toolbox: design/toolbox.md
+      - Backup format: design/backup-format.md
       - Test kit: design/testing.md

@@ -352,8 +352,14 @@ def test_a_live_copy_keeps_writes_that_its_source_lost_from_its_aof(target, lost
         def state(server):
             return do(server, f"GET {key}"), do(server, f"PEXPIRETIME {key}")
 
+        def has_arrived():
+            """A first TTL makes the copy read the key again; until then, a difference proves nothing."""
+            applier = running.copy.applier
+            with applier.lock:
+                return state(source) == state(target) and not applier.stale and not applier.settling
+
         with copying(source.port, target.port) as running:
-            restart_without(source, lost, arrived=lambda: wait_until(lambda: state(source) == state(target)))
+            restart_without(source, lost, arrived=lambda: wait_until(has_arrived))
             running.switch.set()
             running.end()
         assert "has lost data in a restart" in str(running.problem) and key in str(running.problem)
