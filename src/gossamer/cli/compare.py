@@ -20,7 +20,9 @@ def compare(arguments: Arguments) -> int:
     locations = (arguments.source, arguments.target)
     options = options_of(arguments, *locations)
     progress = Progress(sys.stderr, arguments.progress)
-    return run_compare(locations, access_of(arguments), options, arguments.rechecks, arguments.json, progress)
+    return run_compare(
+        locations, access_of(arguments), options, arguments.rechecks, arguments.json, progress, arguments.list
+    )
 
 
 SUBCOMMANDS: Final = (
@@ -46,6 +48,11 @@ SUBCOMMANDS: Final = (
                 help="how often keys that differ are read again from live sides (default: 4)",
             ),
             flag("--json", help="print JSON"),
+            flag(
+                "--list",
+                help="print every key that differs; the summary goes to standard error",
+                not_with="--json",
+            ),
             PROGRESS,
         ],
         Writes.NOTHING,

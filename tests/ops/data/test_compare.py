@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from gossamer.base.quoting import split_arguments
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
@@ -124,3 +125,11 @@ def test_a_side_that_fails_fails_the_comparison(pair, monkeypatch, tmp_path):
     monkeypatch.setattr(ScanSnapshot, "write_entry", fail)
     for sides in (pair, (tmp_path / "source.rdb", pair[1]), (pair[1], tmp_path / "source.rdb")):
         assert "no more keys" in fails("compare", *sides)
+
+
+def test_every_differing_key_can_be_listed(pair):
+    names = [b"", b"a b", b'"', b"\xff\n", b"\\xff\\n", b"x" * 500, *(b"%d" % n for n in range(20))]
+    do(pair[1], "DEL text", "SELECT 3", *(["SET", name, 1] for name in names))
+    listing = fails("compare", *pair, "--list", "--rechecks", 0, status=3).partition("source ")[0]
+    rows = [split_arguments(line.encode()) for line in listing.splitlines()]
+    assert rows == [[b"missing", b"0", b"text"], *([b"extra", b"3", name] for name in sorted(names))]

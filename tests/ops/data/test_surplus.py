@@ -6,9 +6,14 @@ from gossamer.ops.backup.restore import ServerRestore
 from ops.backup.test_restore import REDIS, after_first_batch
 from support.clusters import ClusterOfProcesses
 from support.data_path import AT_ONCE, at, data, do, fails, library, move_slot, succeeds
-from support.servers import ServerProcess
+from support.servers import ServerProcess, wait_until
 
 pytestmark = pytest.mark.peers
+
+
+def saved(server, command):
+    wait_until(lambda: b"rdb_bgsave_in_progress:0" in do(server, "INFO persistence"), 30)
+    do(server, command, "SAVE")
 
 
 def interrupted(monkeypatch, *words):
@@ -92,10 +97,10 @@ def test_exact_covers_indexes_aliases_and_dictionaries(kit_pair):
 @pytest.mark.parametrize("is_file", [False, True])
 def test_a_resumed_restore_does_not_succeed_with_deleted_keys(redis_pair, monkeypatch, is_file):
     source, target = redis_pair
-    do(source, "MSET a 1 b 2", "SAVE")
+    saved(source, "MSET a 1 b 2")
     words = ["restore", source.directory / "dump.rdb" if is_file else source, target]
     interrupted(monkeypatch, *words)
-    do(source, "DEL b", "SAVE")
+    saved(source, "DEL b")
     do(target, "SET mine 1")
     for _ in range(2):
         assert "2 keys in the target are not" in fails(*words) and do(target, "EXISTS mine") == 1
@@ -105,7 +110,7 @@ def test_a_resumed_restore_does_not_succeed_with_deleted_keys(redis_pair, monkey
 
 def test_resuming_an_unchanged_file_keeps_the_keys_of_clients(redis_pair, monkeypatch):
     source, target = redis_pair
-    do(source, "SET a 1", "SAVE")
+    saved(source, "SET a 1")
     words = ["restore", source.directory / "dump.rdb", target]
     assert "again to resume" in interrupted(monkeypatch, *words)
     do(target, "SET mine 1")

@@ -52,6 +52,13 @@ class KeyCount:
     keys: int
 
 
+@dataclass
+class Arrival:
+    """When the frame that `frames_of` has last yielded was received."""
+
+    at_ms: int = 0
+
+
 class SegmentWriter:
     """Archives the stream of one shard. `flush` stores everything that was added so far."""
 
@@ -294,7 +301,12 @@ def archive_damage(store: Store, manifest: Manifest) -> list[str]:
 
 
 def frames_of(
-    store: Store, segments: list[Segment], offset: int, until_ms: int, key: bytes | None
+    store: Store,
+    segments: list[Segment],
+    offset: int,
+    until_ms: int,
+    key: bytes | None,
+    arrival: Arrival | None = None,
 ) -> Iterator[bytes]:
     """The stream after an offset, up to and including what arrived at `until_ms`. Raises StoreError."""
     for segment in segments:
@@ -307,6 +319,8 @@ def frames_of(
             if at_ms > until_ms or at >= segments[-1].end:
                 return
             if at + len(data) > offset:
+                if arrival is not None:
+                    arrival.at_ms = at_ms
                 yield data[max(0, offset - at) :]
                 offset = at + len(data)
             at += len(data)

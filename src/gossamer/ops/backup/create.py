@@ -41,6 +41,7 @@ from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import UNLIMITED, Discarding
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
+from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.server_info import check_count, counts_by_database, info_of
 from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
 from gossamer.ops.stores.encryption import SealedWriter
@@ -258,6 +259,7 @@ class Backup:
         with self.connect(node.address, self.target.access) as connection:
             self.manifest.server = server_name(connection)
             after = info_of(connection)
+            record.clock_lead_ms = read_clock(connection.call).lead_ms(ServerClock.of_host())
         if record.is_parsed:
             check_count(record.node, record.key_count(), before, after)
         else:

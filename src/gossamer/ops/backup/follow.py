@@ -29,6 +29,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
 from gossamer.ops.stores.stores import Store, StoreError
 
@@ -67,6 +68,8 @@ def follow(
                     print_line,
                     connect,
                 )
+                if archiver is None:
+                    check_followable(target, backup.system, connect, print_line)
                 following = begin(Archiver(backup, open_store, options.segment_s, print_line), stop, archiver)
             except FAILURES as error:
                 if archiver is None and not isinstance(error, ReadTooSlowly):

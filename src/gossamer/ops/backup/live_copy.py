@@ -37,8 +37,10 @@ from gossamer.ops.data.dataset import (
 )
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
 from gossamer.ops.data.failover_check import FailoverInProgress
+from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.data.server_clock import warn_of_clocks
 from gossamer.ops.data.sides import live_side
 
 PAUSE_MS: Final = 60_000
@@ -100,6 +102,8 @@ class LiveCopy:
         source = InfoSnapshot(self.reading)
         if source.processes() & self.info_snapshot.processes():
             raise DataError(f"{self.source} and {self.target} are the same system")
+        check_followable(self.source, self.reading.system, self.connect, self.print_line)
+        warn_of_clocks([*self.reading.clocks(), *self.writing.clocks()], self.print_line)
         self.scope = self.scope.for_one_database(source.databases())
         if is_restart and not self.options.replaces:
             raise DataError(

@@ -16,6 +16,7 @@ from typing import Final
 
 from gossamer.ops.backup.archive import (
     NO_END_MS,
+    Arrival,
     Window,
     archive_damage,
     backup_damage,
@@ -266,6 +267,8 @@ def snapshot_parts(store: Store, manifest: Manifest, key: bytes | None) -> list[
             keys={int(index): count for index, count in shard.keys.items()} if shard.is_parsed else None,
             databases=set(map(int, shard.keys)),
             has_repeats=manifest.method == "scan",
+            clock_lead_ms=shard.clock_lead_ms,
+            identifiers=frozenset(manifest.identifiers),
         )
         for shard in manifest.shards
     ]
@@ -277,13 +280,16 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
 
     def replay(index: int) -> Readable:
         offset = manifest.shards[index].offset
-        frames = frames_of(store, window.segments[index], offset, to_ms, choice.key)
+        arrival = Arrival()
+        frames = frames_of(store, window.segments[index], offset, to_ms, choice.key, arrival)
         stream = with_counts(frames, offset, window.counts[index])
         progress = parts[index].progress or Progress(sys.stderr, False)
         end = max((each.end for each in window.segments[index] if each.first_ms <= to_ms), default=offset)
         progress.begin(f"replaying {parts[index].name}", snapshots[index].size_bytes + max(end - offset, 0))
         try:
-            replayed = ReplayedSnapshot(snapshots[index], stream, manifest, progress, choice.replay_server)
+            replayed = ReplayedSnapshot(
+                snapshots[index], stream, arrival, manifest, progress, choice.replay_server
+            )
         finally:
             progress.end()
         parts[index].key_estimate = replayed.key_count

@@ -2,6 +2,7 @@
 
 This process acts as the primary of a temporary server. As a replica, that server does not delete keys which
 have expired since. It is not a cluster node, so the commands of atomic slot migration are interpreted here.
+Redis before 7.0 replicates relative TTLs; they are counted from the arrival of the write.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ from contextlib import ExitStack, closing, suppress
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.backup.archive import KeyCount
+from gossamer.ops.backup.archive import Arrival, KeyCount
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import remedy_for, unknown_among
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.dataset import Part
+from gossamer.ops.data.dataset import TIME_MAX_MS, Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.server_info import counts_by_database
@@ -26,12 +27,14 @@ from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.payload import with_footer
-from gossamer.resp.write_stream import StreamEncoder
+from gossamer.resp.write_stream import StreamEncoder, relative_ttl_index
 
 READ_BYTES: Final = 1 << 18
 FOREVER_S: Final = 1_000_000
 HISTORY: Final = b"b" * 40
-INTERPRETED: Final = frozenset((b"TRIMSLOTS", b"SFLUSH", b"CLUSTER", b"RESTORE"))  # see `apply_write`
+INTERPRETED: Final = frozenset(  # see `apply_write`
+    b"TRIMSLOTS SFLUSH CLUSTER RESTORE RESTORE-ASKING EXPIRE PEXPIRE SETEX PSETEX".split()
+)
 ADVICE: Final = (
     "for data of modules, install their extras or name a server that has them with --replay-server"
 )
@@ -44,6 +47,7 @@ class ReplayedSnapshot:
         self,
         snapshot: Part,
         stream: Iterable[bytes | KeyCount],
+        arrival: Arrival,
         manifest: Manifest,
         progress: Progress,
         program: str = "",
@@ -54,6 +58,8 @@ class ReplayedSnapshot:
         # checkpoints: they could keep such keys, and sent DEL for those they dropped.
         self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
         self.offset = 0
+        self.arrival = arrival
+        self.clock_lead_ms = snapshot.clock_lead_ms
         self.outgoing = StreamEncoder(0)
         self.module_aux: list[bytes] = []  # the snapshot's module aux records that the server does not keep
         self.program = program
@@ -146,12 +152,32 @@ class ReplayedSnapshot:
             case [b"CLUSTER", *_]:
                 if event := migration_event(argv):
                     self.record_migration(event)
-            case [b"RESTORE", key, ttl, payload, *options] if payload.endswith(bytes(8)):
-                version = int.from_bytes(payload[-10:-8], "little")  # Redis omits the checksum in a migration
-                payload = with_footer(payload[:-PAYLOAD_FOOTER_BYTES], version)
-                self.send(db_index, [b"RESTORE", key, ttl, payload, *options])
+            case [b"RESTORE" | b"RESTORE-ASKING" as name, key, ttl, payload, *options]:
+                if payload.endswith(bytes(8)):  # Redis omits the checksum in a migration
+                    version = int.from_bytes(payload[-10:-8], "little")
+                    payload = with_footer(payload[:-PAYLOAD_FOOTER_BYTES], version)
+                if int(ttl) and b"ABSTTL" not in map(bytes.upper, options):
+                    ttl, options = self.expiry_time(ttl, False), [*options, b"ABSTTL"]
+                self.send(db_index, [name, key, ttl, payload, *options])
+            case [b"EXPIRE" | b"PEXPIRE" as name, key, ttl, *_]:
+                self.send(db_index, [b"PEXPIREAT", key, self.expiry_time(ttl, name == b"EXPIRE")])
+            case [b"SETEX" | b"PSETEX" as name, key, ttl, value]:
+                self.set_expiring(db_index, key, value, self.expiry_time(ttl, name == b"SETEX"))
+            case [b"SET", key, value, *_] if at := relative_ttl_index(argv):
+                self.set_expiring(
+                    db_index, key, value, self.expiry_time(argv[at + 1], argv[at].upper() == b"EX")
+                )
             case _:
                 self.send(db_index, argv)
+
+    def expiry_time(self, ttl: bytes, is_in_seconds: bool) -> bytes:
+        ttl_ms = int(ttl) * (1000 if is_in_seconds else 1)
+        return b"%d" % min(self.arrival.at_ms + self.clock_lead_ms + ttl_ms, TIME_MAX_MS)
+
+    def set_expiring(self, db_index: int, key: bytes, value: bytes, at_ms: bytes) -> None:
+        """Send two commands, because a --replay-server before Redis 6.2 has no PXAT."""
+        self.send(db_index, [b"SET", key, value])
+        self.send(db_index, [b"PEXPIREAT", key, at_ms])
 
     def record_migration(self, event: MigrationEvent) -> None:
         if not event.is_over:

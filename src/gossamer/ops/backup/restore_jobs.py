@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import Final
 
+from gossamer.base.quoting import quote
 from gossamer.ops.backup.drops import restorable_census
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
 from gossamer.ops.backup.records import Manifest, backups_at
@@ -19,9 +20,10 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import Progress, duration_text
 from gossamer.ops.common.targets import Access, Target, parse_target
-from gossamer.ops.data.compare import Comparison
-from gossamer.ops.data.dataset import DataError, Scope, key_text, loss_lines
-from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS, InfoSnapshot
+from gossamer.ops.data.compare import SHORT_NAMES, Comparison
+from gossamer.ops.data.dataset import DataError, Name, PrintLine, Scope, key_text, loss_lines
+from gossamer.ops.data.destination import InfoSnapshot
+from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
 from gossamer.ops.data.sources import is_server
 from gossamer.ops.stores.stores import Store, StoreError
@@ -82,6 +84,7 @@ def run_compare(
     rounds: int,
     as_json: bool,
     progress: Progress,
+    lists_keys: bool = False,
 ) -> int:
     stores = [word for word in words if may_be_store(word)]
     if not stores and (options.key or options.system or options.to_ms != NEWEST_SNAPSHOT):
@@ -111,23 +114,37 @@ def run_compare(
         comparison = resources.enter_context(
             closing(Comparison(source, target, scope, options.ttl, progress))
         )
+        warn_of_clocks(comparison.clocks, print_error)
         comparison.scan()
         comparison.recheck(rounds)
-        differences = comparison.differences()
-    (print_document if as_json else print_comparison)(comparison, differences)
+        differences = comparison.differences(on_key=print_key if lists_keys else None)
+    if as_json:
+        print_document(comparison, differences)
+    else:
+        print_comparison(comparison, differences, print_error if lists_keys else print_line)
     return UNHEALTHY if differences.counts else 0
 
 
-def print_comparison(comparison: Comparison, differences: Losses) -> None:
+def print_key(name: Name, what: str) -> None:
+    print_line(f"{SHORT_NAMES[what]} {name[0]} {quote(name[1]).decode('ascii')}")
+
+
+def print_comparison(comparison: Comparison, differences: Losses, print_line: PrintLine) -> None:
     print_line(f"source {comparison.source_keys:,} keys, target {comparison.target_keys:,} keys")
     if comparison.expired:
         print_line(f"{comparison.expired:,} keys are on one side only because they have expired")
     if comparison.settled:
         print_line(f"{comparison.settled:,} keys changed meanwhile and were equal when rechecked")
-    if (shift_ms := max(comparison.shifts_ms.values(), default=0)) > CLOCK_TOLERANCE_MS:
-        print_line(f"keys expire {duration_text(shift_ms / 1000)} later in the target, as after a restore")
+    if (shift_ms := abs(comparison.shift_ms)) > CLOCK_TOLERANCE_MS:
+        side = "target" if comparison.shift_ms > 0 else "source"
+        print_line(f"keys expire {duration_text(shift_ms / 1000)} later in the {side}, as after a restore")
     for line in loss_lines(differences):
         print_line(line)
+    if comparison.maybe_expired:
+        print_line(
+            f"{comparison.maybe_expired:,} of these keys may have expired, but a restore would have renewed their "
+            "TTLs; --ttl keep judges them by their original times"
+        )
     print_line("NOT EQUAL" if differences.counts else "equal")
 
 
@@ -138,7 +155,7 @@ def print_document(comparison: Comparison, differences: Losses) -> None:
         "target_keys": comparison.target_keys,
         "expired": comparison.expired,
         "equal_when_rechecked": comparison.settled,
-        "expiry_shift_ms": max(comparison.shifts_ms.values(), default=0),
+        "expiry_shift_ms": comparison.shift_ms,
         "differences": [
             {"what": what, "count": count, "examples": list(map(key_text, differences.examples[what]))}
             for what, count in sorted(differences.counts.items())

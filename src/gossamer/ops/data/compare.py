@@ -48,6 +48,10 @@ OTHER_VALUE: Final = "keys with a different value"
 OTHER_BOOKKEEPING: Final = "streams that differ only in counters or in consumers without pending entries"
 OTHER_EXPIRY: Final = "keys with a different expiry time"
 CHANGING: Final = "keys that kept changing and were never seen equal"
+SHORT_NAMES: Final = {
+    MISSING: "missing", EXTRA: "extra", OTHER_TYPE: "type", OTHER_VALUE: "value", OTHER_BOOKKEEPING: "counters",
+    OTHER_EXPIRY: "expiry", CHANGING: "changing",
+}  # fmt: skip
 OTHER_LIBRARY: Final = "function libraries that are missing or different"
 OTHER_MODULE_DATA: Final = "module data outside keys that is missing or different"
 SHIFT_SAMPLES: Final = 1001
@@ -181,10 +185,6 @@ class Comparison:
         self.target_keys = 0
         self.expired = 0  # keys that are on one side only because they have expired
         self.settled = 0  # keys that were equal when they were read again
-
-    @property
-    def shifts_ms(self) -> dict[int, int]:
-        return {0: self.shift_ms}
 
     def moment_ms(self) -> int:
         """The time of the comparison. A key that expires by then may be absent from either side."""

@@ -72,6 +72,19 @@ def named_replica(target: Target, system: System) -> DiscoveredNode | None:
     return None
 
 
+def check_followable(target: Target, system: System, connect: Connect, print_line: PrintLine) -> None:
+    """For a job that follows a whole system: raise DataError if the named replica has data that its primary lost."""
+    if (node := named_replica(target, system)) is None:
+        return
+    primary = next(shard.primary for shard in system.shards if node in shard.nodes())
+    ours, theirs = (info_if_reachable(each, target.access, connect) for each in (node, primary))
+    text = f"{target} is a replica, so the writes of its primary {primary.address} are followed"
+    if theirs and (reason := would_lose(theirs, ours)):
+        raise DataError(f"{text}, but {reason}; a plain backup or restore reads the replica itself")
+    if ours.get("master_link_status") == "down":
+        print_line(f"warning: {text}; the two are not in sync")
+
+
 class LiveSource:
     """Reads all keys of a live server, group or cluster: by replication if that is allowed, else by SCAN.
 

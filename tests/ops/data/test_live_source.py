@@ -1,0 +1,63 @@
+"""The server that is named is the one that is read, or the tool says why not."""
+
+import pytest
+
+from support.data_path import AT_ONCE, at, data, do, fails, succeeds
+from support.servers import ServerProcess, wait_until
+
+pytestmark = pytest.mark.peers
+
+
+@pytest.fixture
+def group(redis_pair):
+    primary, target = redis_pair
+    do(primary, "MSET a 1 b 2")
+    with ServerProcess(primary.kind, [*AT_ONCE, "--replicaof", "127.0.0.1", str(primary.port)]) as replica:
+        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
+        wait_until(lambda: b"state=online" in do(primary, "INFO replication"), 30)
+        yield primary, replica, target
+
+
+def test_the_data_of_a_replica_is_rescued_from_its_emptied_primary(group, tmp_path):
+    primary, replica, target = group
+    wanted = data(replica)
+    do(replica, "CONFIG SET masterauth wrong")
+    primary.crash()
+    (primary.directory / "dump.rdb").unlink(missing_ok=True)
+    primary.start()
+    for tool, name, *options in (["restore", "a.rdb"], ["restore", "b.rdb", "--scan"], ["backup", "store"]):
+        output = succeeds(tool, replica, tmp_path / name, *options)
+        succeeds("restore", tmp_path / name, target)
+        assert data(target) == wanted and "not in sync" in output
+        do(target, "FLUSHALL")
+    assert "reads the replica itself" in fails("restore", replica, target, "--follow", "--dry-run")
+    assert "reads the replica itself" in fails("backup", "follow", replica, tmp_path / "archive")
+    succeeds("restore", replica, primary, "--keys", "*")
+    assert data(primary) == wanted
+
+
+def test_only_an_identical_replica_stands_in_for_its_primary(group):
+    primary, replica, target = group
+    do(replica, "CONFIG SET replica-read-only no", "SET a own")
+    for server in (primary, replica):
+        succeeds("restore", server, target, "--replace")
+        assert data(target) == data(server)
+    do(replica, "SET a 1", "CONFIG SET replica-read-only yes")
+    assert f"reading the up-to-date replica {at(replica)}" in succeeds(
+        "restore", primary, target, "--replace"
+    )
+    assert "warning" not in succeeds("restore", replica, target, "--replace")
+
+
+def test_a_replica_that_never_had_the_data_is_refused(redis_pair, tmp_path):
+    options = ["--replicaof", "127.0.0.1", str(redis_pair[0].port), "--masterauth", "wrong"]
+    with ServerProcess(redis_pair[0].kind, options) as replica:
+        assert "name the primary" in fails("backup", replica, tmp_path)
+
+
+def test_a_store_or_an_unquoted_pattern_gets_a_hint(redis_pair, tmp_path):
+    source, target = redis_pair
+    do(source, "SET a 1")
+    succeeds("backup", source, tmp_path)
+    assert succeeds("rdb", "-c", "justkeys", fails("rdb", "-c", "memory", tmp_path).split()[-1]) == "a\n"
+    assert "in quotes" in fails("restore", *tmp_path.glob("2*/*"), target, status=2)
