@@ -138,8 +138,10 @@ def mismatches(source, target, shifts_ms=(0,), tolerance_ms=0):
     try:
         ours.add(source, 0)
         theirs.add(target, 0)
-        found = [each for join in ours.joins(theirs) for each in join.mismatches([*shifts_ms], tolerance_ms)]
-        return {(db_index, name): digests for db_index, name, *digests, _ in found}
+        found = [
+            each for join in ours.joins(theirs) for each in join.mismatches([0], [*shifts_ms], tolerance_ms)
+        ]
+        return {(db_index, name): digests for db_index, name, *digests, _, _ in found}
     finally:
         ours.close()
         theirs.close()
@@ -247,3 +249,9 @@ def test_rdb_diff_ignores_how_a_score_is_written_and_sees_pending_entries(tmp_pa
         (tmp_path / name).write_bytes(file(10, *records))
     lines = succeeds("rdb", "diff", "--csv", tmp_path / "old", tmp_path / "new").splitlines()
     assert [line.split(",")[:4] for line in lines[1:]] == [["changed", "0", "stream", "x"]]
+
+
+def test_rdb_diff_counts_a_key_in_two_files_of_a_side_once(tmp_path):
+    for name in ("a.rdb", "b.rdb"):
+        (tmp_path / name).write_bytes(file(10, key(15, b"x", stream()[15])))
+    assert "1 after\n0 added, 0 removed, 0 changed" in succeeds("rdb", "diff", tmp_path, tmp_path)

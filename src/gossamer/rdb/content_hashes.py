@@ -71,24 +71,15 @@ class ContentHasher(ElementVisitor):
         self.counters: i64 = 0  # hash of a stream's counters; 0 if its encoding has none
         self.consumers: i64 = 0  # hash of a stream's consumer names
         self.has_counters: bool = False
-        self.entries_added: i64 = 0  # the only stream counter that is known in every encoding
 
     def begin(self, key: bytes, kind: i64, attributes: KeyAttributes) -> None:
         self.kind = kind
         self.content = 0
         self.counters = 0
         self.consumers = 0
-        self.entries_added = 0
         self.has_counters = attributes.value_type != TYPE_STREAM_LISTPACKS
         if len(self.fields) > 0:
             self.fields = {}
-
-    def fingerprint(self) -> i64:
-        """One number for the whole value, for callers that allow no tolerance in the expiry times of fields."""
-        total = chained(chained(self.content, self.consumers), self.entries_added)
-        for field, expire_at_ms in self.fields.items():
-            total = wrapped(total + chained(field, expire_at_ms))
-        return total
 
     def chain(self, words: list[bytes]) -> None:
         self.content = chained_words(self.content, words)
@@ -134,7 +125,6 @@ class ContentHasher(ElementVisitor):
         self.chain([value.last_id])
         for entry in value.entries():
             self.content = chained_words(chained(self.content, hash_of(entry.stream_id)), entry.flat)
-        self.entries_added = value.entries_added
         counters = [b"%d" % value.entries_added, value.max_deleted_id]
         for name in sorted(value.groups):
             group = value.groups[name]

@@ -3,11 +3,12 @@
 Owns the record's layout; content_hashes.py computes the hashes in its digest. Must not know where partitions are kept:
 `sink(partition, records)` receives them.
 
-    size u32 | hash of the name i64 | expiry i64 | part u32 | key length u32 | database u32 | key | digest
+    size u32 | hash of the name i64 | expiry i64 | tag i64 | key length u32 | database u32 | key | digest
     digest:  kind u8 | content i64 | [counters i64 | consumers i64 | (field i64 | expiry i64) ... in field order]
 
-`part` is the index of the shard or file that the key came from. Key names are compared in full, not by hash. Equal
-values have equal digests, unless only one of two streams is in an encoding that stores its counters.
+The tag is not compared. It is the index of the part (shard or file) that has the key, or for `rdb diff` its memory.
+Key names are compared in full, not by hash. Equal values have equal digests, unless only one of two streams is in an
+encoding that stores its counters.
 """
 
 from collections.abc import Callable
@@ -18,7 +19,7 @@ from librt.vecs import vec
 from mypy_extensions import i64, u8
 
 from gossamer.base.intrinsics import hash_of, load, same_bytes, write_number, write_span
-from gossamer.rdb.content_hashes import EntryHasher, mixed
+from gossamer.rdb.content_hashes import ContentHasher, EntryHasher, mixed
 from gossamer.rdb.entries import Entry
 
 PARTITION_BITS: Final = 8
@@ -27,16 +28,16 @@ LEVELS: Final = 4  # levels of partitioning; each uses 8 of the upper 32 bits of
 FLUSH_BYTES: Final = 15 << 10
 _HASH: Final = 4
 _EXPIRY: Final = 12
-_PART: Final = 20
-_KEY_LENGTH: Final = 24
-_DATABASE: Final = 28
-_KEY: Final = 32
+_TAG: Final = 20
+_KEY_LENGTH: Final = 28
+_DATABASE: Final = 32
+_KEY: Final = 36
 _SHORT_DIGEST_BYTES: Final = 9
 _LONG_DIGEST_BYTES: Final = 25
 
 # kind, content, fields, counters, consumers, expiry
 DigestFields = tuple[int, int, dict[int, int], int, int, int]
-# database, key, the source's digest, the target's, the source's part, and the target's
+# database, key, the source's digest, the target's, the source's tag, and the target's
 Mismatch = tuple[int, bytes, DigestFields | None, DigestFields | None, int, int]
 
 
@@ -53,31 +54,32 @@ class Partitioner:
     def add_entries(self, entries: list[Entry], part: i64) -> None:
         """Add a record for each entry. Raises CorruptError for a damaged value, whose key is then in `hasher.key`."""
         for entry in entries:
-            hashes = self.hasher.hash_entry(entry)
-            key = entry.key
-            name_hash = mixed(hash_of(key) ^ entry.db_index)
-            partition = (name_hash >> self.shift) & (PARTITIONS - 1)
-            out = self.writers[partition]
-            field_count: i64 = len(hashes.fields)
-            is_long = field_count > 0 or hashes.counters != 0 or hashes.consumers != 0
-            digest_bytes = _LONG_DIGEST_BYTES + 16 * field_count if is_long else i64(_SHORT_DIGEST_BYTES)
-            write_number(out, 4, _KEY + len(key) + digest_bytes)
-            write_i64_le(out, name_hash)
-            write_i64_le(out, entry.expire_at_ms)
-            write_number(out, 4, part)
-            write_number(out, 4, len(key))
-            write_number(out, 4, entry.db_index)
-            out.write(key)
-            out.append(u8(hashes.kind))
-            write_i64_le(out, hashes.content)
-            if is_long:
-                write_i64_le(out, hashes.counters)
-                write_i64_le(out, hashes.consumers)
-                for field in sorted(hashes.fields):
-                    write_i64_le(out, field)
-                    write_i64_le(out, hashes.fields[field])
-            if len(out) >= FLUSH_BYTES:
-                self._flush(partition)
+            self.add(entry.db_index, entry.key, entry.expire_at_ms, part, self.hasher.hash_entry(entry))
+
+    def add(self, db_index: i64, key: bytes, expire_at_ms: i64, tag: i64, hashes: ContentHasher) -> None:
+        name_hash = mixed(hash_of(key) ^ db_index)
+        partition = (name_hash >> self.shift) & (PARTITIONS - 1)
+        out = self.writers[partition]
+        field_count: i64 = len(hashes.fields)
+        is_long = field_count > 0 or hashes.counters != 0 or hashes.consumers != 0
+        digest_bytes = _LONG_DIGEST_BYTES + 16 * field_count if is_long else i64(_SHORT_DIGEST_BYTES)
+        write_number(out, 4, _KEY + len(key) + digest_bytes)
+        write_i64_le(out, name_hash)
+        write_i64_le(out, expire_at_ms)
+        write_i64_le(out, tag)
+        write_number(out, 4, len(key))
+        write_number(out, 4, db_index)
+        out.write(key)
+        out.append(u8(hashes.kind))
+        write_i64_le(out, hashes.content)
+        if is_long:
+            write_i64_le(out, hashes.counters)
+            write_i64_le(out, hashes.consumers)
+            for field in sorted(hashes.fields):
+                write_i64_le(out, field)
+                write_i64_le(out, hashes.fields[field])
+        if len(out) >= FLUSH_BYTES:
+            self._flush(partition)
 
     def add_records(self, records: bytes) -> None:
         at: i64 = 0
@@ -182,9 +184,9 @@ class Join:
             ours = self._pair(theirs) if their_ms >= 0 else i64(-1)
             if ours >= 0:
                 our_ms = read_i64_le(self.source, ours + _EXPIRY)
-                deltas = samples[load(self.source, ours + _PART, 4)]
+                deltas = samples[read_i64_le(self.source, ours + _TAG)]
                 if our_ms >= 0 and len(deltas) < limit:
-                    their_lead_ms = their_leads_ms[load(self.target, theirs + _PART, 4)]
+                    their_lead_ms = their_leads_ms[read_i64_le(self.target, theirs + _TAG)]
                     deltas.append(int(their_ms - our_ms) - their_lead_ms)
             theirs += load(self.target, theirs, 4)
 
@@ -194,6 +196,7 @@ class Join:
         """The keys that are not known to be equal. A negative tolerance ignores the expiry times of keys.
 
         Expiry times match if they are the same, or within the tolerance after subtracting the lead of each one's part.
+        Without leads they must be the same, and the tags may be any numbers.
         """
         source = self.source
         target = self.target
@@ -209,8 +212,8 @@ class Join:
                         _key_at(target, theirs),
                         None if ours < 0 else _digest_at(source, ours),
                         _digest_at(target, theirs),
-                        0 if ours < 0 else int(load(source, ours + _PART, 4)),
-                        int(load(target, theirs + _PART, 4)),
+                        0 if ours < 0 else int(read_i64_le(source, ours + _TAG)),
+                        int(read_i64_le(target, theirs + _TAG)),
                     )
                 )
             theirs += load(target, theirs, 4)
@@ -220,8 +223,8 @@ class Join:
             ours = table[slot] - 1
             if ours >= 0:
                 db_index = int(load(source, ours + _DATABASE, 4))
-                part = int(load(source, ours + _PART, 4))
-                found.append((db_index, _key_at(source, ours), _digest_at(source, ours), None, part, 0))
+                tag = int(read_i64_le(source, ours + _TAG))
+                found.append((db_index, _key_at(source, ours), _digest_at(source, ours), None, tag, 0))
             slot += 1
         return found
 
@@ -237,9 +240,9 @@ class Join:
         their_ms = read_i64_le(self.target, theirs + _EXPIRY)
         if our_ms == their_ms or tolerance_ms < 0:
             return True
-        if our_ms < 0 or their_ms < 0:
+        if our_ms < 0 or their_ms < 0 or not our_leads_ms:
             return False
-        our_lead_ms: i64 = our_leads_ms[load(self.source, ours + _PART, 4)]
-        their_lead_ms: i64 = their_leads_ms[load(self.target, theirs + _PART, 4)]
+        our_lead_ms: i64 = our_leads_ms[read_i64_le(self.source, ours + _TAG)]
+        their_lead_ms: i64 = their_leads_ms[read_i64_le(self.target, theirs + _TAG)]
         shift_ms = their_lead_ms - our_lead_ms
         return shift_ms - tolerance_ms <= their_ms - our_ms <= shift_ms + tolerance_ms

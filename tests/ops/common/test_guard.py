@@ -62,7 +62,6 @@ CHANGES = re.compile(
 EXEMPT = {
     "cli/frozen_server.py": "a temporary server that removes its own directory",
     "ops/backup/scratch.py": "a temporary server",
-    "ops/files/key_parts.py": "temporary files",
     "ops/common/console.py": "/dev/null",
     "ops/common/targets.py": "the password command",
     "ops/common/tunnel.py": "ssh as a transport",

@@ -9,6 +9,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.ops.files.rdb_text import JsonText
 from gossamer.rdb.conversion import Converter
+from gossamer.rdb.digest_records import Partitioner
 from gossamer.rdb.elements import ElementReader
 from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.input import Input
@@ -37,7 +38,7 @@ PASSERS: dict[str, Callable[[], RawValueHandler]] = {
     "report": lambda: Measurer(Summary(0, b":", 5), False, False),
     "table": lambda: Measurer(MemoryTable(nothing, bytes, 0, 3), True, True),
     "json": lambda: ElementReader(JsonText(nothing)),
-    "records": lambda: KeyRecords(nothing, 3, True, False),
+    "records": lambda: KeyRecords(Partitioner(nothing, 0), nothing, None, None),
     "conversion": converter,
 }
 

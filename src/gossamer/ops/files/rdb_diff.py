@@ -1,31 +1,40 @@
 """Compares two snapshots: by key prefix, and key by key.
 
-Owns the comparison and its texts. Both sides are read once, partitioned by key, and compared one
-partition at a time, so files may have any size.
+Owns the totals and the texts. The digests and their join are those of `gossamer compare`, so files may have any size.
 """
 
 from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 from gossamer.ops.common.progress import Progress, size_text
+from gossamer.ops.data.digest import Digest
+from gossamer.ops.data.digest_table import DigestTable
+from gossamer.ops.data.key_set import KeySet
+from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.sources import Source
-from gossamer.ops.files.key_parts import KeyParts, parts_for
-from gossamer.ops.files.rdb_reading import Selection
+from gossamer.ops.files.rdb_reading import Head, Selection, read_source
 from gossamer.ops.files.rdb_report import short, table, time_text
 from gossamer.ops.files.rdb_text import spelled_cell, utf8_of
-from gossamer.rdb.key_records import Record
+from gossamer.rdb.key_records import KeyRecords
 from gossamer.rdb.measure import KINDS
 from gossamer.rdb.summary import character_classes, prefix_above, prefix_of
 
-KIND, MEMORY, EXPIRY, ELEMENTS, CONTENT = range(5)  # the fields of a key's Record (rdb/key_records.py)
 PREFIXES_MAX: Final = 20000
 EXPIRY_TOLERANCE_MS: Final = 1
 CSV_HEADER: Final = "change,database,type,key,size_before,size_after,expiry_before,expiry_after"
 WHAT: Final = ("added", "removed", "changed", "expiry")  # "expiry": only the expire time has changed
+
+
+class Record(NamedTuple):
+    kind: int
+    memory_bytes: int
+    expire_at_ms: int
 
 
 @dataclass(frozen=True)
@@ -39,7 +48,9 @@ class Change:
     after: Record | None
 
     def grown_bytes(self) -> int:
-        return (self.after[MEMORY] if self.after else 0) - (self.before[MEMORY] if self.before else 0)
+        return (self.after.memory_bytes if self.after else 0) - (
+            self.before.memory_bytes if self.before else 0
+        )
 
 
 @dataclass
@@ -62,13 +73,13 @@ class Difference:
         self.heap: list[tuple[int, int, Change]] = []
         self.changes = 0
 
-    def add_key(self, side: int, key: bytes, record: Record) -> None:
+    def add_key(self, side: int, key: bytes, memory_bytes: int) -> None:
         prefix = prefix_of(key, self.classes)
         while len(self.prefixes) >= PREFIXES_MAX and prefix and prefix not in self.prefixes:
             prefix = prefix_above(prefix, self.classes)
         for growth in (self.prefixes.setdefault(prefix, Growth()), self.total):
             growth.keys[side] += 1
-            growth.memory[side] += record[MEMORY]
+            growth.memory[side] += memory_bytes
 
     def record(self, change: Change) -> None:
         self.counts[change.what] += 1
@@ -83,31 +94,28 @@ class Difference:
         return [change for _, _, change in sorted(self.heap, key=lambda entry: entry[:2], reverse=True)]
 
 
-def change_of(before: Record, after: Record) -> str:
-    """How a key has changed: "changed", "expiry", or empty if it is the same."""
-    if (
-        before[KIND] != after[KIND]
-        or before[ELEMENTS] != after[ELEMENTS]
-        or before[CONTENT] != after[CONTENT]
-    ):
+def change_of(before: Digest | None, after: Digest | None) -> str:
+    """How a key has changed: one of WHAT, or empty if it is the same."""
+    if before is None or after is None:
+        return "added" if before is None else "removed"
+    if not before.has_value_of(after, 0):
         return "changed"
-    return "expiry" if abs(before[EXPIRY] - after[EXPIRY]) > EXPIRY_TOLERANCE_MS else ""
+    return "expiry" if abs(before.expire_at_ms - after.expire_at_ms) > EXPIRY_TOLERANCE_MS else ""
 
 
-def changes_between(old: KeyParts, new: KeyParts, difference: Difference) -> Iterator[Change]:
-    """Every key that differs."""
-    for part in range(old.parts):
-        before = dict(old.read(part))
-        for (_, key), record in before.items():
-            difference.add_key(0, key, record)
-        for name, record in new.read(part):
-            difference.add_key(1, name[1], record)
-            was = before.pop(name, None)
-            what = "added" if was is None else change_of(was, record)
-            if what:
-                yield Change(what, *name, was, record)
-        for name, record in before.items():
-            yield Change("removed", *name, record, None)
+def changes_between(old: DigestTable, new: DigestTable) -> Iterator[Change]:
+    """Every key that differs, ordered by database and name."""
+    with KeyTable() as found:
+        for join in old.joins(new):
+            found.add_all((each[:2], each[2:]) for each in join.mismatches([], [], 0))
+        for batch in found.batches():
+            for name, (before, after, before_bytes, after_bytes) in batch.items():
+                before, after = before and Digest(*before), after and Digest(*after)
+                if what := change_of(before, after):
+                    was = before and Record(before.kind, before_bytes, before.expire_at_ms)
+                    yield Change(
+                        what, *name, was, after and Record(after.kind, after_bytes, after.expire_at_ms)
+                    )
 
 
 def compare(
@@ -120,13 +128,16 @@ def compare(
     on_change: Callable[[Change], None] | None = None,
 ) -> Difference:
     """Compare two sides, each of one or more snapshots. `on_change` is called for every key that differs."""
-    parts = parts_for([*old, *new])
     difference = Difference(separators, largest)
-    with KeyParts(parts) as before, KeyParts(parts) as after:
-        for sources, side in ((old, before), (new, after)):
-            for source in sources:
-                side.add(source, progress, True, selection, False)
-        for change in changes_between(before, after, difference):
+    with closing(DigestTable()) as before, closing(DigestTable()) as after:
+        for side, (sources, digests) in enumerate(((old, before), (new, after))):
+            with KeySet() as names:
+                seen = names.fingerprints if len(sources) > 1 else None
+                on_key = partial(difference.add_key, side)
+                for source in sources:
+                    records = KeyRecords(digests.partitioner, on_key, selection.key_filter(), seen)
+                    read_source(source, records, Head(records), progress)
+        for change in changes_between(before, after):
             difference.record(change)
             if on_change is not None:
                 on_change(change)
@@ -143,14 +154,14 @@ def signed_size(size: int) -> str:
 def kind_text(change: Change) -> str:
     record = change.after or change.before
     assert record is not None
-    return KINDS[record[KIND]].decode()
+    return KINDS[record.kind].decode()
 
 
 def csv_line(change: Change) -> str:
     """A change as a CSV line, with the columns of CSV_HEADER."""
-    sizes = [str(record[MEMORY]) if record else "" for record in (change.before, change.after)]
+    sizes = [str(record.memory_bytes) if record else "" for record in (change.before, change.after)]
     times = [
-        str(record[EXPIRY]) if record and record[EXPIRY] != -1 else ""
+        str(record.expire_at_ms) if record and record.expire_at_ms != -1 else ""
         for record in (change.before, change.after)
     ]
     key = spelled_cell(change.key, "").decode()
@@ -184,7 +195,7 @@ def difference_lines(difference: Difference, limit: int) -> Iterator[str]:
             ["key", "change", "type", "db", "memory", "expires"],
             [
                 [short(c.key), c.what, kind_text(c), str(c.database), signed_size(c.grown_bytes())]
-                + [time_text(c.after[EXPIRY]) if c.after else ""]
+                + [time_text(c.after.expire_at_ms) if c.after else ""]
                 for c in changes
             ],
             3,
@@ -208,7 +219,7 @@ def difference_object(difference: Difference) -> dict[str, object]:
         "largest": [
             {
                 "key": utf8_of(c.key), "change": c.what, "type": kind_text(c), "database": c.database,
-                "memory_bytes": [c.before[MEMORY] if c.before else 0, c.after[MEMORY] if c.after else 0],
+                "memory_bytes": [c.before.memory_bytes if c.before else 0, c.after.memory_bytes if c.after else 0],
             }
             for c in difference.largest()
         ],

@@ -21,12 +21,12 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
 from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, key_text, loss_lines
 from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, SnapshotFile
 from gossamer.ops.data.sources import Source
-from gossamer.ops.files.key_parts import KeyParts, parts_for
-from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, read_source
+from gossamer.ops.files.rdb_reading import Head, ToolError, read_source
 from gossamer.ops.files.rdb_text import backslashed
 from gossamer.rdb.ambiguous import form_of_file
 from gossamer.rdb.conversion import LOST_MODULE, Converter
@@ -40,6 +40,7 @@ from gossamer.rdb.format import (
     VERSION_VALKEY_LAST_READ,
     common_version,
 )
+from gossamer.rdb.key_records import RepeatedKeys
 from gossamer.rdb.writer import Writer
 
 # The RDB version for each server: the newest one that all releases with that version number can read.
@@ -282,17 +283,11 @@ def split(
 
 def repeated_keys(sources: Sequence[Source], progress: Progress) -> dict[tuple[int, bytes], int]:
     """The keys in more than one snapshot, and how often: a server refuses a file that has a key twice."""
-    found: dict[tuple[int, bytes], int] = {}
-    with KeyParts(parts_for(sources)) as parts:
+    with KeySet() as names:
+        repeated = RepeatedKeys(names.fingerprints)
         for source in sources:
-            parts.add(source, progress, False, Selection(), False)
-        for part in range(parts.parts):
-            seen: set[tuple[int, bytes]] = set()
-            for name, _ in parts.read(part):
-                if name in seen:
-                    found[name] = found.get(name, 1) + 1
-                seen.add(name)
-    return found
+            read_source(source, repeated, Head(repeated), progress)
+    return repeated.counts
 
 
 def merge(
