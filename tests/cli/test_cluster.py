@@ -8,6 +8,8 @@ from gossamer.cli.cluster import SUBCOMMANDS
 from gossamer.cli.cluster import main as cluster
 from gossamer.cli.cluster_syntax import Line, parse
 from gossamer.cli.options import UsageError
+from gossamer.cli.session import fields_of
+from gossamer.ops.cluster.rebalance import RebalanceOptions
 from gossamer.ops.common.targets import Address
 
 
@@ -38,7 +40,10 @@ def line_of(*words: str) -> Line:
     ],
 )
 def test_every_alias_of_an_option_works(words: list[str], name: str, value: object) -> None:
-    assert getattr(line_of(*words).options, name) == value
+    line = line_of(*words)
+    holders = (line.options, line.migration(), fields_of(RebalanceOptions, line.arguments), line.arguments)
+    found = next(getattr(each, name) for each in holders if hasattr(each, name))
+    assert (dict(found) if isinstance(value, dict) else found) == value
 
 
 @pytest.mark.parametrize("words", [["--foo"], ["--replicas"], ["--replicas", "x"], ["--weight", "a"], ["-x"]])
@@ -57,7 +62,7 @@ def test_a_node_is_named_in_each_of_the_usual_ways(words: list[str]) -> None:
 def test_the_arguments_of_a_called_command_are_left_alone() -> None:
     line = line_of("call", "h:1", "config", "get", "--yes", "-x", "--cluster-only-masters")
     assert line.rest == ["h:1", "config", "get", "--yes", "-x"]
-    assert (line.options.only, line.options.yes) == ("primaries", False)
+    assert (line.arguments.only, line.options.yes) == ("primaries", False)
 
 
 def test_passwords_come_from_the_environment_and_are_not_shown(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ from gossamer.cli.cluster_syntax import WRONG_NUMBER, Line, run_cluster
 from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, READ_SNAPSHOT
 from gossamer.cli.options import YES, Arguments, Option
 from gossamer.cli.restore import WRITE_COMMANDS
-from gossamer.cli.session import JSON, WAIT, Job, run_session
+from gossamer.cli.session import JSON, WAIT, Job, fields_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, target_of_text
@@ -38,17 +38,17 @@ def main(argv: list[str]) -> int:
 
 
 def create(line: Line) -> Job:
-    from gossamer.ops.cluster.create import run_create
+    from gossamer.ops.cluster.create import CreateOptions, run_create
 
     line.options.seeds = [address for word in line.exactly(-1) for address in line.parse_addresses(word)]
-    return run_create
+    return lambda session: run_create(session, fields_of(CreateOptions, line.arguments))
 
 
 def add_node(line: Line) -> Job:
     from gossamer.ops.cluster.members import run_add_node
 
     line.options.seeds = [line.parse_addresses(word)[0] for word in line.exactly(2)]
-    return run_add_node
+    return lambda session: run_add_node(session, line.arguments.as_replica, line.arguments.primary_id)
 
 
 def forget(line: Line) -> Job:
@@ -57,9 +57,10 @@ def forget(line: Line) -> Job:
     node_ids = [word for word in line.rest if len(word) == 40 and ":" not in word]
     line.rest = [word for word in line.rest if word not in node_ids] or [DEFAULT_TARGET]
     line.read_seed()
-    if not node_ids and not line.rest and not line.options.dead:
+    given = line.arguments
+    if not node_ids and not line.rest and not given.dead:
         raise Stop(f"{WRONG_NUMBER}: name a running node, then the nodes to forget or --dead", to_stderr=True)
-    return lambda session: run_forget(session, [*node_ids, *line.rest])
+    return lambda session: run_forget(session, [*node_ids, *line.rest], given.dead, given.watch_s)
 
 
 def join(line: Line) -> Job:
@@ -68,21 +69,23 @@ def join(line: Line) -> Job:
     from gossamer.ops.cluster.steps import DesiredLayout
 
     line.exactly(0)
-    options = line.options
-    wanted = DesiredLayout(line.arguments.shards, options.replicas, options.scales_in, options.grace_s)
-    once = options.once or options.dry_run
-    joining = JoinOptions(Lookup(options.dns, options.resolver), wanted, once, options.interval_s)
+    given = line.arguments
+    wanted = DesiredLayout(given.shards, given.replicas, given.scales_in, given.grace_s)
+    once = given.once or given.dry_run
+    joining = JoinOptions(Lookup(given.dns, given.resolver), wanted, once, given.interval_s, line.migration())
     if not once and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # PID 1 of a container has no default handler
     return lambda session: run_join(session, joining)
 
 
 def up(line: Line) -> Job:
+    from gossamer.ops.cluster.create import CreateOptions
     from gossamer.ops.cluster.local import run_up
 
     line.exactly(0)
     given = line.arguments
-    return lambda session: run_up(session, Path(given.dir), given.shards, given.port, given.server)
+    layout = fields_of(CreateOptions, given)
+    return lambda session: run_up(session, layout, Path(given.dir), given.shards, given.port, given.server)
 
 
 def down(line: Line) -> Job:
@@ -96,7 +99,7 @@ def check(line: Line) -> Job:
     from gossamer.ops.cluster.check import run_check
 
     line.after_seed(0)
-    return run_check
+    return lambda session: run_check(session, line.arguments.search_multiple_owners)
 
 
 def info(line: Line) -> Job:
@@ -110,21 +113,27 @@ def fix(line: Line) -> Job:
     from gossamer.ops.cluster.fix import run_fix
 
     line.after_seed(0)
-    return run_fix
+    given = line.arguments
+    return lambda session: run_fix(
+        session, line.migration(), given.search_multiple_owners, given.fix_unreachable
+    )
 
 
 def reshard(line: Line) -> Job:
     from gossamer.ops.cluster.reshard import run_reshard
 
     line.after_seed(0)
-    return run_reshard
+    given = line.arguments
+    return lambda session: run_reshard(session, line.migration(), given.sources, given.to, given.slots)
 
 
 def rebalance(line: Line) -> Job:
-    from gossamer.ops.cluster.rebalance import run_rebalance
+    from gossamer.ops.cluster.rebalance import RebalanceOptions, run_rebalance
 
     line.after_seed(0)
-    return run_rebalance
+    return lambda session: run_rebalance(
+        session, line.migration(), fields_of(RebalanceOptions, line.arguments)
+    )
 
 
 def del_node(line: Line) -> Job:
@@ -147,7 +156,7 @@ def rolling(line: Line) -> Job:
     from gossamer.ops.cluster.rolling import run_rolling
 
     line.after_seed(0)
-    return run_rolling
+    return lambda session: run_rolling(session, line.arguments.restart_command, line.arguments.allows_loss)
 
 
 def call(line: Line) -> Job:
@@ -155,7 +164,7 @@ def call(line: Line) -> Job:
 
     line.writes = False  # the called command may be a read; the connection checks that
     words = line.after_seed(-1)
-    return lambda session: run_call(session, words)
+    return lambda session: run_call(session, words, line.arguments.only)
 
 
 def set_timeout(line: Line) -> Job:
@@ -175,7 +184,9 @@ def import_keys(line: Line) -> Job:
         raise Stop("[ERR] Option '--cluster-from' is required for subcommand 'import'.", to_stderr=True)
     password = getpass.getpass("Please input source's password: ") if given.from_askpass else given.from_pass
     source = target_of_text(given.source, Access(given.from_user, password))
-    return lambda session: run_import(session, source)
+    if given.timeout_ms is not None:
+        given.warn("--timeout has no effect with cluster import, which does not use MIGRATE")
+    return lambda session: run_import(session, source, given.copy, given.replace)
 
 
 def backup(line: Line) -> Job:

@@ -1,7 +1,6 @@
 """The options of `gossamer cluster`, under the names of redis-cli, valkey-cli and redis-trib.rb.
 
-An option sets the field of `ops.common.session.SessionOptions` that its `dest` names; the defaults are
-there. redis-cli accepts every option with every subcommand. Here a subcommand that writes refuses the options
+redis-cli accepts every option with every subcommand. Here a subcommand that writes refuses the options
 of other subcommands: ignoring `--slots 10` would move more than the user expects. An option marked `harmless`
 only causes a warning.
 """
@@ -39,7 +38,12 @@ JOURNAL: Final = Option(
     harmless=True,
 )
 REPLICAS: Final = Option(
-    "--replicas", type=number, metavar="N", help="replicas for each primary (default: 0)", harmless=True
+    "--replicas",
+    type=number,
+    default=0,
+    metavar="N",
+    help="replicas for each primary (default: 0)",
+    harmless=True,
 )
 DURABILITY: Final = Option(
     "--durability",
@@ -122,7 +126,7 @@ MIGRATION: Final = (
 )
 JOIN: Final = (
     Option("--dns", required=True, metavar="NAME[:PORT]", help="the name that resolves to all nodes"),
-    Option("--resolver", metavar="IP", help="the DNS server to ask", harmless=True),
+    Option("--resolver", default="", metavar="IP", help="the DNS server to ask", harmless=True),
     SHARDS,
     REPLICAS,
     flag("--once", help="exit when the cluster is complete", harmless=True),
@@ -135,6 +139,7 @@ JOIN: Final = (
     Option(
         "--grace",
         dest="grace_s",
+        default=300.0,
         type=duration_s,
         metavar="DURATION",
         help="how long a missing node may take to return (default: 5m)",
@@ -142,6 +147,7 @@ JOIN: Final = (
     Option(
         "--interval",
         dest="interval_s",
+        default=2.0,
         type=duration_s,
         metavar="DURATION",
         help="time between checks (default: 2s)",
@@ -154,6 +160,7 @@ ADD_NODE: Final = (
         "--primary-id",
         "--master-id",
         "--primaries-id",
+        default="",
         metavar="ID",
         help="its primary (default: the one with the fewest replicas)",
         only_with="--replica",
@@ -173,8 +180,8 @@ FORGET: Final = (
 )
 RESHARD: Final = (
     Option("--from", dest="sources", type=names, action="extend", metavar="ID,...|all", help="source nodes"),
-    Option("--to", metavar="ID", help="the receiving node"),
-    Option("--slots", type=int, metavar="N", help="how many slots to move"),
+    Option("--to", default="", metavar="ID", help="the receiving node"),
+    Option("--slots", type=int, default=0, metavar="N", help="how many slots to move"),
 )
 REBALANCE: Final = (
     Option(

@@ -15,8 +15,9 @@ from gossamer.cli.cluster_options import WITHOUT_EFFECT
 from gossamer.cli.connection import CONNECTION_OPTIONS, access_of, target_of
 from gossamer.cli.options import Arguments, Option, UsageError
 from gossamer.cli.runner import ERROR, execute, overview
-from gossamer.cli.session import options_of
+from gossamer.cli.session import fields_of, options_of
 from gossamer.cli.subcommand import Subcommand
+from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Address, access_from_environment, with_seed_name, without_passwords
@@ -117,13 +118,15 @@ class Line:
         self.rest: list[str] = arguments.rest
         self.writes = arguments.writes_servers
         self.options = options = options_of(arguments)
-        options.weights, options.zones = dict(options.weights), dict(options.zones)
         options.yes = options.yes or os.environ.get("REDISCLI_CLUSTER_YES") == "1"
         if "password" in arguments:
             options.access = with_seed_name(
-                access_from_environment(access_of(arguments)), options.dns.partition(":")[0]
+                access_from_environment(access_of(arguments)), getattr(arguments, "dns", "").partition(":")[0]
             )
         self.default_access = options.access
+
+    def migration(self) -> MigrationOptions:
+        return fields_of(MigrationOptions, self.arguments)
 
     def parse_addresses(self, text: str) -> list[Address]:
         """The addresses of HOST:PORT, HOST:PORT@BUS, a URL or @NAME. A login in `text` applies to all nodes."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import fields
-from typing import Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from gossamer.cli.options import Arguments, Option, flag
 from gossamer.cli.values import duration_s
@@ -16,7 +16,11 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
 Job = Callable[[Session], int]
+Options = TypeVar("Options", bound="DataclassInstance")
 
 JSON: Final = flag("--json", help="print one JSON document; other output goes to standard error")
 WAIT: Final = Option(
@@ -29,16 +33,14 @@ WAIT: Final = Option(
 )
 
 
+def fields_of(kind: type[Options], arguments: Arguments) -> Options:
+    """Build a dataclass of options: each option sets the field that its `dest` names."""
+    values = {each.name: getattr(arguments, each.name, None) for each in fields(kind)}
+    return kind(**{name: value for name, value in values.items() if value is not None})
+
+
 def options_of(arguments: Arguments) -> SessionOptions:
-    """Build the `SessionOptions`: each option sets the field that its `dest` names."""
-    values = vars(arguments)
-    return SessionOptions(
-        **{
-            each.name: values[each.name]
-            for each in fields(SessionOptions)
-            if values.get(each.name) is not None
-        }
-    )
+    return fields_of(SessionOptions, arguments)
 
 
 def run_session(options: SessionOptions, job: Job) -> int:

@@ -86,16 +86,18 @@ def test_the_pace_follows_how_long_keys_take(monkeypatch: pytest.MonkeyPatch) ->
     assert fixed.keys == 10
 
 
-def test_a_journal_is_found_by_the_same_arguments_until_the_work_is_done(tmp_path: Path) -> None:
+def test_a_journal_is_found_by_the_same_arguments_until_the_work_is_done(tmp_path: Path, capsys) -> None:
     moves = [Move(1, "a", "b"), Move(2, "a", "b"), Move(9, "a", "c")]
-    assert Journal("reshard", ["x"], str(tmp_path)).write({"moves": moves_to_journal(moves)}) == ""
+    Journal("reshard", ["x"], str(tmp_path)).write({"moves": moves_to_journal(moves)})
+    assert capsys.readouterr().err == ""
     assert Journal("reshard", ["y"], str(tmp_path)).read() == {}
     found = Journal("reshard", ["x"], str(tmp_path))
     assert moves_from_journal(found.read()["moves"]) == moves
     found.end()
     assert found.read() == {} and list(tmp_path.iterdir()) == []
     assert moves_json(moves)[0] == {"from": "a", "to": "b", "slots": "1-2", "count": 2}
-    assert "no journal in" in Journal("reshard", ["x"], "/proc/none").write({})
+    Journal("reshard", ["x"], "/proc/none").write({})
+    assert "no journal in" in capsys.readouterr().err
 
 
 def test_ranges_are_abbreviated() -> None:

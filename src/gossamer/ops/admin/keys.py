@@ -8,18 +8,23 @@ request, so that slots do not matter.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import product
 from typing import Final
 
 from gossamer.base.info import databases_in
 from gossamer.ops.common.client import Refused, Reply
+from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
-from gossamer.ops.shell.key_sampling import key_text, scan
+from gossamer.ops.data.shards import Layout
+from gossamer.ops.shell.key_sampling import key_text
 from gossamer.resp.reply_reader import ErrorReply
 
 SCAN_COUNT: Final = 500
@@ -27,6 +32,8 @@ SHARE: Final = 0.25  # the largest fraction of a server's time that the tool use
 REST_MAX_S: Final = 1.0
 EXAMPLES: Final = 5
 REPORT_EVERY_S: Final = 5.0
+
+Servers = Sequence[InspectedServer]
 
 
 @dataclass(frozen=True)
@@ -46,6 +53,7 @@ class Found:
     keys: int = 0
     by_server: dict[str, int] = field(default_factory=dict)
     examples: list[str] = field(default_factory=list)
+    problem: str = ""  # why the count may be wrong
 
 
 def watch_primaries(session: Session, target: Target) -> Callable[[], str]:
@@ -57,30 +65,49 @@ def watch_primaries(session: Session, target: Target) -> Callable[[], str]:
         raise Stop(f"[ERR] Nothing was changed, because {error}.") from None
 
 
-def run_keys(session: Session, target: Target, job: KeysJob) -> int:
-    writes = job.verb != "count" and not session.options.dry_run
-    failover = watch_primaries(session, target) if writes else lambda: ""
+@contextmanager
+def open_primaries(session: Session, target: Target) -> Iterator[OpenSystem]:
     with open_system(target, session.connect, only_primaries=True) as opened:
         opened.refuse_absent()
         if not opened.servers:
             raise Stop(f"[ERR] The primary of {target} does not answer.")
         for server in opened.servers:
             server.connection.set_timeout(session.options.wait_s or None)
+        yield opened
+
+
+def primaries_by_pass(session: Session, target: Target, opened: OpenSystem) -> Iterator[Servers]:
+    if opened.system.kind != "cluster":
+        yield opened.servers
+        return
+    for _ in passes(lambda: Layout(target, session.connect, needs_all_slots=False).fingerprint()):
+        with open_primaries(session, target) as current:
+            yield current.servers
+
+
+def run_keys(session: Session, target: Target, job: KeysJob) -> int:
+    writes = job.verb != "count" and not session.options.dry_run
+    failover = watch_primaries(session, target) if writes else lambda: ""
+    with open_primaries(session, target) as opened:
+        each_pass = partial(primaries_by_pass, session, target, opened)
         used = sorted({each for server in opened.servers for each in databases_in(server.info("keyspace"))})
         databases = used if job.in_all_databases else [target.database]
-        found = count(opened, job, databases)
+        found = count(each_pass(), job, databases)
         session.document.update(
             pattern=job.pattern.decode("utf-8", "backslashreplace"), keys=found.keys, servers=found.by_server
         )
         report(session, found, job)
         if not target.names_database:
             report_others(session, opened, job, [each for each in used if each not in databases])
-        if not writes or not found.keys:
+        if not writes or not (found.keys or found.problem):
             return 0
         what = "Delete them" if job.verb == "delete" else f"Expire them in {job.ttl_ms / 1000:g} s"
         if not session.agreed(f"{what}? (type 'yes' to accept): "):
             return 1
-        return change(session, opened, job, databases, failover)
+        try:
+            return change(session, each_pass(), job, databases, failover)
+        except SlotsKeepMoving as error:
+            raise Stop(f"[ERR] Only the keys that were found are changed. {error}") from None
 
 
 def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> None:
@@ -88,7 +115,7 @@ def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases:
     others = {}
     for database in databases:
         try:
-            others[database] = keys = count(opened, job, [database]).keys
+            others[database] = keys = count([opened.servers], job, [database]).keys
         except Refused as error:
             session.print_line(f"*** Database {database} was not searched: {error}")
             continue
@@ -99,34 +126,31 @@ def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases:
     session.document["other_databases"] = others
 
 
-def batches(server: InspectedServer, job: KeysJob, databases: Sequence[int]) -> Iterator[list[bytes]]:
-    """The matching keys. While a batch is handled, its database is selected."""
-    for database in databases:
+def batches(
+    servers: Servers, job: KeysJob, databases: Sequence[int]
+) -> Iterator[tuple[InspectedServer, list[bytes]]]:
+    """The matching keys, with their database selected. The longer a batch took, the longer the pause after it."""
+    for server, database in product(servers, databases):
         server.select(database)
-        yield from paced_scan(server, job)
-
-
-def paced_scan(server: InspectedServer, job: KeysJob) -> Iterator[list[bytes]]:
-    """The keys in batches, with pauses in between. The longer a server worked, the longer the pause."""
-    started_s = time.monotonic()
-    for keys in scan(server.connection, job.pattern, SCAN_COUNT):
-        yield keys
-        elapsed_s = time.monotonic() - started_s
-        if not job.at_full_speed:
-            time.sleep(min(elapsed_s * (1 / SHARE - 1), REST_MAX_S))
         started_s = time.monotonic()
+        for keys in scan(server.connection, job.pattern, SCAN_COUNT):
+            yield server, keys
+            if not job.at_full_speed:
+                time.sleep(min((time.monotonic() - started_s) * (1 / SHARE - 1), REST_MAX_S))
+            started_s = time.monotonic()
 
 
-def count(opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> Found:
+def count(each_pass: Iterable[Servers], job: KeysJob, databases: Sequence[int]) -> Found:
     found = Found()
-    for server in opened.servers:
-        seen = 0
-        for keys in batches(server, job, databases):
-            seen += len(keys)
-            if keys and len(found.examples) < EXAMPLES:
-                found.examples += [key_text(key) for key in keys[: EXAMPLES - len(found.examples)]]
-        found.by_server[str(server)] = seen
-        found.keys += seen
+    try:
+        for servers in each_pass:
+            found = Found(by_server=dict.fromkeys(map(str, servers), 0))
+            for server, keys in batches(servers, job, databases):
+                found.keys += len(keys)
+                found.by_server[str(server)] += len(keys)
+                found.examples += map(key_text, keys[: EXAMPLES - len(found.examples)])
+    except SlotsKeepMoving as error:
+        found.problem = str(error)
     return found
 
 
@@ -135,6 +159,8 @@ def report(session: Session, found: Found, job: KeysJob) -> None:
     for server, keys in found.by_server.items():
         session.print_line(f"{server}: {keys} keys")
     session.print_line(f"[OK] {found.keys} keys match {pattern}.")
+    if found.problem:
+        session.print_line(f"[WARNING] {found.problem}")
     if found.keys and job.verb != "count":
         session.print_line(f"    For example: {', '.join(found.examples)}")
 
@@ -163,21 +189,23 @@ def apply(server: InspectedServer, job: KeysJob, keys: list[bytes]) -> list[Repl
 
 def change(
     session: Session,
-    opened: OpenSystem,
+    each_pass: Iterable[Servers],
     job: KeysJob,
     databases: Sequence[int],
     failover: Callable[[], str],
 ) -> int:
     """Change each key. Returns 1 if a server refused some, else 0."""
-    seen, done, refused = 0, 0, dict[str, int]()
+    seen, done, refused = 0, 0, Counter[str]()
     reported_s = time.monotonic()
-    for server in opened.servers:
-        for keys in batches(server, job, databases):
+    for servers in each_pass:
+        seen, refused = 0, Counter()
+        if job.extends:  # each pass changes every key again
+            done = 0
+        for server, keys in batches(servers, job, databases):
             seen += len(keys)
             for reply in apply(server, job, keys):
                 if isinstance(reply, ErrorReply):
-                    code = reply.message.decode("utf-8", "replace").partition(" ")[0]
-                    refused[code] = refused.get(code, 0) + 1
+                    refused[reply.code().decode("utf-8", "replace")] += 1
                 elif isinstance(reply, int):
                     done += reply
             if time.monotonic() - reported_s > REPORT_EVERY_S:
@@ -187,7 +215,7 @@ def change(
         raise Stop(f"[ERR] The changes may have been lost, because {reason}. Run the command again.")
     word = "deleted" if job.verb == "delete" else "will expire"
     session.print_line(f"[OK] {done} keys {word}.")
-    if job.verb == "expire" and not job.extends and (sooner := seen - done - sum(refused.values())):
+    if job.verb == "expire" and not job.extends and (sooner := seen - done - refused.total()) > 0:
         session.print_line(f"    {sooner} keys already expire sooner; --extend lengthens their TTL.")
     session.document.update(done=done, refused=refused)
     for code, times in refused.items():

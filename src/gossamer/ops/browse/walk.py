@@ -1,8 +1,7 @@
 """Visits every key of a system by SCAN, at a bounded rate, through failovers and resharding.
 
 A key that exists during the whole walk is yielded at least once; the caller removes duplicates. A cursor is valid only
-in the process that issued it, so a shard starts again when its primary changes. A migrating key can be missed on both
-nodes, so all shards are walked again until no slot moves during a pass.
+in the process that issued it, so a shard starts again when its primary changes.
 """
 
 from __future__ import annotations
@@ -17,6 +16,8 @@ from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.source import SourceRouter, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.scanning import SlotsKeepMoving, passes
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.router import NoDatabase, is_transient
@@ -28,7 +29,6 @@ FIRST_COUNT: Final = 200
 SERVER_SHARE: Final = 0.5  # the largest fraction of its time that a walk spends waiting for servers
 RETRY_S: Final = 0.5
 REPLY_TIMEOUT_S: Final = 5.0
-PASSES_MAX: Final = 4
 
 
 @dataclass
@@ -62,17 +62,15 @@ class KeyWalk:
     def batches(self) -> Iterator[tuple[Address, int, list[bytes]]]:
         """Keys with their node and database. Raises BrowseError if slots never stop moving."""
         self.router.refresh()
-        layout = self.layout()
-        for _ in range(PASSES_MAX):
-            self.shards = []
-            yield from self.one_pass()
-            before, layout = layout, self.layout()
-            if before == layout:
-                return
-            self.note("Slots moved during the scan, so all shards were scanned again.")
-        raise BrowseError(
-            "Slots keep moving, so keys may be missing. Scan again when resharding has finished."
-        )
+        try:
+            for number in passes(self.layout):
+                if number:
+                    self.note("Slots moved during the scan, so all shards were scanned again.")
+                    self.router.refresh()  # they may have moved to a new node
+                self.shards = []
+                yield from self.one_pass()
+        except SlotsKeepMoving as error:
+            raise BrowseError(str(error)) from None
 
     def layout(self) -> object:
         """A value that changes when keys move between shards."""
@@ -155,7 +153,7 @@ class KeyWalk:
 
     def identify(self, shard: ShardCursor, connection: Connection) -> None:
         """After connecting: continue if it is the same process and still a primary, otherwise start again."""
-        if info_if_allowed(connection, "replication").get("role") == "slave":
+        if status_in(info_if_allowed(connection, "replication")).is_replica:
             raise Unreachable(shard.address, "it is no longer a primary")
         run_id = info_if_allowed(connection, "server").get("run_id", "")
         if not run_id or run_id != shard.run_id:

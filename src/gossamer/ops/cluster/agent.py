@@ -11,6 +11,7 @@ connections, so a killed agent leaves nothing behind.
 
 from __future__ import annotations
 
+import math
 import secrets
 import time
 from collections.abc import Iterable
@@ -24,7 +25,7 @@ from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
-from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.plan import MigrationOptions, refusal
 from gossamer.ops.cluster.search_warnings import warn_before_assigning
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.steps import (
@@ -45,12 +46,10 @@ from gossamer.ops.cluster.steps import (
 from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common.client import Refused, Unreachable, text_of
-from gossamer.ops.common.replication import (
-    status_of,
-)
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
-from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.waiting import attempts, wait_for
 
 ANSWER_S: Final = 2.0  # a node that needs longer counts as absent for now
 STEP_S: Final = 30.0
@@ -73,6 +72,7 @@ class JoinOptions:
     wanted: DesiredLayout
     once: bool = False
     interval_s: float = 2.0
+    migration: MigrationOptions = MigrationOptions()
 
 
 class Agent:
@@ -248,7 +248,7 @@ class Agent:
                 )
                 by_id[node_id].cluster("ADDSLOTS", *slots)
         elif isinstance(step, Migrate):
-            Mover(self.session, view).carry_out(step.moves)
+            Mover(self.session, self.joining.migration, view).carry_out(step.moves)
         elif isinstance(step, Attach):
             by_id[step.replica].cluster("REPLICATE", step.primary)
         elif isinstance(step, Release):
@@ -358,15 +358,12 @@ def is_foreign_with_keys(member: Member) -> bool:
 def run_join(session: Session, joining: JoinOptions) -> int:
     """Run rounds until everything is as wanted, or for ever."""
     agent = Agent(session, joining)
-    end_s = time.monotonic() + session.options.wait_s
-    while True:
-        is_healthy = False
+    for _ in attempts(session.options.wait_s if joining.once else math.inf, min(ROUND_S, joining.interval_s)):
         try:
-            is_healthy = agent.round()
+            if agent.round():
+                if joining.once:
+                    return 0
+                time.sleep(max(joining.interval_s - ROUND_S, 0))
         except (Unreachable, Refused, Stop) as error:
             agent.report(f"*** {str(error).strip()}")
-        if joining.once and is_healthy:
-            return 0
-        if joining.once and time.monotonic() > end_s:
-            raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.last_report}")
-        time.sleep(joining.interval_s if is_healthy else ROUND_S)
+    raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.last_report}")

@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
+from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.discovery import as_list
@@ -22,14 +23,16 @@ TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree")
 HANDOVER: Final = "slot handover"
 
 
-def uses_atomic(session: Session, view: ClusterView, source: Member, target: Member) -> bool:
+def uses_atomic(
+    session: Session, migration: MigrationOptions, view: ClusterView, source: Member, target: Member
+) -> bool:
     """Whether to use atomic slot migration between these nodes.
 
     By default it is used only if every node of both shards fences migrating slots, that is, refuses writes to them
     until the handover is decided. Other servers resume writes after a timeout.
     """
-    wanted = session.options.atomic
-    if wanted is False or (wanted is None and session.options.pipeline):
+    wanted = migration.atomic
+    if wanted is False or (wanted is None and migration.pipeline):
         return False
     down = [node for node in target.known if node.primary == target.node_id and node.is_failing()]
     if down and wanted is None:  # the target would refuse
@@ -66,12 +69,14 @@ def has_migrateslots(member: Member) -> bool:
     return isinstance(member.connection.call_each([["CLUSTER", "GETSLOTMIGRATIONS"]])[0], list)
 
 
-def move_atomically(session: Session, slots: Sequence[int], source: Member, target: Member) -> None:
+def move_atomically(
+    session: Session, migration: MigrationOptions, slots: Sequence[int], source: Member, target: Member
+) -> None:
     """Move slots with CLUSTER MIGRATESLOTS, retrying transient failures. Raises Stop unless it succeeds."""
     bounds = [bound for pair in ranges_of(slots) for bound in pair]
     for attempt in range(1, ATTEMPTS + 1):
         source.cluster("MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
-        wait_until_idle(session, source, target)
+        wait_until_idle(session, migration, source, target)
         target.read()
         if target.slots().issuperset(slots):
             return
@@ -93,7 +98,7 @@ def activity(member: Member) -> str:
     return HANDOVER if member.fenced_slots() else ", ".join(sorted(running))
 
 
-def wait_until_idle(session: Session, *members: Member) -> None:
+def wait_until_idle(session: Session, migration: MigrationOptions, *members: Member) -> None:
     """Wait until the nodes have no migration running.
 
     The servers end a stalled transfer after repl-timeout. A handover has no timeout, so --timeout limits the wait.
@@ -104,7 +109,7 @@ def wait_until_idle(session: Session, *members: Member) -> None:
             now_s = time.monotonic()
             if doing != HANDOVER:
                 transferred_s = now_s
-            elif now_s - transferred_s > session.options.timeout_ms / 1000:
+            elif now_s - transferred_s > migration.timeout_ms / 1000:
                 raise Stop(
                     f"[ERR] The slot handover at {member} waits for a node on the cluster bus. The slots refuse "
                     "writes until it answers or is marked as failed. Then run the same command again."

@@ -12,14 +12,7 @@ from typing import Final
 
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of
 from gossamer.ops.cluster.search_warnings import warn_of_unusable_indexes
-from gossamer.ops.cluster.view import (
-    ClusterView,
-    Member,
-    open_view,
-    ranges_of,
-    ranges_text,
-    slots_of,
-)
+from gossamer.ops.cluster.view import ClusterView, Member, open_view, ranges_of, ranges_text, slots_of
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
 from gossamer.ops.common.session import Session
@@ -38,12 +31,12 @@ class Findings:
         return not self.errors
 
 
-def run_check(session: Session) -> int:
+def run_check(session: Session, search_multiple_owners: bool) -> int:
     with open_view(session) as view:
         report_keys(session, view)
         findings = check(session, view)
         report_quorums(session, view, findings)
-        if session.options.search_multiple_owners:
+        if search_multiple_owners:
             report_multiple_owners(session, view, findings)
         session.document.update(
             healthy=findings.is_healthy(),

@@ -8,6 +8,7 @@ a killed run, the same command finishes the work from its journal, a file with t
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
@@ -18,6 +19,7 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
 
 PRIMARIES_MIN: Final = 3
@@ -40,39 +42,44 @@ class RolePlan:
         self.primary_of: dict[str, str] = {}  # the primary's id, by the replica's id
 
 
-def run_create(session: Session) -> int:
+@dataclass(frozen=True)
+class CreateOptions:
+    replicas: int = 0
+    durability: str = ""  # empty: as the nodes are configured
+    zones: Sequence[tuple[str, str]] = ()  # host or address, and its zone
+
+
+def run_create(session: Session, layout: CreateOptions) -> int:
     options = session.options
-    journal = Journal("create", [*map(str, options.seeds), str(options.replicas)], options.journal)
+    journal = Journal("create", [*map(str, options.seeds), str(layout.replicas)], options.journal)
     with ClusterView([], options.access, session.connect) as view:
         journaled = journal.read()
         for seed in options.seeds:
-            member = connect_node(session, view, address_text=str(seed), index=len(view.members))
+            member = connect_node(session, view, seed)
             known = journaled.get("ids")
             is_ours = isinstance(known, dict) and known.get(str(member)) == member.node_id
             if not is_ours and not is_empty(member):
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
-        has_quorum = check_durability(session, view)
+        has_quorum = check_durability(layout, view)
         role_plan = role_plan_of(journaled, view)
         if role_plan is not None:
             session.print_line(f">>> Resuming the run of {journaled.get('begun')}")
         else:
-            role_plan = plan_roles(session, view)
+            role_plan = plan_roles(session, view, layout)
             report_role_plan(session, view, role_plan)
             if options.dry_run or not session.agreed(
                 "Can I set the above configuration? (type 'yes' to accept): "
             ):
                 return 0
-            problem = journal.write(
+            journal.write(
                 {
                     "ids": {str(member): member.node_id for member in view.members},
                     "slots": role_plan.slots,
                     "primary_of": role_plan.primary_of,
                 }
             )
-            if problem:
-                session.print_error(problem)
-        for member in view.members if options.durability else ():
-            set_durability(session, member)
+        for member in view.members if layout.durability else ():
+            set_durability(session, member, layout.durability)
         build(session, view, role_plan)
         for primary in view.primaries() if has_quorum else ():
             wait_for_members(session, primary, 1 + len(view.replicas_of(primary.node_id)))
@@ -80,9 +87,8 @@ def run_create(session: Session) -> int:
         return 0 if check(session, view).is_healthy() else 1
 
 
-def connect_node(session: Session, view: ClusterView, address_text: str, index: int) -> Member:
+def connect_node(session: Session, view: ClusterView, address: Address) -> Member:
     """Connect to one of the nodes on the command line, and add it to the view."""
-    address = session.options.seeds[index]
     try:
         member = join_member(address, session.options.access, session.connect)
     except Unreachable as error:
@@ -91,14 +97,14 @@ def connect_node(session: Session, view: ClusterView, address_text: str, index: 
     except NoCluster:
         raise Stop(f"[ERR] Node {format_address(address)} is not configured as a cluster node.") from None
     except Refused as error:
-        raise Stop(f"[ERR] {address_text}: {refusal(error)}") from None
+        raise Stop(f"[ERR] {address}: {refusal(error)}") from None
     view.members.append(member)
     return member
 
 
-def check_durability(session: Session, view: ClusterView) -> bool:
+def check_durability(layout: CreateOptions, view: ClusterView) -> bool:
     """Whether all shards will have `durability quorum`. Raises Stop if a shard could not form a quorum."""
-    wanted = session.options.durability
+    wanted = layout.durability
     for member in view.members if wanted else ():
         if "gossamer_version" not in member.info("server"):
             raise Stop(f"[ERR] --durability needs Gossamer nodes, and {member} is none.")
@@ -109,7 +115,7 @@ def check_durability(session: Session, view: ClusterView) -> bool:
         raise Stop(
             f"[ERR] Some nodes have durability quorum, but not {', '.join(missing)}: pass --durability."
         )
-    refuse_few_replicas(session.options.replicas)
+    refuse_few_replicas(layout.replicas)
     return True
 
 
@@ -118,8 +124,7 @@ def refuse_few_replicas(replicas: int) -> None:
         raise Stop("[ERR] durability quorum needs two replicas for each primary: pass --replicas 2.")
 
 
-def set_durability(session: Session, member: Member) -> None:
-    wanted = session.options.durability
+def set_durability(session: Session, member: Member, wanted: str) -> None:
     if bool(quorum_of(member).state) == (wanted == "quorum"):
         return
     if wanted == "quorum":
@@ -153,9 +158,9 @@ def role_plan_of(journaled: dict[str, object], view: ClusterView) -> RolePlan | 
 # -- the role plan ------------------------------------------------------------------------------------------
 
 
-def plan_roles(session: Session, view: ClusterView) -> RolePlan:
+def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> RolePlan:
     """Choose primaries on as many hosts as possible, and replicas on other hosts than their primaries."""
-    replicas = session.options.replicas
+    replicas = layout.replicas
     count = len(view.members) // (replicas + 1)
     if count < PRIMARIES_MIN:
         raise Stop(
@@ -174,7 +179,7 @@ def plan_roles(session: Session, view: ClusterView) -> RolePlan:
         role_plan.slots[member.node_id] = (first, last)
         session.print_line(f"{session.primary.capitalize()}[{index}] -> Slots {first} - {last}")
         first = last + 1
-    zones = {member.node_id: zone_of(session, member) for member in view.members}
+    zones = {member.node_id: zone_of(member, dict(layout.zones)) for member in view.members}
     attached = spread(primaries, others, zones)
     for replica, primary in attached:
         session.print_line(f"Adding replica {replica} to {primary}")
@@ -192,9 +197,8 @@ def interleave_hosts(members: Sequence[Member]) -> list[Member]:
     return [nodes[i] for i in range(rounds) for nodes in hosts.values() if i < len(nodes)]
 
 
-def zone_of(session: Session, member: Member) -> str:
+def zone_of(member: Member, zones: dict[str, str]) -> str:
     """The zone of a node, from --zones, or from a Valkey server's own configuration."""
-    zones = session.options.zones
     return (
         zones.get(str(member))
         or zones.get(member.machine)

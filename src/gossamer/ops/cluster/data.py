@@ -27,16 +27,14 @@ READ_BYTES = 1 << 18
 # -- call and set-timeout -----------------------------------------------------------------------------------
 
 
-def run_call(session: Session, words: Sequence[str]) -> int:
-    """Run a command on all nodes. An error counts as an answer too."""
+def run_call(session: Session, words: Sequence[str], only: str | None) -> int:
+    """Run a command on all nodes, or `only` on "primaries" or "replicas". An error counts as an answer too."""
     with open_view(session) as view:
         session.print_line(f">>> Calling {' '.join(words)}")
         report_skipped(session, view)
         answers: dict[str, object] = {}
         for member in view.members:
-            if session.options.only and session.options.only != (
-                "primaries" if member.is_primary else "replicas"
-            ):
+            if only and only != ("primaries" if member.is_primary else "replicas"):
                 continue
             try:
                 reply = member.connection.call_each([list(words)])[0]

@@ -13,7 +13,7 @@ from gossamer.ops.cluster.check import check, report_keys
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
-from gossamer.ops.cluster.plan import Move, refusal
+from gossamer.ops.cluster.plan import MigrationOptions, Move, refusal
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover, demand
@@ -29,10 +29,7 @@ from gossamer.ops.cluster.view import (
 )
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
-from gossamer.ops.common.replication import (
-    best_replica,
-    status_of,
-)
+from gossamer.ops.common.replication import best_replica, status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
@@ -40,11 +37,13 @@ from gossamer.ops.data.dataset import DataError
 HEAL_TIMEOUT_S = 15.0
 
 
-def run_fix(session: Session) -> int:
+def run_fix(
+    session: Session, migration: MigrationOptions, search_multiple_owners: bool, fix_unreachable: bool
+) -> int:
     with settled_view(session) as view:
         report_keys(session, view)
         check(session, view)
-        fixer = Fixer(session, view)
+        fixer = Fixer(session, migration, view, fix_unreachable)
         try:
             if any(member.fenced_slots() for member in view.primaries()):
                 raise Stop(
@@ -57,7 +56,7 @@ def run_fix(session: Session) -> int:
                 fixer.cover()
                 view.reread()
                 fixer.close_slots(lost.intersection(view.open_slots()).difference(view.uncovered()))
-            if session.options.search_multiple_owners:
+            if search_multiple_owners:
                 fixer.resolve_owners()
                 view.reread()
             has_no_strays = fixer.collect_strays()
@@ -73,9 +72,13 @@ def run_fix(session: Session) -> int:
 class Fixer:
     """Makes the decisions, prints them and carries them out."""
 
-    def __init__(self, session: Session, view: ClusterView) -> None:
+    def __init__(
+        self, session: Session, migration: MigrationOptions, view: ClusterView, fix_unreachable: bool
+    ) -> None:
         self.session = session
+        self.migration = migration
         self.view = view
+        self.fix_unreachable = fix_unreachable
         self.actions: list[str] = []
         self.primaries = view.primaries()
 
@@ -85,6 +88,9 @@ class Fixer:
         self.session.print_line(f"    because {reason}")
         self.actions.append(f"{text}: {reason}")
         return not self.session.options.dry_run
+
+    def move(self, move: Move) -> None:
+        Mover(self.session, self.migration, self.view, "lines").carry_out([move])
 
     def count(self, member: Member, slots: Sequence[int]) -> dict[int, int]:
         """The number of keys that the node has in each slot.
@@ -170,13 +176,13 @@ class Fixer:
             if owner.me.migrating[slot] == target.node_id and target.me.importing[slot] == owner.node_id:
                 reason = "both nodes still expect this move, which was interrupted"
                 if self.act(f"Case 1: Moving slot {slot} from {owner} to {target}", reason):
-                    Mover(session, self.view, "lines").carry_out([Move(slot, owner.node_id, target.node_id)])
+                    self.move(Move(slot, owner.node_id, target.node_id))
                 return
         target_id = owner.me.migrating.get(slot)
         if any(stray.node_id == target_id for stray in strays) and quorum_of(owner).state:
             reason = "its target has keys of it, so a shard with durability quorum does not cancel the move"
             if self.act(f"Finishing the move of slot {slot} from {owner}", reason):
-                Mover(session, self.view, "lines").carry_out([Move(slot, owner.node_id, str(target_id))])
+                self.move(Move(slot, owner.node_id, str(target_id)))
                 if len(strays) > 1 or any(member.node_id != target_id for member in importing):
                     self.view.reread()
                     self.close_slot(slot)
@@ -238,7 +244,7 @@ class Fixer:
     def move_keys_to_owner(self, slot: int, owner: Member, strays: Sequence[Member]) -> None:
         """Move all keys of the slot from other nodes to its owner."""
         for stray in strays:
-            KeyMover(self.session, stray, owner).return_to_owner(slot)
+            KeyMover(self.session, self.migration, stray, owner).return_to_owner(slot)
 
     # -- uncovered slots ------------------------------------------------------------------------------------
 
@@ -251,7 +257,7 @@ class Fixer:
         if not uncovered:
             return
         lost = lost_primaries(view)
-        if lost and not session.options.fix_unreachable:
+        if lost and not self.fix_unreachable:
             twin = session.primaries
             raise Stop(
                 f"*** Fixing slots coverage with {len(lost)} unreachable {twin} is dangerous: they may still have the "
@@ -310,7 +316,7 @@ class Fixer:
         best = best_replica(replicas, status_of)
         refuse_diverged(best)
         is_unsynced = not best.databases() and status_of(best).copy.offset <= 1
-        if is_unsynced and not self.session.options.fix_unreachable:
+        if is_unsynced and not self.fix_unreachable:
             self.session.print_line(
                 f"*** {best} replicates {node.address}, but has received nothing from it."
             )

@@ -40,7 +40,7 @@ BATCH_KEYS: Final = 100
 ATTEMPTS: Final = 20
 
 
-def run_import(session: Session, source: Target) -> int:
+def run_import(session: Session, source: Target, copies: bool, replaces: bool) -> int:
     """Run the import. Keys that an earlier run has copied do not count as conflicts."""
     options, address = session.options, source.seeds[0]
     session.print_line(
@@ -49,18 +49,18 @@ def run_import(session: Session, source: Target) -> int:
     with open_view(session) as view:
         if not check(session, view).is_healthy():
             return 1
-    if source.read_only and not options.copy:
+    if source.read_only and not copies:
         raise Stop(f"[ERR] {source} is read-only, so its keys cannot be moved; use --copy.")
     try:
         source = with_transport(session, source)
-        address, failover = watch_source(session, source)
+        address, failover = watch_source(session, source, copies)
         with (
             Router(address, source.access, session.connect) as reading,
             SystemRouter(Target(tuple(options.seeds), options.access), session.connect) as writing,
             KeyTable() as copied,
         ):
             scope = Scope((), source.database, 0) if source.names_database else Scope()
-            Import(session, reading, writing, scope, copied).run(failover)
+            Import(session, reading, writing, scope, copied, copies, replaces).run(failover)
     except Unreachable as error:
         session.print_error_for(error)
         return 1
@@ -69,12 +69,12 @@ def run_import(session: Session, source: Target) -> int:
     return 0
 
 
-def watch_source(session: Session, source: Target) -> tuple[Address, Callable[[], str]]:
+def watch_source(session: Session, source: Target, copies: bool) -> tuple[Address, Callable[[], str]]:
     """The server to read, and a function that describes any failover of the source from now on.
 
     A failover may undo the deletions in the source.
     """
-    deletes = not session.options.copy and not session.options.dry_run
+    deletes = not copies and not session.options.dry_run
     if not deletes and not source.sentinel_name:
         return source.seeds[0], lambda: ""
     failover_check = FailoverCheck(source, discover(source, session.connect), session.connect)
@@ -99,12 +99,21 @@ def with_transport(session: Session, source: Target) -> Target:
 
 class Import:
     def __init__(
-        self, session: Session, reading: Router, writing: Router, scope: Scope, copied: KeyTable
+        self,
+        session: Session,
+        reading: Router,
+        writing: Router,
+        scope: Scope,
+        copied: KeyTable,
+        copies: bool,
+        replaces: bool,
     ) -> None:
         self.session = session
         self.reading = reading
         self.writing = writing
         self.scope = scope
+        self.copies = copies  # the source keeps its keys
+        self.replaces = replaces
         self.source = reading.link(reading.owners[0])
         self.tally = KeyTally()  # counts what happened to each key
         self.copied = copied  # the digest of each key when it was copied
@@ -113,14 +122,14 @@ class Import:
     def run(self, failover: Callable[[], str]) -> None:
         session, options = self.session, self.session.options
         self.plan()
-        with closing(Destination(self.writing, self.tally, options.replace)) as destination:
+        with closing(Destination(self.writing, self.tally, self.replaces)) as destination:
             if options.dry_run:
-                destination.writer = TrialWriter(self.writing, self.tally, options.replace)
+                destination.writer = TrialWriter(self.writing, self.tally, self.replaces)
             self.copy(destination)
             if reason := failover():
                 raise DataError(f"in the source, {reason}; no key was deleted, run the import again")
             for batch in () if options.dry_run else destination.stored.batches(BATCH_KEYS):
-                for _, names in groupby(batch, lambda name: name[0]) if not options.copy else ():
+                for _, names in groupby(batch, lambda name: name[0]) if not self.copies else ():
                     self.remove(list(names))
                 for _, key in batch:
                     session.print_line(
@@ -136,7 +145,7 @@ class Import:
         if self.left_out:
             raise DataError(self.left_out)
         session.print_line(f"[OK] {'Dry run: ' * options.dry_run}{self.tally}")
-        if not options.copy and not options.dry_run and (left := sum(self.databases().values())):
+        if not self.copies and not options.dry_run and (left := sum(self.databases().values())):
             session.print_line(
                 f"[WARNING] The source has {left:,} keys that were created or expired meanwhile."
             )
@@ -178,12 +187,12 @@ class Import:
         reader = DataReader([part], self.scope, self.tally, Progress(sys.stderr))
         with closing(reader.batches()) as batches:
             for batch in batches:
-                if not options.copy:
+                if not self.copies:
                     self.copied.add_all(((each.db_index, each.key), tuple(digest_of(each))) for each in batch)
                 write_with_ttls(destination.writer, batch, self.reading)
         reader.extras.report(self.tally.losses, carries_modules=False)
         if not options.dry_run:
-            load_libraries(self.writing, reader.extras.libraries, options.replace, self.tally.losses)
+            load_libraries(self.writing, reader.extras.libraries, self.replaces, self.tally.losses)
         destination.reconcile()
         self.tally.check_balance()
         if destination.has_failed_over:

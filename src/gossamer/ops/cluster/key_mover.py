@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Final
 
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
-from gossamer.ops.cluster.plan import journal_directory, refusal, slot_groups
+from gossamer.ops.cluster.plan import MigrationOptions, journal_directory, refusal, slot_groups
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
 from gossamer.ops.common.guard import check_change
@@ -67,12 +67,13 @@ class KeyMover:
     Methods raise Refused, Unreachable and Stop, and DataError for a key that the target cannot load.
     """
 
-    def __init__(self, session: Session, source: Member, target: Member) -> None:
+    def __init__(self, session: Session, migration: MigrationOptions, source: Member, target: Member) -> None:
         self.session = session
+        self.timeout_ms = migration.timeout_ms
         self.source = source
         self.target = target
-        self.pace = BatchSizer(session.options.pipeline, session.options.max_latency_ms)
-        self.source_wins = session.options.replace  # whether different copies at the target are replaced
+        self.pace = BatchSizer(migration.pipeline, migration.max_latency_ms)
+        self.source_wins = migration.replace  # whether different copies at the target are replaced
         self.duplicates = 0  # keys that both nodes had
 
     def drain(self, slot: int, database: int, on_batch: Callable[[], None]) -> None:
@@ -100,10 +101,8 @@ class KeyMover:
                 del small[: len(group)]
                 found = zip(group, source.keys_in_slots(group), strict=True)
                 batches = {slot: keys for (slot, _), keys in found if keys}
-                words = migrate_words(
-                    self.target_address(), database, options.timeout_ms, options.access, False
-                )
-                source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
+                words = migrate_words(self.target_address(), database, self.timeout_ms, options.access, False)
+                source.connection.set_timeout(self.timeout_ms / 1000 * 2 + 5)
                 started_s = time.monotonic()
                 replies = source.connection.call_each([[*words, "KEYS", *keys] for keys in batches.values()])
                 self.pace.record(sum(map(len, batches.values())), time.monotonic() - started_s)
@@ -131,14 +130,12 @@ class KeyMover:
         """MIGRATE. False if some keys stay because the target has them, or cannot read their format."""
         source, options = self.source, self.session.options
         target_address = self.target_address()
-        source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
-        deadline_s = time.monotonic() + min(options.timeout_ms / 1000, RETRY_FOR_S)
+        source.connection.set_timeout(self.timeout_ms / 1000 * 2 + 5)
+        deadline_s = time.monotonic() + min(self.timeout_ms / 1000, RETRY_FOR_S)
         may_renew = True
         while True:
             sent = current(options.access.password)
-            words = migrate_words(
-                target_address, source.database, options.timeout_ms, options.access, replaces
-            )
+            words = migrate_words(target_address, source.database, self.timeout_ms, options.access, replaces)
             try:
                 if self.forms_differ:
                     return self.migrate_unambiguous(words, keys)

@@ -11,10 +11,11 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.create import refuse_few_replicas, run_create
+from gossamer.ops.cluster.create import CreateOptions, refuse_few_replicas, run_create
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.view import join_member, open_view
 from gossamer.ops.common.client import Connection, Refused, Unreachable
@@ -22,6 +23,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import PORT_MAX, Address
 from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.data.server_info import info_of
 
 HOST: Final = "127.0.0.1"
 BUS_OFFSET: Final = 10000
@@ -32,17 +34,19 @@ TRIES: Final = 3
 QUORUM_MARKER: Final = "durability-quorum"
 
 
-def run_up(session: Session, directory: Path, shards: int, first_port: int, server: str) -> int:
+def run_up(
+    session: Session, layout: CreateOptions, directory: Path, shards: int, first_port: int, server: str
+) -> int:
     """Start `shards` primaries with replicas on consecutive ports, and join them if that is not yet done."""
     options = session.options
     ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
     is_new = not ports
     if is_new:
-        ports = list(range(first_port, first_port + shards * (1 + options.replicas)))
+        ports = list(range(first_port, first_port + shards * (1 + layout.replicas)))
     if ports[-1] > PORT_MAX:
         raise Stop(f"[ERR] There are no {len(ports)} ports from {first_port} on.")
     program = [server] if server else [sys.executable, "-m", "gossamer", "serve"]
-    directives = durability_directives(session, directory, is_new, server)
+    directives = durability_directives(layout, directory, is_new, server)
     session.print_line(f">>> {'Starting' if is_new else 'Starting again'} {len(ports)} nodes in {directory}")
     for port in ports:
         start_node(program, directory / str(port), port, directives)
@@ -53,7 +57,8 @@ def run_up(session: Session, directory: Path, shards: int, first_port: int, serv
                 f"[ERR] Port {address.port} does not answer; see {directory / str(address.port) / 'log'}"
             )
     options.seeds, options.yes = addresses, True
-    status = run_create(session) if is_lone(session, addresses[0]) else wait_until_ok(session)
+    layout = replace(layout, durability="")  # the nodes got it as an argument
+    status = run_create(session, layout) if is_lone(session, addresses[0]) else wait_until_ok(session)
     nodes = " ".join(map(str, addresses[:shards]))
     session.print_line(
         f"[OK] Up: {nodes}\nconnect:  gossamer cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
@@ -61,11 +66,11 @@ def run_up(session: Session, directory: Path, shards: int, first_port: int, serv
     return status
 
 
-def durability_directives(session: Session, directory: Path, is_new: bool, server: str) -> list[str]:
+def durability_directives(layout: CreateOptions, directory: Path, is_new: bool, server: str) -> list[str]:
     """The server arguments for the durability that the cluster was created with. A marker file records `quorum`."""
-    marker, wanted = directory / QUORUM_MARKER, session.options.durability
+    marker, wanted = directory / QUORUM_MARKER, layout.durability
     if is_new and wanted == "quorum":
-        refuse_few_replicas(session.options.replicas)
+        refuse_few_replicas(layout.replicas)
         if server and "gossamer" not in Path(server).name:
             raise Stop(
                 f"[ERR] --durability quorum needs Gossamer nodes, and cannot be used with --server {server}."
@@ -76,7 +81,6 @@ def durability_directives(session: Session, directory: Path, is_new: bool, serve
     present = "quorum" if marker.exists() else "async"
     if wanted not in ("", present):
         raise Stop(f"[ERR] The cluster in {directory} has durability {present}; choose another --dir.")
-    session.options.durability = ""  # the nodes get it as an argument, so `create` need not set it
     return ["--appendonly", "yes", "--durability", "quorum"] if present == "quorum" else []
 
 
@@ -102,13 +106,9 @@ def process_at(address: Address) -> str:
     """The process id of the server that answers at an address; empty if none does."""
     try:
         with Connection(address, timeout_s=1.0) as connection:
-            text = connection.call("INFO", "server")
+            return info_of(connection, "server").get("process_id", "unknown")
     except (Unreachable, Refused):
         return ""
-    assert isinstance(text, bytes)
-    return next(
-        (line[11:] for line in text.decode().splitlines() if line.startswith("process_id:")), "unknown"
-    )
 
 
 def pid_in(directory: Path) -> str:

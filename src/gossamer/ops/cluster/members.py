@@ -7,7 +7,6 @@ back.
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
 from gossamer.ops.cluster.best_copy import refuse_last_copy
@@ -37,6 +36,7 @@ from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import address_named
 from gossamer.ops.common.targets import Address, parse_address
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.data.server_info import libraries_of
 
@@ -48,10 +48,10 @@ WATCH_POLL_S: Final = 0.2
 # -- add-node -----------------------------------------------------------------------------------------------
 
 
-def run_add_node(session: Session) -> int:
+def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
     options = session.options
     new, existing = options.seeds
-    journal = Journal("add-node", [str(new), str(existing), options.primary_id], options.journal)
+    journal = Journal("add-node", [str(new), str(existing), primary_id], options.journal)
     session.print_line(f">>> Adding node {format_address(new)} to cluster {format_address(existing)}")
     options.seeds = [existing]
     with settled_view(session) as view:
@@ -59,7 +59,8 @@ def run_add_node(session: Session) -> int:
         if not check(session, view).is_healthy() and not journaled:
             return 1
         others = [member for member in view.members if format_address(member.address) != format_address(new)]
-        primary = chosen_primary(session, view, others, str(journaled.get("primary") or ""))
+        primary_id = primary_id or str(journaled.get("primary") or "")
+        primary = chosen_primary(session, view, others, primary_id) if primary_id or as_replica else None
         if primary is None:
             warn_before_new_shard(session, view)
         member = connect_new(session, view, new)
@@ -73,9 +74,7 @@ def run_add_node(session: Session) -> int:
                 )
             if options.dry_run:
                 return 0
-            problem = journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})
-            if problem:
-                session.print_error(problem)
+            journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})
             admit_node(session, others, member, primary)
             report_membership(session, view, member, primary)
         except (Refused, Unreachable) as error:
@@ -87,18 +86,13 @@ def run_add_node(session: Session) -> int:
         return 0
 
 
-def chosen_primary(
-    session: Session, view: ClusterView, others: list[Member], journaled: str
-) -> Member | None:
-    """The primary for a new replica: the one that was named, or the one with the fewest replicas; or None."""
-    options = session.options
-    if options.primary_id or journaled:
-        member = view.find(options.primary_id or journaled)
+def chosen_primary(session: Session, view: ClusterView, others: list[Member], primary_id: str) -> Member:
+    """The primary for a new replica: the one that was named, or the one with the fewest replicas."""
+    if primary_id:
+        member = view.find(primary_id)
         if member is None or not member.is_primary:
-            raise Stop(f"[ERR] No such {session.primary} ID {options.primary_id or journaled}")
+            raise Stop(f"[ERR] No such {session.primary} ID {primary_id}")
         return member
-    if not options.as_replica:
-        return None
     primaries = [member for member in others if member.is_primary]
     chosen = min(primaries, key=lambda member: len(view.replicas_of(member.node_id)))
     session.print_line(f"Automatically selected {session.primary} {chosen}")
@@ -198,9 +192,7 @@ def run_del_node(session: Session, node_id: str) -> int:
         address = (
             format_address(member.address) if member is not None else str(journaled.get("address") or "")
         )
-        problem = journal.write({"id": full_id, "address": address})
-        if problem:
-            session.print_error(problem)
+        journal.write({"id": full_id, "address": address})
         session.print_line(">>> Sending CLUSTER FORGET messages to the cluster...")
         try:
             member_id = quorum_of(member).member_id if member is not None else ""
@@ -262,14 +254,14 @@ def reset_removed(
 # -- forget -------------------------------------------------------------------------------------------------
 
 
-def run_forget(session: Session, names: list[str]) -> int:
+def run_forget(session: Session, names: list[str], dead: bool, watch_s: float | None) -> int:
     """Make all nodes forget the given nodes, or all dead ones, and watch that gossip brings none back."""
     options = session.options
     with settled_view(session) as view:
         named = [node for name in names for node in nodes_named(view, name)]
-        by_id = {node.node_id: node for node in [*named, *(dead_nodes(view) if options.dead else [])]}
+        by_id = {node.node_id: node for node in [*named, *(dead_nodes(view) if dead else [])]}
         to_forget = list(by_id.values())
-        suspected = [node for node in view.absent if options.dead and node.node_id not in by_id]
+        suspected = [node for node in view.absent if dead and node.node_id not in by_id]
         for node in suspected:
             session.print_line(
                 f"[WARNING] {format_address(node.address)} does not answer, but is not marked as failed yet. "
@@ -286,7 +278,7 @@ def run_forget(session: Session, names: list[str]) -> int:
             return 0
         if options.dry_run:
             return 0
-        if options.dead and not session.agreed("Forget these nodes? (type 'yes' to accept): "):
+        if dead and not session.agreed("Forget these nodes? (type 'yes' to accept): "):
             return 1
         try:
             for node in to_forget:
@@ -294,7 +286,7 @@ def run_forget(session: Session, names: list[str]) -> int:
                 member = view.find(node.node_id)
                 if member is not None:
                     reset_removed(session, view, node.node_id, member, "")
-            is_gone = confirm_forgotten(session, view, [node.node_id for node in to_forget])
+            is_gone = confirm_forgotten(session, view, list(by_id), watch_s)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
         session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
@@ -338,7 +330,9 @@ def refuse_needed(session: Session, view: ClusterView, node: DiscoveredNode) -> 
         raise Stop(f"[ERR] Node {format_address(node.address)} is still the {session.primary} of {replicas}")
 
 
-def confirm_forgotten(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
+def confirm_forgotten(
+    session: Session, view: ClusterView, node_ids: list[str], watch_s: float | None = None
+) -> bool:
     """Watch until gossip cannot bring the nodes back.
 
     That takes QUIET_S if all nodes have run CLUSTER FORGET. Otherwise it takes until the 60-second ban that
@@ -346,17 +340,14 @@ def confirm_forgotten(session: Session, view: ClusterView, node_ids: list[str]) 
     """
     gone = set(node_ids)
     not_notified = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]
-    watch_s = session.options.watch_s
-    if watch_s < 0:
+    if watch_s is None:
         watch_s = BLACKLIST_S + QUIET_S if not_notified else QUIET_S
     if not_notified and watch_s > QUIET_S:
         names = ", ".join(format_address(node.address) for node in not_notified)
         session.print_line(
             f"*** {names} is unreachable and may bring the node back: watching for {watch_s:.0f} s"
         )
-    end_s = time.monotonic() + watch_s
-    is_gone = False
-    while time.monotonic() < end_s or not is_gone:
+    for elapsed_s in attempts(watch_s + BLACKLIST_S, WATCH_POLL_S):
         is_gone = True
         for member in view.members:
             member.read()
@@ -367,7 +358,6 @@ def confirm_forgotten(session: Session, view: ClusterView, node_ids: list[str]) 
                         f"*** {member} heard of {node.node_id} again by gossip; repeating CLUSTER FORGET"
                     )
                     forget_everywhere(view, node.node_id)
-        if time.monotonic() > end_s + BLACKLIST_S:
-            return False
-        time.sleep(WATCH_POLL_S)
-    return True
+        if is_gone and elapsed_s >= watch_s:
+            return True
+    return False

@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.base.info import number_in, subfields
 from gossamer.ops.cluster.key_mover import call_on_local_key
-from gossamer.ops.cluster.plan import Move, cost_of
+from gossamer.ops.cluster.plan import MigrationOptions, Move, cost_of
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, ranges_text
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import size_text
@@ -52,12 +52,14 @@ def copy_functions(session: Session, source: Member, target: Member) -> None:
             )
 
 
-def check_memory(session: Session, view: ClusterView, moves: Sequence[Move], target: Member) -> None:
+def check_memory(
+    migration: MigrationOptions, view: ClusterView, moves: Sequence[Move], target: Member
+) -> None:
     """Raise Stop if the keys do not fit under the target's maxmemory."""
     fields = target.info("memory")
     limit = number_in(fields, "maxmemory")
     evicts = fields.get("maxmemory_policy") != "noeviction"
-    if not limit or (evicts and session.options.allows_eviction):
+    if not limit or (evicts and migration.allows_eviction):
         return
     free = max(0, limit - number_in(fields, "used_memory") + number_in(fields, "mem_not_counted_for_evict"))
     cost = cost_of(view, moves)
@@ -128,7 +130,7 @@ class KeyCountsBefore:
                     calls += number_in(subfields(text), "calls")
         return expired + number_in(source, "evicted_keys"), number_in(target, "evicted_keys"), calls
 
-    def check(self, session: Session, duplicates: int) -> None:
+    def check(self, session: Session, migration: MigrationOptions, duplicates: int) -> None:
         """Raise Stop if the target evicted keys, or lacks some that neither expired nor were deleted by clients."""
         found = sum(counts(self.target, self.slots).values())
         expired, evicted, calls = (
@@ -136,7 +138,7 @@ class KeyCountsBefore:
         )
         missing = self.expected - duplicates - expired - evicted - found
         slots = ranges_text(self.slots)
-        if evicted > 0 and not session.options.allows_eviction:
+        if evicted > 0 and not migration.allows_eviction:
             raise Stop(
                 f"\n[ERR] {self.target} evicted {evicted} keys while slots {slots} moved there: it is at its "
                 "maxmemory. Raise that and run the same command again, or pass --allow-eviction."

@@ -20,8 +20,10 @@ from typing import Final
 
 from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database, ranges_text
 from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import duration_text, size_text
+from gossamer.ops.common.whole_file import WholeFile
 
 SAMPLE_KEYS: Final = 20000  # at most this many keys of a primary are measured
 SAMPLE_AT_ONCE: Final = 500
@@ -38,6 +40,18 @@ class Move:
     slot: int
     source: str
     target: str
+
+
+@dataclass(frozen=True)
+class MigrationOptions:
+    """How slots move."""
+
+    timeout_ms: int = 60000
+    pipeline: int = 0  # keys in one MIGRATE; 0: adapted to how long a batch takes
+    max_latency_ms: float = 0.0
+    atomic: bool | None = None  # use atomic slot migration; None: only where it cannot lose writes
+    allows_eviction: bool = False
+    replace: bool = False
 
 
 @dataclass
@@ -146,21 +160,18 @@ class Journal:
             return {}
         return content if isinstance(content, dict) else {}
 
-    def write(self, content: dict[str, object]) -> str:
-        """Write the journal, completely or not at all. Returns the reason if that fails."""
+    def write(self, content: dict[str, object]) -> None:
+        """Write the journal, completely or not at all. Warns if that fails."""
         if self.path is None or is_dry_run():
-            return ""
-        new = self.path.with_suffix(f".{os.getpid()}")
+            return
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
-            with new.open("w", encoding="utf-8") as file:
-                json.dump({"begun": time.strftime("%Y-%m-%d %H:%M:%S"), **content}, file)
-                file.flush()
-                os.fsync(file.fileno())
-            new.replace(self.path)
+            with WholeFile(self.path) as file:
+                file.write(json.dumps({"begun": time.strftime("%Y-%m-%d %H:%M:%S"), **content}).encode())
         except OSError as error:
-            return f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
-        return ""
+            print_error(
+                f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
+            )
 
     def end(self) -> None:
         """Remove the journal: the work is done."""

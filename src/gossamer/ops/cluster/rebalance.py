@@ -11,7 +11,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import Journal, Move, cost_of, key_sizes, moves_json, moves_to_journal
+from gossamer.ops.cluster.plan import (
+    Journal,
+    MigrationOptions,
+    Move,
+    cost_of,
+    key_sizes,
+    moves_json,
+    moves_to_journal,
+)
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_cost
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
@@ -21,7 +29,6 @@ from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop
 from gossamer.resp.reply_reader import ErrorReply
 
-MEASURES: Final = ("slots", "keys", "bytes", "cpu")
 SAMPLE_OF_SLOT: Final = 10  # how many keys of a slot are measured to estimate its size
 
 
@@ -38,21 +45,31 @@ class Share:
         return self.has - self.wanted
 
 
-def run_rebalance(session: Session) -> int:
-    options = session.options
-    weights = [f"{name}={weight}" for name, weight in sorted(options.weights.items())]
-    journal = Journal("rebalance", [*map(str, options.seeds), *weights, options.by], options.journal)
+@dataclass(frozen=True)
+class RebalanceOptions:
+    weights: Sequence[tuple[str, float]] = ()
+    by: str = "slots"
+    use_empty: bool = False
+    threshold: float = 2.0
+
+
+def run_rebalance(session: Session, migration: MigrationOptions, options: RebalanceOptions) -> int:
+    weights = [f"{name}={weight}" for name, weight in sorted(dict(options.weights).items())]
+    journal = Journal(
+        "rebalance", [*map(str, session.options.seeds), *weights, options.by], session.options.journal
+    )
     with settled_view(session) as view:
-        left = moves_left(session, view, journal)
+        mover = Mover(session, migration, view, "marks")
+        left = moves_left(mover, journal)
         if left is not None:
-            status = carry_out(session, view, left, journal, "marks")
+            status = carry_out(mover, left, journal)
             session.print_line()
             return status
-        weighed = weights_of(session, view)
+        weighed = weights_of(session, view, options)
         if not check(session, view, quiet=True).is_healthy():
             session.print_line("*** Please fix your cluster problems before rebalancing")
             return 1
-        loads = {} if options.by == "slots" else measure(session, view)
+        loads = {} if options.by == "slots" else measure(session, view, options.by)
         shares = shares_of(view, weighed, loads)
         if not any(is_off(share, options.threshold, options.by == "slots") for share in shares):
             session.print_line(
@@ -62,20 +79,17 @@ def run_rebalance(session: Session) -> int:
         total = sum(share.weight for share in shares)
         session.print_line(f">>> Rebalancing across {len(shares)} nodes. Total weight = {total:.2f}")
         batches = by_load(shares, loads) if loads else by_slots(shares)
-        return move_batches(session, view, batches, journal)
+        return move_batches(mover, batches, journal)
 
 
-def move_batches(session: Session, view: ClusterView, batches: list[list[Move]], journal: Journal) -> int:
+def move_batches(mover: Mover, batches: list[list[Move]], journal: Journal) -> int:
     """Print the plan and carry it out, one pair of nodes after the other."""
+    session, view = mover.session, mover.view
     moves = [move for batch in batches for move in batch]
     report_cost(session, cost_of(view, moves))
     warn_before_moves(session, view, moves)
     session.document["plan"] = moves_json(moves)
-    if not session.options.dry_run:
-        problem = journal.write({"moves": moves_to_journal(moves)})
-        if problem:
-            session.print_error(problem)
-    mover = Mover(session, view, "marks")
+    journal.write({"moves": moves_to_journal(moves)})
     for batch in batches:
         source, target = mover.ends(batch[0])
         session.print_line(f"Moving {len(batch)} slots from {source} to {target}")
@@ -84,15 +98,14 @@ def move_batches(session: Session, view: ClusterView, batches: list[list[Move]],
         else:
             mover.carry_out(batch)
         session.print_line()
-    if not session.options.dry_run:
-        journal.end()
+    journal.end()
     return 0
 
 
-def weights_of(session: Session, view: ClusterView) -> dict[str, float]:
+def weights_of(session: Session, view: ClusterView, options: RebalanceOptions) -> dict[str, float]:
     """The weight of each primary that takes part in the rebalancing."""
     given: dict[str, float] = {}
-    for name, weight in session.options.weights.items():
+    for name, weight in options.weights:
         member = view.find(name)
         if member is None or not member.is_primary:
             raise Stop(f"*** No such {session.primary} node {name}")
@@ -100,7 +113,7 @@ def weights_of(session: Session, view: ClusterView) -> dict[str, float]:
     return {
         member.node_id: given.get(member.node_id, 1.0)
         for member in view.primaries()
-        if member.me.slots or session.options.use_empty
+        if member.me.slots or options.use_empty
     }
 
 
@@ -183,9 +196,8 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
 # -- the load of a slot -------------------------------------------------------------------------------------
 
 
-def measure(session: Session, view: ClusterView) -> dict[int, float]:
+def measure(session: Session, view: ClusterView, by: str) -> dict[int, float]:
     """The load of each slot, by the chosen measure."""
-    by = session.options.by
     loads: dict[int, float] = {}
     for member in view.primaries():
         slots = sorted(member.slots())

@@ -43,9 +43,7 @@ from gossamer.ops.cluster.view import (
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.quorum import MEMBERS_MIN
-from gossamer.ops.common.replication import (
-    status_in,
-)
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import POLL_S
@@ -76,7 +74,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
             session.print_line("*** Please fix your cluster problems before moving it")
             return 1
         if not journaled:  # on a later run, nodes that are still joining look absent
-            refuse_absent(view)
+            view.refuse_absent()
         known = {member.address: member for member in view.members}
         new = [known.get(address) or connect_new(session, view, address) for address in addresses]
         try:
@@ -86,9 +84,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
                 if options.dry_run or not session.agreed("Can I do this? (type 'yes' to accept): "):
                     return 0 if options.dry_run else 1
                 ids = {member.node_id: format_address(member.address) for member in view.members}
-                problem = journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})
-                if problem:
-                    session.print_error(problem)
+                journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})
                 journaled = {"old": ids}
             else:
                 session.print_line(">>> Resuming the interrupted move")
@@ -117,12 +113,6 @@ def live_seed(session: Session, seeds: Sequence[Address]) -> Address:
     raise Stop("[ERR] None of the nodes that were named belongs to the cluster.")
 
 
-def refuse_absent(view: ClusterView) -> None:
-    if view.absent:
-        absent = ", ".join(str(node.address) for node in view.absent)
-        raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
-
-
 def shards_from(journaled: dict[str, object]) -> list[Shard]:
     listed = journaled.get("shards")
     return [Shard(**each) for each in listed] if isinstance(listed, list) else []
@@ -144,7 +134,7 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
         raise Stop("\n".join(f"[ERR] {problem}" for problem in problems))
     ordered = interleave_hosts(new)
     heirs, others = ordered[: len(primaries)], ordered[len(primaries) :]
-    zones = {member.node_id: zone_of(session, member) for member in new}
+    zones = {member.node_id: zone_of(member, {}) for member in new}
     attached = spread(heirs, others, zones)
     shards = []
     for old, heir in zip(primaries, heirs, strict=True):

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.atomic_mover import has_migrateslots, wait_until_idle
 from gossamer.ops.cluster.check import check, describe
 from gossamer.ops.cluster.plan import (
     Cost,
     Journal,
+    MigrationOptions,
     Move,
     cost_of,
     moves_from_journal,
@@ -30,34 +30,37 @@ from gossamer.ops.common.session import Session, Stop
 TRIES: Final = 10  # how often a question is repeated after an invalid answer
 
 
-def run_reshard(session: Session) -> int:
+def run_reshard(session: Session, migration: MigrationOptions, names: list[str], to: str, slots: int) -> int:
+    """Move `slots` slots from the nodes `names` to the node `to`. The user is asked for what is missing."""
     options = session.options
-    words = [*map(str, options.seeds), *options.sources, options.to, str(options.slots)]
+    words = [*map(str, options.seeds), *names, to, str(slots)]
     journal = Journal("reshard", words, options.journal)
     with settled_view(session) as view:
-        left = moves_left(session, view, journal)
+        mover = Mover(session, migration, view, "lines")
+        left = moves_left(mover, journal)
         if left is not None:
-            return carry_out(session, view, left, journal, "lines")
+            return carry_out(mover, left, journal)
         if not check(session, view).is_healthy():
             session.print_error("*** Please fix your cluster problems before resharding")
             return 1
-        count = ask_count(session)
-        target = ask_target(session, view)
-        sources = ask_sources(session, view, target)
+        count = ask_count(session, slots)
+        target = ask_target(session, view, to)
+        sources = ask_sources(session, view, target, names)
         moves = choose_slots(sources, target, count)
         report_plan(session, view, sources, target, moves, count)
         if options.dry_run:
             return 0
         if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):
             return 1
-        return carry_out(session, view, moves, journal, "lines")
+        return carry_out(mover, moves, journal)
 
 
-def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Move] | None:
+def moves_left(mover: Mover, journal: Journal) -> list[Move] | None:
     """The remaining moves of an earlier run of the same command.
 
     None if there was no such run, or if its plan no longer fits the cluster.
     """
+    session, view = mover.session, mover.view
     content = journal.read()
     moves = moves_from_journal(content.get("moves"))
     if not moves or session.options.dry_run:
@@ -66,10 +69,7 @@ def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Mo
     if not all(move.source in known and move.target in known for move in moves):
         session.print_line("*** An earlier run left a journal about nodes that are gone; starting over.")
         return None
-    # An atomic slot migration that is still running may yet be rolled back.
-    wait_until_idle(session, *filter(has_migrateslots, view.primaries()))
-    for member in view.primaries():
-        member.read()
+    mover.wait_for_earlier_run(view.primaries())
     owners = view.owners()
     moves = [after_failovers(view, owners, move) for move in moves]
     left = [m for m in moves if [o.node_id for o in owners.get(m.slot, [])] != [m.target]]
@@ -89,24 +89,20 @@ def after_failovers(view: ClusterView, owners: dict[int, list[Member]], move: Mo
     return Move(move.slot, others[0] if others else move.source, target_id)
 
 
-def carry_out(
-    session: Session, view: ClusterView, moves: Sequence[Move], journal: Journal, style: str
-) -> int:
+def carry_out(mover: Mover, moves: Sequence[Move], journal: Journal) -> int:
     """Make the moves, and keep them in the journal meanwhile."""
-    problem = "" if journal.read() else journal.write({"moves": moves_to_journal(moves)})
-    if problem:
-        session.print_error(problem)
-    Mover(session, view, style).carry_out(moves)
+    if not journal.read():
+        journal.write({"moves": moves_to_journal(moves)})
+    mover.carry_out(moves)
     journal.end()
-    session.document["moved"] = len(moves)
+    mover.session.document["moved"] = len(moves)
     return 0
 
 
 # -- what to move -------------------------------------------------------------------------------------------
 
 
-def ask_count(session: Session) -> int:
-    count = session.options.slots
+def ask_count(session: Session, count: int) -> int:
     for _ in range(TRIES):
         if 0 < count <= SLOTS:
             return count
@@ -128,9 +124,9 @@ def primary_named(session: Session, view: ClusterView, name: str) -> Member | No
     return member
 
 
-def ask_target(session: Session, view: ClusterView) -> Member:
-    if session.options.to:
-        member = primary_named(session, view, session.options.to)
+def ask_target(session: Session, view: ClusterView, name: str) -> Member:
+    if name:
+        member = primary_named(session, view, name)
         if member is None:
             raise Stop()
         return member
@@ -144,9 +140,8 @@ def ask_target(session: Session, view: ClusterView) -> Member:
     raise Stop("\n[ERR] The receiving node is missing (--cluster-to).")
 
 
-def ask_sources(session: Session, view: ClusterView, target: Member) -> list[Member]:
+def ask_sources(session: Session, view: ClusterView, target: Member, names: list[str]) -> list[Member]:
     """Ask which nodes give slots: the named ones, or all others."""
-    names = session.options.sources
     sources: list[Member] = []
     if not names:
         session.print_line("Please enter all the source node IDs.")

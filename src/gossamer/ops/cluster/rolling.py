@@ -28,21 +28,16 @@ from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_membe
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.quorum import QuorumStatus
-from gossamer.ops.common.replication import (
-    best_replica,
-    status_of,
-)
+from gossamer.ops.common.replication import best_replica, status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
 
 
-def run_rolling(session: Session) -> int:
+def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
     options = session.options
-    journal = Journal("rolling", [*map(str, options.seeds), options.restart_command], options.journal)
+    journal = Journal("rolling", [*map(str, options.seeds), command], options.journal)
     with open_view(session) as view:
-        if view.absent:
-            absent = ", ".join(str(node.address) for node in view.absent)
-            raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
+        view.refuse_absent()
         journaled = journal.read().get("done")
         done = [str(node_id) for node_id in journaled] if isinstance(journaled, list) else []
         if not done and not check(session, view, quiet=True).is_healthy():
@@ -50,7 +45,7 @@ def run_rolling(session: Session) -> int:
         order = [m for m in view.members if not m.is_primary] + view.primaries()
         order = [member for member in order if member.node_id not in done]
         report_order(session, view, order, len(done))
-        if not options.allows_loss and (volatile := [m for m in order if is_volatile(view, m)]):
+        if not allows_loss and (volatile := [m for m in order if is_volatile(view, m)]):
             raise Stop(
                 f"[ERR] A restart would lose the keys of {', '.join(map(str, volatile))}: there is neither a "
                 "replica nor persistence. Add one of them, or pass --allow-loss."
@@ -68,7 +63,7 @@ def run_rolling(session: Session) -> int:
                 wait_for_spare_member(session, view, member)  # the members follow another primary now
                 was_member = quorum_of(member).is_member
                 before = key_count(member.info("keyspace"))
-                restart(session, view, member)
+                restart(session, view, member, command)
                 if was_member:
                     wait_to_rejoin(session, view, member)
                 after = key_count(member.info("keyspace"))
@@ -76,7 +71,7 @@ def run_rolling(session: Session) -> int:
                 raise Stop(f"[ERR] {error}; run the same command again to resume") from None
             done.append(member.node_id)
             journal.write({"done": done})
-            if member.is_primary and has_collapsed(before, after) and not options.allows_loss:
+            if member.is_primary and has_collapsed(before, after) and not allows_loss:
                 raise Stop(
                     f"[ERR] {member} came back with {after:,} of its {before:,} keys, so no other node is "
                     "restarted. The same command resumes with the next one."
@@ -135,11 +130,10 @@ def step_down(session: Session, view: ClusterView, member: Member) -> None:
     hand_over(session, view, member, successor)
 
 
-def restart(session: Session, view: ClusterView, member: Member) -> None:
+def restart(session: Session, view: ClusterView, member: Member, command: str) -> None:
     """Run the user's command, and wait until the node is back with all its data."""
     before = member.info("server").get("run_id")
     words = {"host": member.address.host, "port": str(member.address.port), "id": member.node_id}
-    command = session.options.restart_command
     for name, value in words.items():
         command = command.replace("{" + name + "}", shlex.quote(value))
     session.print_line(f">>> Restarting {member}: {command}")

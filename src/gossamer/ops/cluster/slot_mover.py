@@ -20,14 +20,12 @@ from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically,
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_epoch_known
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import KeyCountsBefore, check_memory, check_target, copy_functions
-from gossamer.ops.cluster.plan import Move
+from gossamer.ops.cluster.plan import MigrationOptions, Move
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database
 from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.progress import duration_text
-from gossamer.ops.common.replication import (
-    status_of,
-)
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
@@ -42,8 +40,11 @@ AGREE_TIMEOUT_S: Final = 15.0
 class Mover:
     """Carries out moves. `style` of the output: "lines" as for reshard, "marks" as for rebalance, or ""."""
 
-    def __init__(self, session: Session, view: ClusterView, style: str = "") -> None:
+    def __init__(
+        self, session: Session, migration: MigrationOptions, view: ClusterView, style: str = ""
+    ) -> None:
         self.session = session
+        self.migration = migration
         self.view = view
         self.style = style
         self.started_s = self.reported_s = time.monotonic()
@@ -59,12 +60,18 @@ class Mover:
             for _, group in groupby(moves, key=lambda move: (move.source, move.target)):
                 batch = list(group)
                 source, target = self.ends(batch[0])
-                check_memory(self.session, self.view, batch, target)
+                check_memory(self.migration, self.view, batch, target)
                 self.move_between([move.slot for move in batch], source, target)
             wait_for(self.view.settled, AGREE_TIMEOUT_S)
         except (Refused, Unreachable, DataError) as error:
             raise Stop(f"\n[ERR] {error}; run the same command again to resume") from None
         self.session.document["keys_moved"] = self.keys
+
+    def wait_for_earlier_run(self, members: Sequence[Member]) -> None:
+        """Wait for running atomic slot migrations, which may yet be rolled back, and read the nodes again."""
+        wait_until_idle(self.session, self.migration, *filter(has_migrateslots, members))
+        for member in members:
+            member.read()
 
     def ends(self, move: Move) -> tuple[Member, Member]:
         source, target = self.view.find(move.source), self.view.find(move.target)
@@ -75,19 +82,17 @@ class Mover:
 
     def move_between(self, slots: list[int], source: Member, target: Member) -> None:
         session = self.session
-        wait_until_idle(session, *filter(has_migrateslots, (source, target)))  # an earlier run's migration
-        source.read()
-        target.read()
+        self.wait_for_earlier_run((source, target))
         if not target.is_primary:
             raise Stop(f"\n[ERR] {target} is a replica now; slot {slots[0]} stays where it is.")
         copy_functions(session, source, target)
         has_open_slots = any(member.me.migrating or member.me.importing for member in (source, target))
         owned = source.slots()
         whole = [slot for slot in slots if slot in owned]
-        if whole and not has_open_slots and uses_atomic(session, self.view, source, target):
+        if whole and not has_open_slots and uses_atomic(session, self.migration, self.view, source, target):
             self.move_whole(whole, source, target)
             slots = [slot for slot in slots if slot not in owned]
-        keys = KeyMover(session, source, target)
+        keys = KeyMover(session, self.migration, source, target)
         size = THROTTLED_SLOTS_AT_ONCE if keys.pace.is_throttled else SLOTS_AT_ONCE
         for begin in range(0, len(slots), size):
             batch = slots[begin : begin + size]
@@ -97,8 +102,8 @@ class Mover:
 
     def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> None:
         balance = KeyCountsBefore(slots, source, target, merges=False)
-        move_atomically(self.session, slots, source, target)
-        balance.check(self.session, 0)
+        move_atomically(self.session, self.migration, slots, source, target)
+        balance.check(self.session, self.migration, 0)
         self.keys += balance.keys
         for slot in slots:
             self.report(slot, source, target)
@@ -138,7 +143,7 @@ class Mover:
             self.report(slot, source, target)
             # If both nodes had the slot open before, the target's copies are left over from that move.
             was_open = slot in source.me.migrating and slot in target.me.importing
-            keys.source_wins = self.session.options.replace or was_open
+            keys.source_wins = self.migration.replace or was_open
             try:
                 for database, found in left.items():
                     if slot in done[database]:
@@ -147,7 +152,7 @@ class Mover:
                         keys.drain(slot, database, self.report_batch)
             except DataError as error:
                 refused[slot] = error
-                KeyMover(self.session, target, source).return_to_owner(slot)
+                KeyMover(self.session, self.migration, target, source).return_to_owner(slot)
             self.report_end()
         moved = [slot for slot in slots if slot not in refused]
         while left := counts_by_database(source, moved):  # a client may have moved a key to another database
@@ -163,7 +168,7 @@ class Mover:
                     f"\n[ERR] Slot {slot} stays at {source}: {reason}" for slot, reason in refused.items()
                 )
             )
-        balance.check(self.session, keys.duplicates)
+        balance.check(self.session, self.migration, keys.duplicates)
         self.keys += balance.keys
 
     def assign_owner(self, slots: Sequence[int], source: Member, target: Member) -> None:

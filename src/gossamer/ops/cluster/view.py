@@ -230,6 +230,11 @@ class ClusterView:
                 self.problems.append(error)
                 self.absent.append(node)
 
+    def refuse_absent(self) -> None:
+        if self.absent:
+            absent = ", ".join(str(node.address) for node in self.absent)
+            raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
+
     def reread(self) -> None:
         for member in self.members:
             member.read()

@@ -32,7 +32,7 @@ class Stop(Exception):
 
 @dataclass
 class SessionOptions:
-    """The options of all verbs; each verb uses only some of them. Names and defaults are redis-cli's."""
+    """The options that the subcommands share. Each takes its own as arguments."""
 
     seeds: Sequence[Address] = ()
     access: Access = field(default_factory=Access)
@@ -41,40 +41,7 @@ class SessionOptions:
     json: bool = False
     valkey: bool = False  # use the wording of valkey-cli
     journal: str = ""  # the directory of the files that let a killed run resume; "none": write no such file
-    replicas: int = 0
-    sources: list[str] = field(default_factory=list)
-    to: str = ""
-    slots: int = 0
-    weights: dict[str, float] = field(default_factory=dict)
-    by: str = "slots"
-    use_empty: bool = False
-    threshold: float = 2.0
-    timeout_ms: int = 60000
-    pipeline: int = 0  # keys in one MIGRATE; 0: adapted to how long a batch takes
-    max_latency_ms: float = 0.0
-    atomic: bool | None = None  # use atomic slot migration; None: only where it cannot lose writes
-    allows_eviction: bool = False
-    allows_loss: bool = False
-    copy: bool = False
-    replace: bool = False
-    as_replica: bool = False
-    primary_id: str = ""
-    search_multiple_owners: bool = False
-    fix_unreachable: bool = False
-    only: str = ""  # "primaries" or "replicas"
-    dead: bool = False
-    watch_s: float = -1.0
     wait_s: float = 60.0
-    zones: dict[str, str] = field(default_factory=dict)
-    restart_command: str = ""
-    durability: str = ""  # empty: as the nodes are configured
-    via: str = ""
-    dns: str = ""
-    resolver: str = ""
-    once: bool = False
-    scales_in: bool = False
-    grace_s: float = 300.0
-    interval_s: float = 2.0
 
 
 class Session:

@@ -23,10 +23,11 @@ from gossamer.ops.common.discovery import (
     read_cluster,
 )
 from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.replication import copy_rank, status_in
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
-from gossamer.ops.data.server_info import info_of, may_mix_databases, would_lose
+from gossamer.ops.data.server_info import info_of, may_mix_databases
 
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0
@@ -75,14 +76,11 @@ def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect
     """The nodes in the order to try them. The primary is last; if it is down, the most complete replica is first."""
     if len(nodes) < 3 or info_if_reachable(nodes[-1], access, connect):
         return list(nodes)
-    infos = {node.address: info_if_reachable(node, access, connect) for node in nodes[:-1]}
-
-    def rank(node: DiscoveredNode) -> tuple[bool, int]:
-        fields = infos[node.address]
-        has_worse_data = any(would_lose(fields, other) for other in infos.values())
-        return has_worse_data, -number_in(fields, "master_repl_offset")
-
-    return [*sorted(nodes[:-1], key=rank), nodes[-1]]
+    copies = {node.address: status_in(info_if_reachable(node, access, connect)).copy for node in nodes[:-1]}
+    ranked = sorted(
+        nodes[:-1], key=lambda node: copy_rank(copies[node.address], copies.values()), reverse=True
+    )
+    return [*ranked, nodes[-1]]
 
 
 def refuse_unconfirmed(connection: Connection, scans: bool = False) -> None:
@@ -149,7 +147,7 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, co
 class Layout:
     """The shards of a system at one moment. Each primary is asked: only it knows its migrating and importing slots."""
 
-    def __init__(self, target: Target, connect: Connect) -> None:
+    def __init__(self, target: Target, connect: Connect, needs_all_slots: bool = True) -> None:
         self.target = target
         self.connect = connect
         self.system = discover(target, connect)
@@ -158,7 +156,8 @@ class Layout:
         if self.system.kind == "cluster":
             for shard in self.shards:
                 self.ask(shard.primary)
-        check_coverage(self.system)
+        if needs_all_slots:
+            check_coverage(self.system)
 
     def ask(self, node: DiscoveredNode) -> None:
         for own in own_view(node, self.target.access, self.connect):

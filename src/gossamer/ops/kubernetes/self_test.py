@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import secrets
-import time
 from dataclasses import replace
 from typing import Final
 
@@ -12,11 +11,10 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import read_cluster
-from gossamer.ops.common.replication import (
-    status_in,
-)
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.credentials import Credentials, rule_words
 from gossamer.ops.kubernetes.decisions import Peer
 from gossamer.ops.kubernetes.peers import with_info
@@ -91,17 +89,14 @@ def check_once(release: Release, service: Address) -> None:
 
 
 def run_test(release: Release, service: Address, wait_s: float) -> int:
-    end_s = time.monotonic() + wait_s
     log_problem = StatusLog()
-    while True:
+    for _ in attempts(wait_s, RETRY_S):
         try:
             check_once(release, service)
         except (Unreachable, Refused, Stop) as error:
             log_problem(f"not yet: {error}")
-            if time.monotonic() > end_s:
-                log(f"failed after {wait_s:.0f} s")
-                return 1
-            time.sleep(RETRY_S)
         else:
             log(f"passed: every pod accepts the passwords, replicas are in sync, and {service} takes writes")
             return 0
+    log(f"failed after {wait_s:.0f} s")
+    return 1

@@ -7,6 +7,7 @@ import time
 from typing import Final
 
 from gossamer.ops.common.targets import Address
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.config_files import (
     Directive,
     listening,
@@ -136,5 +137,6 @@ class SentinelPod(Supervisor):
         time.sleep(LINGER_S)
         if (view := self.view()) is not None:
             self.linger(Address(view.primary), end_s)
-        while (view := self.view()) is not None and view.is_failing_over() and time.monotonic() < end_s:
-            time.sleep(TICK_S / 2)
+        for _ in attempts(end_s - time.monotonic(), TICK_S / 2):
+            if (view := self.view()) is None or not view.is_failing_over():
+                return

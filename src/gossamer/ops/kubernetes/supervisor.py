@@ -19,6 +19,7 @@ from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Address
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.kubernetes.credentials import Credentials, Users, apply_users
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, WAITING
@@ -222,11 +223,10 @@ class Supervisor:
 
     def linger(self, primary: Address, end_s: float) -> None:
         """Wait while the primary is stopping too: it needs its replicas and Sentinels until its last write."""
-        while time.monotonic() < end_s:
+        for _ in attempts(end_s - time.monotonic(), TICK_S / 2):
             peer = self.observer.pod(primary)
             if peer is None or peer.phase != STOPPING or peer.name == self.pod.name:
                 return
-            time.sleep(TICK_S / 2)
 
 
 def write_private(path: Path, text: str) -> None:

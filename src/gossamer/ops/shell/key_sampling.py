@@ -5,8 +5,7 @@ The output matches redis-cli's. `gossamer rdb` reports more, and needs only a sn
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -14,6 +13,7 @@ from gossamer.base.quoting import quote
 from gossamer.ops.common.client import Connection, Refused, Reply, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.common.scanning import scan
 from gossamer.rdb.registry import TYPES
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -41,31 +41,6 @@ class TypeTotals:
     total: int = 0
     biggest: int = 0
     biggest_key: str = ""
-
-
-def scan(
-    connection: Connection,
-    pattern: bytes = b"",
-    count: int = 0,
-    interval_s: float = 0.0,
-    pause_every: int = 1,
-) -> Iterator[list[bytes]]:
-    """All keys, in groups: one for each reply to SCAN. Raises Refused and Unreachable."""
-    options: list[bytes | str] = []
-    if pattern and pattern != b"*":
-        options += ["MATCH", pattern]
-    if count:
-        options += ["COUNT", str(count)]
-    cursor = b"0"
-    rounds = 0
-    while True:
-        cursor, keys = connection.scan(cursor, *options)
-        yield keys
-        rounds += 1
-        if cursor == b"0":
-            return
-        if interval_s and rounds % pause_every == 0:
-            time.sleep(interval_s)
 
 
 def key_text(key: bytes) -> str:

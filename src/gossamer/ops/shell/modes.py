@@ -16,9 +16,9 @@ from gossamer.base.info import info_fields, key_count
 from gossamer.base.quoting import quote
 from gossamer.base.text_files import plain_text
 from gossamer.ops.common.client import Connection, text_of
+from gossamer.ops.common.scanning import scan
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
-from gossamer.ops.shell.key_sampling import scan
 from gossamer.ops.shell.reply_text import CSV, STANDARD
 from gossamer.ops.shell.shell import Shell, leading_number, print_error
 

@@ -1,0 +1,56 @@
+"""Scanning all keys: of one server, and of a cluster whose slots may move meanwhile."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from gossamer.ops.common.client import Connection
+
+PASSES_MAX: Final = 4
+
+
+class SlotsKeepMoving(Exception):
+    """No pass was complete."""
+
+
+def passes(read_layout: Callable[[], object]) -> Iterator[int]:
+    """Yield the number of each pass over all shards, until no key has moved between shards during one.
+
+    SCAN can miss a migrating key on both nodes. `read_layout` returns a value that changes when keys move.
+    """
+    layout = read_layout()
+    for number in range(PASSES_MAX):
+        yield number
+        before, layout = layout, read_layout()
+        if before == layout:
+            return
+    raise SlotsKeepMoving(
+        "Slots keep moving, so keys may be missing. Scan again when resharding has finished."
+    )
+
+
+def scan(
+    connection: Connection,
+    pattern: bytes = b"",
+    count: int = 0,
+    interval_s: float = 0.0,
+    pause_every: int = 1,
+) -> Iterator[list[bytes]]:
+    """All keys, in groups: one for each reply to SCAN. Raises Refused and Unreachable."""
+    options: list[bytes | str] = []
+    if pattern and pattern != b"*":
+        options += ["MATCH", pattern]
+    if count:
+        options += ["COUNT", str(count)]
+    cursor = b"0"
+    rounds = 0
+    while True:
+        cursor, keys = connection.scan(cursor, *options)
+        yield keys
+        rounds += 1
+        if cursor == b"0":
+            return
+        if interval_s and rounds % pause_every == 0:
+            time.sleep(interval_s)
