@@ -408,7 +408,8 @@ class PrimaryLink:
                 f"the server at this address is not the cluster node {self.primary_node_id().decode()}"
             )
             return
-        if not self.can_partial_resync:
+        # A quorum member has kept its history, but the stream would bring the write that failed again.
+        if not self.can_partial_resync or (self.health.sync_error and self.replicas.quorum.has_group()):
             self.log.notice("Full resync requested: no replication history to resume")
             self.send_request(ASKED_PSYNC, [b"PSYNC", b"?", b"-1"])
             return
@@ -600,9 +601,12 @@ class PrimaryLink:
         self.log.warning(f"This replica has diverged and needs a full sync: {reason}")
         self.can_partial_resync = False
         self.has_data = False
-        self.health.record_divergence(reason)
         self.health.back_off(self.engine.loop_state.now_us)
         self.abort_link(reason)
+        if self.replicas.quorum.undo_unsynced():
+            self.health.record_sync_error(reason)
+        else:
+            self.health.record_divergence(reason)
 
     def acknowledge(self) -> None:
         """REPLCONF ACK: send our offset to the primary, and since 7.2 our durable AOF offset."""
@@ -656,7 +660,10 @@ class PrimaryLink:
         is_read_only: bool = config.settings.replica_read_only or engine.reply_hold.is_on
         engine.server_flags.set(SERVER_READ_ONLY, is_replica and is_read_only)
         engine.own_expiring.is_on = is_replica and not is_read_only
-        stale: bool = is_replica and self.state != CONNECTED and not config.settings.replica_serve_stale_data
+        serves_stale: bool = (
+            config.settings.replica_serve_stale_data and not self.replicas.quorum.awaits_repair()
+        )
+        stale: bool = is_replica and self.state != CONNECTED and not serves_stale
         engine.server_flags.set(SERVER_STALE, stale)
 
     # -- INFO and status ----------------------------------------------------------------------------------

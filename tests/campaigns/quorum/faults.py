@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import random
+import shutil
 import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
 from campaigns.quorum.topologies import Member, Topology
+from support.damage import DAMAGES
 from support.namespaces import Machine
 from support.servers import wait_until
 
@@ -53,6 +55,44 @@ def wipe(topology: Topology, shard: Sequence[Member], rng: random.Random) -> Non
         topology.lose_disk(server, rng)
     if rng.random() < 0.5:
         hold(rng)
+
+
+def damage(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """One file of a member, which then runs only with one that has missed writes."""
+    topology.settle()
+    primary = topology.primary(shard)
+    stale = rng.choice([server for server in shard if server is not primary])
+    victim = rng.choice([server for server in shard if server is not stale])
+    stale.crash()
+    time.sleep(rng.uniform(0.4, 1))
+    for server in shard:
+        server.crash()
+    paths = [*victim.directory.glob("appendonlydir/appendonly.*"), *victim.directory.glob("*.quorum")]
+    path = rng.choice(sorted(each for each in paths if each.stat().st_size))
+    content = rng.choice(DAMAGES)(path.read_bytes(), rng)
+    if content is None:
+        path.unlink()
+    else:
+        path.write_bytes(content)
+    victim.start()
+    stale.start()
+    hold(rng)
+
+
+def copy_directory(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
+    """A replica is given the files of the primary, and is cut off from it together with the other replicas."""
+    topology.settle()
+    primary = topology.primary(shard)
+    twin = rng.choice([server for server in shard if server is not primary])
+    twin.crash()
+    twin.wipe()
+    primary.suspend()
+    shutil.copytree(primary.directory / "appendonlydir", twin.directory / "appendonlydir")
+    for path in primary.directory.glob("*.quorum*"):
+        shutil.copy(path, twin.directory)
+    primary.resume()
+    twin.start()
+    isolate_primary(topology, shard, rng)
 
 
 def pause_primary(topology: Topology, shard: Sequence[Member], rng: random.Random) -> None:
@@ -119,6 +159,6 @@ FAULTS: Final[dict[str, Fault]] = {
     fault.__name__.replace("_", "-"): fault
     for fault in (
         kill_primary, kill_some, kill_all, wipe, pause_primary, isolate_primary, cut_one_way,
-        promote_stale_replica, forced_failover, random_cuts,
+        promote_stale_replica, forced_failover, random_cuts, damage, copy_directory,
     )
 }  # fmt: skip

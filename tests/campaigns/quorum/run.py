@@ -35,6 +35,10 @@ TOPOLOGIES: Final[dict[str, Callable[[str, int], Topology]]] = {
     "sentinel": lambda mode, seed: UnderSentinels(mode, "gossamer", 5 if seed % 3 == 0 else 3),
     "redis-sentinel": lambda mode, seed: UnderSentinels(mode, "redis-server", 5 if seed % 3 == 0 else 3),
 }
+DISK_FAULTS: Final = (
+    "damage",
+    "copy-directory",
+)  # only for quorum members: other servers do not repair themselves
 BUG_MARK: Final = "Traceback (most recent call last)"
 
 
@@ -107,7 +111,7 @@ class Round:
         self.log("healed")
         recovery_s = self.await_writes(workload)
         self.log(f"writes resumed after {recovery_s:.1f} s")
-        if fault == "wipe":
+        if fault in ("wipe", *DISK_FAULTS):
             topology.settle()
         self.recoveries_s.append(recovery_s)
 
@@ -160,7 +164,7 @@ def summary(rounds: Sequence[Round]) -> str:
 
 def plan(wanted: argparse.Namespace) -> list[Round]:
     rounds = []
-    kinds = wanted.fault or [*FAULTS]
+    kinds = wanted.fault or [name for name in FAULTS if wanted.mode == "quorum" or name not in DISK_FAULTS]
     for seed, first in enumerate(range(0, wanted.faults, wanted.round), wanted.seed):
         count = min(wanted.round, wanted.faults - first)
         faults = random.Random(seed).sample(kinds * -(-count // len(kinds)), count)

@@ -60,7 +60,7 @@ class Member(HostedServer):
 
     def wipe(self) -> None:
         shutil.rmtree(self.directory / "appendonlydir")
-        for path in [*self.directory.glob("*.quorum"), *self.directory.glob("*.rdb")]:
+        for path in [*self.directory.glob("*.quorum*"), *self.directory.glob("*.rdb")]:
             path.unlink()
 
 

@@ -17,10 +17,15 @@ from gossamer.persistence.aof_rewrite import Rewrites
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.file_guard import FileGuard
 from gossamer.replication.quorum import machine
+from gossamer.replication.quorum.control_link import ControlLink
+from gossamer.replication.quorum.controls import Controls
 from gossamer.replication.quorum.log import Log
+from gossamer.replication.quorum.log_check import LogCheck
 from gossamer.replication.quorum.machine import Quorum
 from gossamer.replication.quorum.messages import LogPosition
+from gossamer.replication.quorum.repair import Repair
 from gossamer.replication.quorum.service import QuorumService
+from gossamer.replication.quorum.state_file import StateFile
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.replication import Replication
 from sim.quorum.simulator import Process
@@ -327,6 +332,50 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
         "a_source_loses_its_log_before_the_fork",
         edit(Replicas, "start_transfers", "self.quorum.refusal_to_supply(member)", "False"),
     ),
+    "R12 keeps half of a failed write": (
+        "a_write_cannot_be_applied",
+        edit(QuorumService, "undo_unsynced", "self.persistence.aof.detach()", "pass"),
+    ),
+    "R14 batches have no checksums": (
+        "a_value_is_damaged",
+        edit(AppendOnlyFile, "follow", "self.with_checksums = True", "pass"),
+    ),
+    "R14 a base file has no checksums": (
+        "a_base_file_is_damaged",
+        edit(Rewrites, "write_base", "self.needs_checksums()", "False"),
+    ),
+    "R14 the manifest has no checksum": (
+        "a_base_file_is_emptied",
+        edit(Rewrites, "store", "self.needs_checksums()", "False"),
+    ),
+    "R14 a lost end counts as torn": (
+        "the_end_of_a_log_is_lost",
+        edit(StateFile, "synced_position", "self.synced_by != vote.member_id", "True"),
+    ),
+    "R14 forgets a failed sync": (
+        "a_sync_fails",
+        edit(Repair, "begin_check", "files.finds_failed_sync()", "False"),
+    ),
+    "R14 damaged members found an empty group": (
+        "all_logs_are_damaged",
+        edit(QuorumService, "awaits_repair", 'self.repair.reason != ""', "False"),
+    ),
+    "R15 a copy keeps the ID": (
+        "a_copy_of_the_leader_meets_a_minority",
+        edit(QuorumService, "own_vote", "self.state.is_copy", "False"),
+    ),
+    "R15 a twin keeps the ID": (
+        "a_clone_of_the_leader_attaches",
+        edit(ControlLink, "read_line", "self.machine.yield_identity()", "pass"),
+    ),
+    "R15 twins take turns": (
+        "a_clone_of_a_replica_attaches",
+        edit(Controls, "is_rival", "holder is None", "True"),
+    ),
+    "R15 the older twin keeps the ID": (
+        "an_old_clone_is_promoted",
+        edit(Controls, "is_own_twin", "elif report.position.exceeds(machine.position()) or", "elif"),
+    ),
     # Without these the group stops for good, or keeps a member that is gone.
     "Adds a replacement before removing": (
         "a_replacement_loses_its_disk_too",
@@ -335,6 +384,14 @@ MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     "Adds a replacement beside a silent member": (
         "a_replacement_arrives_before_the_member_times_out",
         edit(Quorum, "next_to_join", "not self.may_be_restart(peer)", "True"),
+    ),
+    "An unfinished write counts as damage": (
+        "all_lose_power_and_have_holes",
+        edit(LogCheck, "end_commands", "self.ends_with_holes()", "False"),
+    ),
+    "A moved member stays listed": (
+        "a_member_moves_to_another_machine",
+        edit(Quorum, "admit", " or has_moved", ""),
     ),
     "Removes a member that is needed": (
         "the_operator_removes_a_member_that_is_needed",

@@ -13,7 +13,8 @@ from gossamer.resp.reply_reader import ErrorReply
 from sim.quorum.history import State, contains
 from sim.quorum.network import between
 from sim.quorum.simulator import CLOCK_RATES
-from sim.quorum.stack_simulator import Node, Server, Session, Simulator, command
+from sim.quorum.stack_simulator import Disk, Node, Server, Session, Simulator, command
+from support.damage import DAMAGES
 
 RECOVERY_MS: Final = 30_000
 FLUSH_BEFORE_LOAD: Final = 4  # by its number, because only Valkey's configuration has the word
@@ -22,6 +23,8 @@ FAULTS: Final = {
     "kill": 3,
     "power failure of all": 2,
     "lost disk": 2,
+    "damaged file": 4,
+    "copied directory": 1,
     "pause": 2,
     "partition": 5,
     "one way cut": 2,
@@ -82,6 +85,17 @@ class Shard(Simulator):
         primary.follow(None)
         for node in replicas:
             node.follow(primary)
+
+    def copy_of(self, original: Node, is_clone: bool = False) -> Node:
+        """Another node with these files, not started yet. A clone has the same inodes too."""
+        twin = Node(self, len(self.nodes))
+        self.log(f"node {twin.number} is a copy of node {original.number}")
+        twin.settings = dict(original.settings)
+        twin.disk = Disk(original.disk.volatile())
+        twin.disk.volume = original.disk.volume if is_clone else len(self.nodes)
+        self.nodes.append(twin)
+        self.members.append(twin)
+        return twin
 
     # -- clients ------------------------------------------------------------------------------------------
 
@@ -305,6 +319,23 @@ class StackRun:
             node = rng.choice(self.fragile)
             node.lose_disk()
             simulator.after(self.duration(), node.start)
+        elif fault == "damaged file":
+            node = rng.choice(self.fragile)
+            files = node.disk.volatile().files
+            names = [
+                name for name in sorted(files) if files[name] and "append" in name and "damaged" not in name
+            ]
+            # One fault at a time, and only to a log that is in use.
+            if node.server is None or not node.server.machine.durable.group:
+                return
+            node.damage(rng.choice(names), lambda content: rng.choice(DAMAGES)(content, rng))
+            simulator.after(self.duration(), node.start)
+        elif fault == "copied directory":
+            if len(simulator.members) != 3:
+                return
+            twin = simulator.copy_of(node)
+            twin.follow(rng.choice([None, *simulator.members]))
+            twin.start()
         elif fault == "pause" and server is not None:
             server.pause()
             simulator.after(self.duration(), server.resume)

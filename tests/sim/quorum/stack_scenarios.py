@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from gossamer.replication.quorum.messages import no_position
@@ -24,7 +25,7 @@ class Scenario(Shard):
             node.settings.update(settings or {})
         self.form()
         self.wait(1500)  # the other replica has synchronized
-        return self.members
+        return list(self.members)
 
     def separate(self, *side: Node) -> None:
         self.heal()
@@ -81,9 +82,9 @@ def a_batch_is_torn(s: Scenario) -> None:
     def tear() -> None:
         b.stop(False)
         inode = b.disk.lookup(max(name for name in b.disk.names() if name.endswith("incr.aof")))
-        b.disk.contents[inode] = b.disk.contents[inode][:-5]
+        b.disk.contents[inode] = b.disk.contents[inode][:-50]
 
-    s.before(b, lambda what: what.startswith("sync"), tear)
+    s.before(b, lambda what: what.startswith("sync") and ".incr" in what, tear)
     s.written(a)
 
 
@@ -160,7 +161,7 @@ def the_power_fails_while_an_empty_primary_fetches(s: Scenario) -> None:
 
 
 def a_source_loses_its_log_before_the_fork(s: Scenario) -> None:
-    """The member waits for a snapshot while the source rewrites its AOF, and then finds that it has diverged."""
+    """The member waits for a snapshot while the source rewrites its AOF, and then loses its history."""
     a, b, c = s.group({"repl-backlog-size": 1})
     s.force_full_sync(a, b)
     b.stop(False)
@@ -171,7 +172,7 @@ def a_source_loses_its_log_before_the_fork(s: Scenario) -> None:
     c.follow(b)
     s.wait(530)  # between two statuses, or the member would learn of it first
     source = server(c)
-    source.run(source.replication.link.diverge, "a test")
+    source.replication.link.can_partial_resync = False
     source.persistence.processes.ends_at = s.now
     source.run(source.persistence.on_cron, 0)
     source.run(source.replication.replicas.start_transfers)
@@ -179,6 +180,182 @@ def a_source_loses_its_log_before_the_fork(s: Scenario) -> None:
     b.stop()
     s.promote(a, [c])
     s.wait(3000)
+
+
+# -- damaged disks --------------------------------------------------------------------------------------------
+
+
+def file_of(node: Node, part: str) -> str:
+    return max(name for name in node.disk.names() if part in name and "damaged" not in name)
+
+
+def damage_a_needed_log(s: Scenario, part: str, change: Callable[[bytes], bytes], **settings: object) -> None:
+    """Only a and b have the last writes. Then b is damaged, and is promoted with c."""
+    a, b, c = s.group({name.replace("_", "-"): value for name, value in settings.items()})
+    s.values = 7000
+    c.stop(False)
+    s.written(a)
+    b.call("BGREWRITEAOF")
+    s.wait(1000)
+    s.written(a)
+    a.stop(False)
+    b.damage(file_of(b, part), change)
+    s.promote(b, [c])
+    b.start()
+    c.start()
+    s.wait(2 * ELECTION_MS)
+    s.read(b)
+
+
+def a_batch_length_is_damaged(s: Scenario) -> None:
+    damage_a_needed_log(s, "incr", lambda content: b"#QUORUM:9".join(content.rsplit(b"#QUORUM:", 1)))
+
+
+def a_value_is_damaged(s: Scenario) -> None:
+    damage_a_needed_log(s, "incr", lambda content: content.replace(b"\n7002", b"\n6002", 1))
+
+
+def a_base_file_is_damaged(s: Scenario) -> None:
+    damage_a_needed_log(
+        s, "base", lambda content: content.replace(b"\n7001", b"\n6001"), aof_use_rdb_preamble=False
+    )
+
+
+def a_base_file_is_emptied(s: Scenario) -> None:
+    damage_a_needed_log(s, "base", lambda content: b"", aof_use_rdb_preamble=False)
+
+
+def the_end_of_a_log_is_lost(s: Scenario) -> None:
+    damage_a_needed_log(s, "incr", lambda content: content[: content.index(b"\n7002")])
+
+
+def all_logs_are_damaged(s: Scenario) -> None:
+    """They wait, also after a restart, until the operator brings the files back."""
+    a, _, _ = nodes = s.group()
+    s.lose_power()
+    disks = [node.disk.after_kill() for node in nodes]
+    for node in nodes:
+        node.damage(file_of(node, "manifest"), lambda content: None)
+    for _ in range(2):
+        for node in nodes:
+            node.start()
+        s.wait(ELECTION_MS)
+        s.read(a)
+        s.lose_power()
+    for node, disk in zip(nodes, disks, strict=True):
+        node.disk = disk
+
+
+def all_lose_power_and_have_holes(s: Scenario) -> None:
+    """The last batch has its full length, and one block of it was never written. All keep their IDs."""
+    a, _, _ = nodes = s.group()
+
+    def with_hole(content: bytes) -> bytes:
+        at = s.random.randrange(content.rindex(b"#QUORUM:"), len(content))
+        return (content[:at] + bytes(64) + content[at + 64 :])[: len(content)]
+
+    def lose_power(node: Node) -> None:
+        node.damage(file_of(node, "incr"), with_hole)
+        node.damaged_id = b""
+
+    for node in nodes:
+        s.before(node, lambda what: what.startswith("sync") and ".incr" in what, partial(lose_power, node))
+    s.written(a)
+
+
+def a_sync_fails(s: Scenario) -> None:
+    """The member restarts on its page cache, and acknowledges more before the power fails."""
+    a, b, _ = s.group()
+    former_id = server(b).machine.vote.member_id
+    b.disk.fails_log_sync = True
+    s.written(a)
+    b.start()
+    s.await_whole(a, s.members)
+    s.written(a)
+    if server(b).machine.vote.member_id == former_id:
+        s.history.violations.append("lost log: the member votes with a file whose sync has failed")
+    s.lose_power()
+
+
+def a_write_cannot_be_applied(s: Scenario) -> None:
+    """Both replicas run the first half of a transaction. They elect one of them without it."""
+    s.members[0].settings["databases"] = 32
+    a, b, c = s.group()
+    requests = [("MULTI",), ("RPUSH", "list", 99), ("SELECT", 20), ("SET", "k", 1), ("EXEC",)]
+    Session(server(a)).send(b"".join(command(*words) for words in requests))
+    s.wait(s.up_to(3000))
+    a.stop(False)
+    s.wait(1500)
+    if any(server(node).replication.link.health.is_unpromotable() for node in (b, c)):
+        s.history.violations.append("no service: no Sentinel would promote these members")
+    s.promote(b, [c])
+    s.wait(2 * ELECTION_MS)
+    s.written(b)
+    if s.history.newest != (1, 2):
+        s.history.violations.append(f"diverged: the majority serves {s.history.newest}")
+
+
+# -- twins ----------------------------------------------------------------------------------------------------
+
+
+def split(s: Scenario, leader: Node, rival: Node, twin: Node) -> None:
+    s.separate(rival, twin)
+    s.promote(rival, [twin])
+    twin.start()
+    s.wait(2 * ELECTION_MS)
+    s.written(rival)
+    s.written(leader)
+
+
+def a_copy_of_the_leader_meets_a_minority(s: Scenario) -> None:
+    """No node ever sees both."""
+    a, b, _ = s.group()
+    split(s, a, b, s.copy_of(a))
+
+
+def attach_clone(s: Scenario, original: int) -> None:
+    a, b, _ = nodes = s.group()
+    twin = s.copy_of(nodes[original], is_clone=True)
+    twin.follow(a)
+    twin.start()
+    s.wait(ELECTION_MS)
+    split(s, a, b, twin)
+
+
+def a_clone_of_the_leader_attaches(s: Scenario) -> None:
+    attach_clone(s, 0)
+
+
+def a_clone_of_a_replica_attaches(s: Scenario) -> None:
+    attach_clone(s, 2)
+
+
+def an_old_clone_is_promoted(s: Scenario) -> None:
+    """Its original attaches for a moment. The clone must not keep an ID under which more was acknowledged."""
+    a, b, c = s.group()
+    twin = s.copy_of(b, is_clone=True)
+    c.stop(False)
+    s.written(a)
+    a.stop(False)
+    twin.start()
+    s.wait(100)
+    b.follow(twin)
+    s.wait(20)
+    s.separate(twin, c)
+    c.follow(twin)
+    c.start()
+    s.wait(3 * ELECTION_MS)
+    s.read(twin)
+
+
+def a_member_moves_to_another_machine(s: Scenario) -> None:
+    """The copy takes the place of its original."""
+    _, _, c = s.group()
+    c.stop(False)
+    s.copy_of(c)
+    s.members.remove(c)
+    c.lose_disk()
+    c.settings = {}
 
 
 # -- output ---------------------------------------------------------------------------------------------------
@@ -315,6 +492,20 @@ STACK_SCENARIOS: Final = {
         the_power_fails_after_a_full_sync,
         the_power_fails_while_an_empty_primary_fetches,
         a_source_loses_its_log_before_the_fork,
+        a_batch_length_is_damaged,
+        a_value_is_damaged,
+        a_base_file_is_damaged,
+        the_end_of_a_log_is_lost,
+        a_base_file_is_emptied,
+        all_logs_are_damaged,
+        all_lose_power_and_have_holes,
+        a_sync_fails,
+        a_write_cannot_be_applied,
+        a_copy_of_the_leader_meets_a_minority,
+        a_clone_of_the_leader_attaches,
+        a_clone_of_a_replica_attaches,
+        an_old_clone_is_promoted,
+        a_member_moves_to_another_machine,
         a_write_is_undone,
         a_leader_is_deposed_unawares,
         a_candidate_is_demoted,

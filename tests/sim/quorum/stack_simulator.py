@@ -37,7 +37,7 @@ from gossamer.testing.runtime.host import MemoryPipe
 from sim.disk.disk_model import Image, ModelDisk, Replay
 from sim.quorum.network import Network
 from sim.replication.simulator import SlowProcesses
-from support.fakes import FakeBackground, give_up
+from support.fakes import FakeBackground
 
 FIRST_PORT = 7000
 START_US = 1_700_000_000_000_000
@@ -243,12 +243,22 @@ class Disk(ModelDisk):
 
     before_step: Callable[[str], None] | None = None
     fails_saves = False  # of the state file
+    fails_log_sync = False
+    volume = 1  # stands for the inodes: a copy of the files has another, and a clone of the disk the same
+
+    def inode(self, name: str) -> int:
+        return 0 if self.lookup(name) is None else self.volume
+
+    def location(self) -> tuple[str, str, str]:
+        return "node", "", "/data"
 
     def step(self, what: str) -> float | None:
         if self.before_step is not None:
             self.before_step(what)
         if what.startswith("rename temp-") and what.endswith(".quorum") and self.fails_saves:
             raise OSError(28, "No space left on device")
+        if self.fails_log_sync and what.startswith("sync ") and ".incr" in what:
+            raise OSError(5, "Input/output error")
         return None
 
     def after_kill(self) -> Disk:
@@ -281,6 +291,7 @@ class Node:
         self.disk = Disk()
         self.clock_rate = 1.0
         self.acknowledged = (b"", no_position())  # its member ID, and what it has called durable
+        self.damaged_id = b""  # an ID that it may give up
         self.server: Server | None = None
 
     def start(self) -> None:
@@ -299,6 +310,23 @@ class Node:
             self.server = None
         old, old.before_step = self.disk, None
         self.disk = old.after_power_failure(self.simulator.random) if is_power_failure else old.after_kill()
+        self.disk.volume = old.volume
+
+    def damage(self, name: str, change: Callable[[bytes], bytes | None]) -> None:
+        """Kill the process, and change a file once everything is on the disk."""
+        self.stop(False)
+        self.simulator.log(f"node {self.number} has damage in {name}")
+        image, volume = self.disk.volatile(), self.disk.volume
+        content = change(image.files.pop(name))
+        if content is not None:
+            image.files[name] = content
+        self.disk = Disk(image)
+        self.disk.volume = volume
+        self.damaged_id = self.acknowledged[0]
+
+    def give_up(self, text: str) -> None:
+        self.stop(False)
+        self.damaged_id = self.acknowledged[0]
 
     def lose_disk(self) -> None:
         self.stop()
@@ -404,7 +432,7 @@ class Server(ReplicationEnvironment):
         processes.server_id = 1
         self.background = FakeBackground()
         self.persistence = Persistence(
-            self.engine, config, log, node.disk, processes, self.background, give_up
+            self.engine, config, log, node.disk, processes, self.background, self.give_up
         )
         self.persistence.rewrites_at_start = True
         self.persistence.fail = self.refuse_to_start
@@ -419,6 +447,10 @@ class Server(ReplicationEnvironment):
         cron.tasks += [self.persistence.on_cron, self.replication.on_cron, lambda _: self.background.work()]
         cron.start(self.add_timer)
 
+    def give_up(self, text: str) -> None:
+        if self.is_running():
+            self.node.give_up(text)
+
     def refuse_to_start(self, reason: str) -> None:
         if self.is_running():
             self.simulator.history.violations.append(
@@ -429,6 +461,8 @@ class Server(ReplicationEnvironment):
     def check_log(self) -> None:
         """What the safety argument assumes of the AOF."""
         member_id, position = self.node.acknowledged
+        if member_id == self.node.damaged_id and member_id != self.machine.vote.member_id:
+            return
         if self.is_running() and position.group and self.replication.quorum.is_on():
             if member_id != self.machine.vote.member_id or position.exceeds(self.machine.position()):
                 self.simulator.history.violations.append(

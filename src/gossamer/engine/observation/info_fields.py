@@ -320,6 +320,8 @@ SECTIONS: Final = {
         quorum_members -
         quorum_members_online -
         quorum_failures_tolerated -
+        quorum_damaged_files -
+        quorum_twin* -
         quorum_member* -""",
     b"cpu": """
         used_cpu_sys -

@@ -47,7 +47,9 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
     primaries = [each for each in group.participants if each.status.state not in ("", "follower")]
     best = max(primaries, key=lambda each: each.status.is_serving, default=group.best())
     status = best.status
-    is_healthy = status.is_serving and not status.offline()
+    is_healthy = (
+        status.is_serving and not status.offline() and not any(twin.is_refused for twin in status.twins)
+    )
     if not primaries:
         session.print_line(f"[ERR] The primary of {best.server} does not answer, or lacks durability quorum")
     else:
@@ -75,6 +77,11 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
             "has not joined yet" if each.status.state else "lacks durability quorum"
         )
         session.print_line(f"    {each.server} is no member: {reason}")
+    for twin in status.twins:
+        session.print_line(f"    {twin}")
+    damaged = {str(e.server): e.status.damaged_files for e in group.participants if e.status.damaged_files}
+    for server, files in damaged.items():
+        session.print_line(f"    {server} keeps a damaged log in {files}")
     return {
         "primary": str(best.server) if primaries else None,
         "state": status.state if primaries else "no primary",
@@ -85,6 +92,8 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
         "commit_lag_bytes": status.lag_bytes,
         "commit_lag_ms": status.lag_ms,
         "members": members,
+        "twins": [asdict(twin) for twin in status.twins],
+        "damaged_files": damaged,
         "non_members": [str(each.server) for each in others],
     }
 

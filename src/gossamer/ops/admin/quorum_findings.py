@@ -15,6 +15,7 @@ from gossamer.ops.monitor.samples import PRIMARY, NodeSample
 
 QUORUM_KINDS: Final = (
     "quorum-off", "quorum-unsaved", "quorum-promotable", "quorum-eviction", "quorum-even", "quorum-same-host",
+    "quorum-twin", "quorum-damaged",
 )  # fmt: skip
 
 
@@ -70,6 +71,12 @@ def with_directive(node: NodeSample) -> Iterator[Finding]:
             "It was set by CONFIG SET only. After a restart this server is no member.",
             "Run CONFIG REWRITE, or add the directive to the server's command line.",
         )  # fmt: skip
+    if files := node.status.quorum.damaged_files:
+        yield Finding(
+            WARNING, "quorum-damaged", node.address, "This member has found its log damaged",
+            f"It keeps the files in {files}, and takes the data from the other members.",
+            "Check its disk. Delete these files once `gossamer quorum status` shows all members online.",
+        )  # fmt: skip
     policy = node.fields.get("maxmemory_policy", "noeviction")
     if policy != "noeviction" and node.number("maxmemory"):
         yield Finding(
@@ -81,6 +88,13 @@ def with_directive(node: NodeSample) -> Iterator[Finding]:
 
 def membership(primary: NodeSample) -> Iterator[Finding]:
     status = primary.status.quorum
+    for twin in status.twins:
+        yield Finding(
+            CRITICAL if twin.is_refused else NOTICE, "quorum-twin", primary.address,
+            "A server runs on a copy of a member's directory", f"{twin}.",
+            "Stop it, delete its *.quorum file, and start it again." if twin.is_refused
+            else "If it is not meant to be a member, stop it and run `gossamer quorum remove`.",
+        )  # fmt: skip
     count = len(status.members)
     if count > 2 and count % 2 == 0:
         yield Finding(

@@ -28,6 +28,21 @@ class QuorumMember:
 
 
 @dataclass(frozen=True)
+class QuorumTwin:
+    """A server that was started on a copy of a member's directory."""
+
+    address: str
+    original: str
+    is_refused: bool  # it still has that member's ID
+
+    def __str__(self) -> str:
+        outcome = (
+            "has the same member ID, so it does not count" if self.is_refused else "has taken a new member ID"
+        )
+        return f"{self.address} is a twin of {self.original} (a copy of its directory) and {outcome}"
+
+
+@dataclass(frozen=True)
 class QuorumStatus:
     """One server's view of its quorum group.
 
@@ -48,6 +63,8 @@ class QuorumStatus:
     failures_tolerated: int
     lag_bytes: int
     lag_ms: int
+    twins: tuple[QuorumTwin, ...] = ()
+    damaged_files: str = ""  # the directories in which it keeps damaged logs
 
     @property
     def is_serving(self) -> bool:
@@ -87,6 +104,12 @@ def quorum_in(fields: Mapping[str, str]) -> QuorumStatus:
     while line := text(f"member{len(members)}"):
         parts = subfields(line)
         members.append(QuorumMember(parts.get("id", ""), parts.get("address", ""), parts.get("state", "")))
+    twins: list[QuorumTwin] = []
+    while line := text(f"twin{len(twins)}"):
+        parts = subfields(line)
+        twins.append(
+            QuorumTwin(parts.get("address", ""), parts.get("original", ""), parts.get("state") == "refused")
+        )
     return QuorumStatus(
         state=text("state"),
         problem=text("problem"),
@@ -102,4 +125,6 @@ def quorum_in(fields: Mapping[str, str]) -> QuorumStatus:
         failures_tolerated=number(text("failures_tolerated")),
         lag_bytes=number(text("commit_lag_bytes")),
         lag_ms=number(text("commit_lag_ms")),
+        twins=tuple(twins),
+        damaged_files=text("damaged_files"),
     )

@@ -12,6 +12,7 @@ from mypy_extensions import i64
 
 from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_LOADING
+from gossamer.persistence.replay_errors import printable
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import NO_OFFSET, offset_of
 from gossamer.replication.primary_link import CONNECT, CONNECTED, CONNECTING, HANDSHAKE, PrimaryLink
@@ -22,6 +23,7 @@ from gossamer.replication.quorum.messages import (
     FOLLOWER,
     OFF,
     PENDING,
+    TWIN_PREFIX,
     MalformedMessage,
     Status,
     as_word,
@@ -153,6 +155,11 @@ class ControlLink:
         except MalformedMessage:
             pass  # reported below, like any other line that is not a status
         self.close()
+        if line.startswith(TWIN_PREFIX + self.machine.vote.member_id + b" "):
+            text = printable(line[len(TWIN_PREFIX) :])
+            self.link.log.warning(f"This server is a twin, and takes a new member ID: {text}")
+            self.machine.yield_identity()
+            return
         if line.startswith(b"-LOADING"):
             return
         self.retry_at_tick = self.machine.ticks + UNSUPPORTED_RETRY_TICKS

@@ -20,6 +20,10 @@ class QuorumHooks:
         """
         return False
 
+    def awaits_repair(self) -> bool:
+        """Whether this node is empty because its log was damaged."""
+        return False
+
     def before_follow(self) -> None:
         """Called before this server starts to follow another one."""
 
@@ -52,4 +56,8 @@ class QuorumHooks:
 
     def restore_data(self) -> bool:
         """Reload the AOF after a full sync failed and left the data set flushed. Returns whether it was reloaded."""
+        return False
+
+    def undo_unsynced(self) -> bool:
+        """Return to the data set in the AOF after a write of the stream failed. Returns whether that was done."""
         return False

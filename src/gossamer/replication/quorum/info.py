@@ -3,8 +3,9 @@
 from mypy_extensions import i64
 
 from gossamer.engine.observation.info_values import InfoFields
+from gossamer.persistence.manifest import encode_name
 from gossamer.replication.quorum.machine import Quorum
-from gossamer.replication.quorum.messages import FOLLOWER, PENDING, Member
+from gossamer.replication.quorum.messages import FOLLOWER, PENDING, Member, as_word
 from gossamer.replication.quorum.service import QuorumService
 
 
@@ -34,6 +35,21 @@ def member_state(machine: Quorum, member: Member) -> bytes:
     return b"online" if is_counted else b"syncing"
 
 
+def twin_lines(service: QuorumService, members: list[Member]) -> list[bytes]:
+    """Servers on a copy of a member's directory: `refused` with that member's ID, or `renamed` with a new one."""
+    machine = service.machine
+    form = b"id=%b,address=%b,original=%b,state=%b"
+    lines = [
+        form % (each[0], address, each[1], b"refused") for address, each in service.controls.refused.items()
+    ]
+    nodes = [machine.myself(), *[peer.report.sender for peer in machine.peers.values()], *members]
+    for node in {each.member_id: each for each in nodes}.values():
+        for member in members:
+            if node.is_copy_of(member):
+                lines.append(form % (node.member_id, node.address, member.address, b"renamed"))
+    return lines
+
+
 def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> None:
     machine = service.machine
     membership = machine.membership
@@ -42,6 +58,8 @@ def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> N
     problem = service.control.error.encode("ascii", "replace") if machine.state == FOLLOWER else b""
     if machine.state != FOLLOWER and (machine.is_stalled or not machine.is_serving):
         problem = service.problem()
+    elif service.awaits_repair() and not problem:
+        problem = service.problem()
     if problem:
         info_fields[b"quorum_problem"] = problem.replace(b",", b";").replace(b"=", b" ")
     info_fields[b"quorum_id"] = machine.vote.member_id
@@ -49,6 +67,11 @@ def add_quorum_info_fields(info_fields: InfoFields, service: QuorumService) -> N
     info_fields[b"quorum_is_saved"] = int(service.engine.config.saved_durability == b"quorum")
     info_fields[b"quorum_term"] = machine.vote.term
     info_fields[b"quorum_members"] = len(members)
+    kept = [name for name in service.repair.kept if service.persistence.disk.is_directory(name)]
+    if kept:
+        info_fields[b"quorum_damaged_files"] = b" ".join([as_word(encode_name(name)) for name in kept])
+    for number, twin in enumerate(twin_lines(service, members)):
+        info_fields[b"quorum_twin%d" % number] = twin
     if membership is None:
         return
     position = machine.position()

@@ -33,6 +33,7 @@ from gossamer.replication.quorum.messages import (
     Report,
     Status,
     Vote,
+    copy_suffix,
     no_position,
 )
 
@@ -82,6 +83,10 @@ class QuorumBackend:
 
     def has_followers(self) -> bool:
         """Whether enough replicas for a new group replicate from this primary."""
+        return False
+
+    def awaits_repair(self) -> bool:
+        """Whether this node is empty because its log was damaged. R14: it must not found an empty group."""
         return False
 
     def has_left(self, member: Member) -> bool:
@@ -210,14 +215,22 @@ class Quorum:
         proposal = self.vote.proposal
         return proposal if proposal is not None and proposal.term == self.vote.term else None
 
-    def renew_identity(self) -> None:
+    def renew_identity(self, suffix: bytes = b"") -> None:
         """Take a new member ID. R2: under its old ID, a node without its log would vote as if it had acknowledged
         nothing.
 
         If saving fails, the next `store` saves the ID; the node neither votes nor acknowledges before that.
         """
-        self.vote = Vote(self.backend.new_id(), 0, b"", 0)
+        self.vote = Vote(self.backend.new_id() + suffix, 0, b"", 0)
         self.backend.save(self.vote)
+
+    def yield_identity(self) -> None:
+        """Leave the member ID to a twin, and keep the log. R15: each twin could complete a majority."""
+        if self.state == LEADER:
+            self.step_down()
+        self.renew_identity(copy_suffix(self.vote.member_id))
+        self.is_requesting_votes = False
+        self.durable = no_position()
 
     def enter(self, state: i64) -> None:
         self.state = state
@@ -491,7 +504,7 @@ class Quorum:
             return
         self.stop_fetching()
         founders = [each for each in reports if each.is_linked][: MEMBERS_MAX - 1]
-        if len(founders) < MEMBERS_MIN - 1 or not self.backend.is_intact():
+        if len(founders) < MEMBERS_MIN - 1 or not self.backend.is_intact() or self.backend.awaits_repair():
             return
         # The founders vote first. An older report may come from a node that has founded a group of its own since.
         if not self.is_requesting_votes or any([self.is_promised_elsewhere(each) for each in founders]):
@@ -668,7 +681,7 @@ class Quorum:
         own: i64 = 1 if self.is_member(self.vote.member_id) else 0
         if i64(len(self.attached_members())) + own >= membership.majority() and self.state == LEADER:
             raise CommandError(b"ERR A majority of the members is attached: nothing needs to be forced")
-        if self.source is not None or not self.backend.is_intact():
+        if self.source is not None:
             raise CommandError(b"ERR This server is still fetching writes from a replica: try again later")
         origin = self.position()
         if self.state == LEADER:
@@ -825,7 +838,9 @@ class Quorum:
                 self.set_members([joining if each is member else each for each in members])
                 return True
         for member in absent:
-            if member.address == joining.address or self.backend.has_left(member):
+            # The original of a copy may return, so it gives way only while all others can commit that.
+            has_moved: bool = joining.is_copy_of(member) and len(absent) == 1
+            if member.address == joining.address or has_moved or self.backend.has_left(member):
                 self.backend.notice(f"Removing the former member at {member.address.decode()}")
                 vacancy = Member(VACANT + member.member_id[:32], member.address, member.cluster_node)
                 self.set_members([vacancy if each is member else each for each in members])

@@ -27,6 +27,12 @@ LEADER: Final = 4
 
 UNKNOWN_NODE: Final = b"?"
 PROPOSAL: Final = b"proposal"
+TWIN_PREFIX: Final = (
+    b"-TWIN "  # and a member ID: a primary's reply to a replica whose ID another server has too
+)
+# The ID of a node that began on a copy of a member's files ends with this mark and the start of that member's ID.
+COPY_MARK: Final = b"of"
+COPY_PREFIX_LENGTH: Final = 8
 
 
 class MalformedMessage(GossamerError):
@@ -101,8 +107,15 @@ class Member:
         self.address: bytes = address  # host:port
         self.cluster_node: bytes = cluster_node
 
+    def is_copy_of(self, other: Member) -> bool:
+        return self.member_id.endswith(copy_suffix(other.member_id))
+
     def encode(self) -> bytes:
         return b" ".join([self.member_id, self.address or b"-", self.cluster_node or b"-"])
+
+
+def copy_suffix(member_id: bytes) -> bytes:
+    return COPY_MARK + member_id[:COPY_PREFIX_LENGTH]
 
 
 def read_member(words: Words) -> Member:

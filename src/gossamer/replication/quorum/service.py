@@ -22,9 +22,9 @@ from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import offset_of, position_of
 from gossamer.replication.primary_link import CONNECTED, HANDSHAKE, PrimaryLink
-from gossamer.replication.quorum import state_file
 from gossamer.replication.quorum.channel import STATUS_PREFIX
 from gossamer.replication.quorum.control_link import ControlLink, own_address
+from gossamer.replication.quorum.controls import Controls
 from gossamer.replication.quorum.hooks import EVERYTHING, QuorumHooks
 from gossamer.replication.quorum.log import ENTRY_PREFIX, Log
 from gossamer.replication.quorum.machine import (
@@ -49,10 +49,13 @@ from gossamer.replication.quorum.messages import (
     Vote,
     Words,
     as_word,
+    copy_suffix,
     decode_membership,
     no_position,
     read_position,
 )
+from gossamer.replication.quorum.repair import Repair
+from gossamer.replication.quorum.state_file import StateFile
 from gossamer.replication.replica import Replica
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
@@ -97,6 +100,9 @@ class QuorumService(QuorumHooks):
         self.environment: ReplicationEnvironment = environment
         self.events: EventLog = engine.backends.log
         self.log: Log = Log(engine, persistence, role.link)
+        self.state: StateFile = StateFile(persistence)
+        self.repair: Repair = Repair(persistence, self.state)
+        persistence.check_log = self.repair.check_piece
         self.machine: Quorum = Quorum(ServerQuorumBackend(self))
         self.control: ControlLink = ControlLink(self.machine, role, environment)
         self.is_started: bool = False  # the data set was loaded
@@ -112,7 +118,7 @@ class QuorumService(QuorumHooks):
         self.when_changed: Callable[[], None] = no_listener  # called when the state or `is_serving` changes
         # As a primary
         self.local_host: bytes = b""  # the local address to which the last replica connected
-        self.controls: dict[bytes, Client] = {}  # the control connections, by member ID
+        self.controls: Controls = Controls(self.machine, self.events)
         self.inbox: list[tuple[Client, Report | None, i64, i64]] = []  # a report, or a term and an offset
         role.replicas.quorum = self
         engine.config.on_change("durability", self.apply_directive)
@@ -146,14 +152,14 @@ class QuorumService(QuorumHooks):
             return
         if not self.engine.config.settings.appendonly:
             raise LoadingFailed(f"FATAL: {NEEDS_AOF}")
-        try:
-            vote = self.load_vote()
-        except OSError as error:
-            raise LoadingFailed(f"FATAL: cannot read {self.file_name()}: {error.strerror}") from error
+        aof = self.persistence.aof
+        # What a killed process left unsynced: only the last batch may ever be incomplete on the disk.
+        if fields and aof.file is not None and not aof.sync_now(aof.file, aof.written_bytes):
+            raise LoadingFailed("FATAL: this quorum member cannot sync its AOF")
         if not self.engine.is_replica:
             self.role.stop_writing()
         membership = self.resume_log(fields)
-        self.switch_on(vote, membership, CANDIDATE if self.role.is_primary() else FOLLOWER)
+        self.switch_on(membership, CANDIDATE if self.role.is_primary() else FOLLOWER)
 
     def resume_log(self, fields: dict[bytes, bytes]) -> Membership | None:
         """Continue at the position of the AOF that was just loaded."""
@@ -173,15 +179,20 @@ class QuorumService(QuorumHooks):
             self.events.warning(f"The quorum membership cannot be read ({error}): continuing as a new node")
             return None
 
-    def file_name(self) -> str:
-        return state_file.file_name(self.engine.config)
-
-    def load_vote(self) -> Vote | None:
-        try:
-            return state_file.load_vote(self.persistence.disk, self.file_name())
-        except MalformedMessage as error:
-            self.events.warning(f"{self.file_name()} is damaged ({error}): continuing as a new node")
+    def own_vote(self) -> Vote | None:
+        """The loaded vote, saved with its present place. R15: a copy of a member's directory gets a new ID."""
+        vote = self.state.vote
+        if vote is None:
             return None
+        backend = self.machine.backend
+        if self.state.is_copy:
+            self.events.warning(
+                f"This directory is a copy of that of the member {vote.member_id.decode()}: "
+                "taking a new member ID, so as not to be its twin"
+            )
+            vote = Vote(backend.new_id() + copy_suffix(vote.member_id), 0, b"", 0)
+        backend.save(vote)
+        return vote
 
     def apply_directive(self) -> None:
         """CONFIG SET durability. Raises ConfigError."""
@@ -196,21 +207,21 @@ class QuorumService(QuorumHooks):
             return
         self.check_aof()
         try:
-            vote = self.load_vote()
+            self.state.load()
         except OSError as error:
-            raise ConfigError(f"cannot read {self.file_name()}: {error.strerror}") from error
+            raise ConfigError(f"cannot read {self.state.name()}: {error.strerror}") from error
         if self.engine.is_replica:
-            self.switch_on(vote, None, FOLLOWER)
+            self.switch_on(None, FOLLOWER)
             # Reconnect, because a quorum member's handshake differs.
             self.link.abort_link("durability quorum was switched on")
         elif self.replicas.count_possible_members() >= MEMBERS_MIN - 1:
             self.events.notice("Writes are acknowledged as before until two replicas have durability quorum")
-            self.switch_on(vote, None, PENDING)
+            self.switch_on(None, PENDING)
         else:
             self.role.stop_writing()
-            self.switch_on(vote, None, CANDIDATE)
+            self.switch_on(None, CANDIDATE)
 
-    def switch_on(self, vote: Vote | None, membership: Membership | None, state: i64) -> None:
+    def switch_on(self, membership: Membership | None, state: i64) -> None:
         self.engine.reply_hold.is_on = True
         for client in self.engine.clients.values():
             if client.last_command is None:
@@ -220,7 +231,8 @@ class QuorumService(QuorumHooks):
         aof.follow()
         self.link.set_server_flags()
         self.machine.address = own_address(self.link, b"")
-        self.machine.enable(vote, membership, state)
+        self.machine.enable(self.own_vote(), membership, state)
+        self.persistence.rewrites.add_checksums()
         self.start_timer()
         self.control.connect()
 
@@ -233,11 +245,13 @@ class QuorumService(QuorumHooks):
         aof.batch_header = None
         aof.follow()
         hold.is_on = False
-        self.control.close()
+        self.repair.end()
+        self.close()
         self.link.set_server_flags()
 
     def leave(self) -> None:
         """Leave the group on a cluster reset or a move to another shard. A leader ends it for its replicas too."""
+        self.repair.end()
         if self.has_group():
             self.events.notice("Leaving the quorum group")
             if self.machine.state == LEADER:
@@ -247,8 +261,8 @@ class QuorumService(QuorumHooks):
             self.machine.forget_group()  # drops an accepted proposal, if any
 
     def close(self) -> None:
-        """Close the control connection at shutdown."""
         self.control.close()
+        self.state.close()
 
     def batch_header(self, size: i64, is_new_file: bool) -> bytes:
         return self.log.header(self.machine.membership, size, is_new_file)
@@ -272,7 +286,9 @@ class QuorumService(QuorumHooks):
         self.machine.become_primary(self.control.primary_had_no_group())
 
     def introduction(self) -> list[bytes]:
-        text = b"%b %d" % (self.machine.position().encode(), int(self.engine.keyspace.size() > 0))
+        # R14: data that was set aside counts, so that an empty primary cannot found a group with this node.
+        has_data: bool = self.engine.keyspace.size() > 0 or self.awaits_repair()
+        text = b"%b %d" % (self.machine.position().encode(), int(has_data))
         return [b"REPLCONF", b"quorum-log", text]
 
     def refusal_to_supply(self, replica: Replica) -> str:
@@ -310,10 +326,28 @@ class QuorumService(QuorumHooks):
         if self.machine.membership is None:
             return False
         self.events.warning("The full sync failed after the data set was flushed: loading the AOF again")
+        self.reload_log()
+        return True
+
+    def undo_unsynced(self) -> bool:
+        if self.machine.membership is None:
+            return False
+        self.events.warning("Loading the AOF again, because a write may have been applied in part")
+        self.persistence.aof.detach()  # its buffer holds writes that belong to no position
+        self.persistence.suspend_appending()
+        self.link.drop_history()
+        self.reload_log()
+        self.sync.resume_appending()
+        return True
+
+    def reload_log(self) -> None:
+        self.repair.check_again()
         if self.persistence.reload_aof() is not None:
             raise LoadingFailed("FATAL: this quorum member cannot load its AOF again. Exiting.")
         self.machine.apply(self.resume_log(self.persistence.loaded_position))
-        return True
+
+    def awaits_repair(self) -> bool:
+        return self.repair.reason != "" and not self.has_group() and self.engine.keyspace.size() == 0
 
     # -- each loop iteration ------------------------------------------------------------------------------
 
@@ -324,7 +358,6 @@ class QuorumService(QuorumHooks):
         """Give the machine the messages that have arrived."""
         if self.is_busy():
             return
-        machine = self.machine
         inbox = self.inbox
         if inbox:
             self.inbox = []
@@ -332,19 +365,10 @@ class QuorumService(QuorumHooks):
                 if client.closed:
                     continue
                 if report is None:
-                    machine.on_acknowledgement(client.quorum_member, term, offset)
+                    self.controls.on_acknowledgement(client, term, offset)
                 elif self.has_group() or not report.position.group or self.may_adopt_from(report):
-                    self.attach(client, report.sender.member_id)
-                    machine.on_report(report)
+                    self.controls.on_report(client, report)
         self.control.receive()
-
-    def attach(self, client: Client, member_id: bytes) -> None:
-        """Record whose control connection this is. If the replica has taken a new ID, its former report is void."""
-        if self.controls.get(member_id) is not client:
-            for former_id in [each for each in self.controls if self.controls[each] is client]:
-                del self.controls[former_id]
-                self.machine.on_peer_lost(former_id)
-            self.controls[member_id] = client
 
     def after_sync(self) -> None:
         """After an AOF write: acknowledge what is durable, and send the replies that are committed."""
@@ -354,7 +378,9 @@ class QuorumService(QuorumHooks):
         position = self.log.durable_position()
         if position is not None and self.log.written_membership is machine.membership:
             if position.offset != machine.durable.offset or position.term != machine.durable.term:
+                self.state.record_synced(machine.vote.member_id, position)
                 machine.synced(position)
+                self.repair.end()
         self.release_replies()
 
     def release_replies(self) -> None:
@@ -376,12 +402,8 @@ class QuorumService(QuorumHooks):
     def tick(self) -> int:
         machine = self.machine
         self.receive()
-        for member_id, client in list(self.controls.items()):
-            if client.closed or member_id not in machine.peers:
-                del self.controls[member_id]
-                machine.on_peer_lost(member_id)
-                client.transport.close()
-        if machine.state == OFF and not self.controls and not self.inbox:
+        self.controls.tick()
+        if machine.state == OFF and self.controls.is_empty() and not self.inbox:
             self.has_timer = False
             return -1
         self.waiting_ticks += 1
@@ -389,6 +411,10 @@ class QuorumService(QuorumHooks):
         self.allow_for_slow_writes()
         machine.tick()
         self.control.tick()
+        if machine.ticks % SECOND_TICKS == 0:
+            self.state.sync_in_background()
+        if self.link.is_electable() and self.control.silence_ms() >= 1000:
+            self.link.health.recover()  # the primary whose writes it could not apply is gone, so it may succeed it
         self.update_admission()
         # Only once a second, or clients that reconnect at once would use up their retries.
         if self.is_overdue() and not self.lacks_setup() and self.waiting_ticks % SECOND_TICKS == 0:
@@ -521,6 +547,10 @@ class QuorumService(QuorumHooks):
             return b"this primary is fetching writes from " + machine.source.address
         if machine.has_conflict():
             return b"the replicas belong to a quorum group, and this primary has other data"
+        if self.awaits_repair():
+            return (
+                b"its log was damaged and must be fetched from another member: " + self.repair.reason.encode()
+            )
         linked = [peer for peer in machine.peers.values() if peer.report.is_linked]
         proposal = machine.current_proposal()
         if membership is None and proposal is not None and len(linked) >= MEMBERS_MIN - 1:
@@ -554,15 +584,13 @@ class QuorumService(QuorumHooks):
         self.inbox.append((client, report, 0, 0))
 
     def send_status(self, member_id: bytes, status: Status) -> None:
-        client = self.controls.get(member_id)
-        if client is None or client.closed:
-            return
         upstream = self.machine.upstream
         status.primary = b""
         if upstream is not None and upstream.sender != member_id and upstream.state in (CANDIDATE, LEADER):
             status.primary = as_word(self.link.host) + b":%d" % self.link.port
-        client.reply.raw(STATUS_PREFIX + status.encode() + b"\r\n")
-        client.mark_pending()
+        for client in self.controls.receivers(member_id):
+            client.reply.raw(STATUS_PREFIX + status.encode() + b"\r\n")
+            client.mark_pending()
 
 
 @final
@@ -580,11 +608,11 @@ class ServerQuorumBackend(QuorumBackend):
     def save(self, vote: Vote) -> bool:
         service = self.service
         try:
-            state_file.save_vote(service.persistence.disk, service.file_name(), vote)
+            service.state.save(vote)
         except OSError as error:
             if str(error) != self.save_error:
                 service.events.warning(
-                    f"Cannot write {service.file_name()}, so this node does not vote: {error}"
+                    f"Cannot write {service.state.name()}, so this node does not vote: {error}"
                 )
             self.save_error = str(error)
             return False
@@ -606,6 +634,9 @@ class ServerQuorumBackend(QuorumBackend):
 
     def has_followers(self) -> bool:
         return self.service.replicas.count_possible_members() >= MEMBERS_MIN - 1
+
+    def awaits_repair(self) -> bool:
+        return self.service.awaits_repair()
 
     def has_left(self, member: Member) -> bool:
         return self.service.has_left(member)
