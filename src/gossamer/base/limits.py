@@ -64,6 +64,7 @@ class Limits:
         self.stream_idmp_maxsize: i64 = 100
         self.builtin_modules: i64 = 1
         self.search_split_lines: i64 = 0
+        self.durability: i64 = 0  # 0: async; 1: quorum
         self.allow_newer_data: i64 = 0
         self.rdb_version: i64 = 10
         self.rdb_load_allow_loss: i64 = 0

@@ -336,7 +336,7 @@ def serve(session: Session, each: RequestedStream, stream: Stream, options: Read
             )
     else:
         count = read_history(
-            session, stream, group, consumer, next_id(each.stream_id), options.count, entries
+            session, each, consumer, options, entries
         )
         if group.next_number > consumers_before:
             propagate_idle_consumer(session, each.key, options)
@@ -351,7 +351,8 @@ def propagate_idle_consumer(session: Session, key: bytes, options: ReadOptions) 
     creation.
     """
     group_name = options.group_name
-    if session.limits.compat.propagates_idle_consumer and options.acknowledges and group_name is not None:
+    propagates: bool = session.limits.compat.propagates_idle_consumer or session.limits.durability != 0
+    if propagates and options.acknowledges and group_name is not None:
         session.propagate([b"XGROUP", b"CREATECONSUMER", key, group_name, options.consumer_name])
 
 
@@ -491,15 +492,17 @@ def advance(session: Session, stream: Stream, group: ConsumerGroup, stream_id: b
 
 
 def read_history(
-    session: Session,
-    stream: Stream,
-    group: ConsumerGroup,
-    consumer: Consumer,
-    start: bytes,
-    count: i64,
-    entries: BytesWriter,
+    session: Session, each: RequestedStream, consumer: Consumer, options: ReadOptions, entries: BytesWriter
 ) -> i64:
-    """Deliver a consumer's pending entries again. A deleted entry is sent as its id with null for the fields."""
+    """Deliver a consumer's pending entries again. A deleted entry is sent as its id with null for the fields.
+
+    Redis does not propagate the new delivery counts; `durability quorum` does.
+    """
+    stream, group, group_name = each.stream, each.group, options.group_name
+    assert stream is not None and group is not None and group_name is not None
+    start = next_id(each.stream_id)
+    count: i64 = options.count
+    propagates: bool = session.limits.durability != 0
     now_ms: i64 = session.state.now_ms
     finder = EntryFinder(stream)
     written: i64 = 0
@@ -523,6 +526,11 @@ def read_history(
                 entry.delivery_time_ms = now_ms
                 entry.delivery_count = next_delivery_count(session, entry)
                 group.assign(stream_id, entry, consumer)
+                if propagates:
+                    id_text = format_id(stream_id)
+                    propagate_claim(
+                        session, each.key, group_name, group, consumer.name, id_text, now_ms, entry.delivery_count
+                    )
         written += len(rows)
         if i64(len(rows)) < step or written == count or rows[len(rows) - 1] == ID_MAX:
             return written

@@ -154,6 +154,27 @@ def test_replicas_get_as_much_time_for_a_write_as_the_primary_took(shard):
     assert state(a) == "stalled"
 
 
+@pytest.mark.parametrize("compat", ["redis-7.0", "redis-7.2"])
+def test_delivery_counts_and_idle_consumers_survive_a_failover(compat):
+    def consumers(client):
+        counts = [each["times_delivered"] for each in client.xpending_range("s", "g", "-", "+", 10)]
+        return counts, [each["name"] for each in client.xinfo_consumers("s", "g")]
+
+    with gossamer.SentinelGroup(replicas=2, durability="quorum", real_time=False, compat=compat) as group:
+        client = group.client()
+        entry = client.xadd("s", {"a": 1})
+        client.xgroup_create("s", "g", 0)
+        for name, start in [("busy", ">"), *[("busy", 0)] * 4, ("reads", ">"), ("rereads", 0)]:
+            client.xreadgroup("g", name, {"s": start})
+        client.xclaim("s", "g", "claims", 10**9, [entry])
+        client.xautoclaim("s", "g", "scans", 10**9)
+        before = consumers(client)
+        assert before[0] == [5] and b"rereads" in before[1]
+        group.primary.kill()
+        group.wait_for_failover()
+        assert consumers(group.client()) == before
+
+
 def test_a_value_above_the_replica_buffer_limit_needs_no_full_sync(servers):
     a, _, c = servers.group()
     c.crash()
