@@ -90,6 +90,10 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
         return usage_error(subcommand, error)
     except expected_errors(subcommand) as error:
         text = str(error)
+        if isinstance(error, Unreachable):
+            from gossamer.ops.common.outages import lack_of_quorum
+
+            text = lack_of_quorum(error) or text
         if isinstance(error, OSError) and error.strerror:
             text = f"{error.filename2 or error.filename or ''}: {error.strerror}".removeprefix(": ")
         print_error(without_passwords(f"{arguments.program}: {text}"))

@@ -79,8 +79,12 @@ class Claim:
             consumer = group.consumers.get(self.consumer_name)
             if consumer is None:
                 consumer = create_consumer(self.session, self.key, group, self.consumer_name)
-                if self.session.limits.durability != 0:  # it may claim nothing, which Redis does not propagate
-                    self.session.propagate([b"XGROUP", b"CREATECONSUMER", self.key, self.group_name, consumer.name])
+                if (
+                    self.session.limits.durability != 0
+                ):  # it may claim nothing, which Redis does not propagate
+                    self.session.propagate(
+                        [b"XGROUP", b"CREATECONSUMER", self.key, self.group_name, consumer.name]
+                    )
             consumer.seen_time_ms = self.session.state.now_ms
             self.consumer = consumer
         return consumer

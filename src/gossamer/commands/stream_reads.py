@@ -335,9 +335,7 @@ def serve(session: Session, each: RequestedStream, stream: Stream, options: Read
                 session, each, consumer, options, max(options.count - count, 0), entries
             )
     else:
-        count = read_history(
-            session, each, consumer, options, entries
-        )
+        count = read_history(session, each, consumer, options, entries)
         if group.next_number > consumers_before:
             propagate_idle_consumer(session, each.key, options)
     record_change(session, each.key, stream, 1)
@@ -529,7 +527,14 @@ def read_history(
                 if propagates:
                     id_text = format_id(stream_id)
                     propagate_claim(
-                        session, each.key, group_name, group, consumer.name, id_text, now_ms, entry.delivery_count
+                        session,
+                        each.key,
+                        group_name,
+                        group,
+                        consumer.name,
+                        id_text,
+                        now_ms,
+                        entry.delivery_count,
                     )
         written += len(rows)
         if i64(len(rows)) < step or written == count or rows[len(rows) - 1] == ID_MAX:

@@ -273,7 +273,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     integer("repl-backlog-ttl", 3600, 0, LONG_MAX),
     also(integer("replica-priority", 100, 0, INT_MAX), "slave-priority"),
     yes_no("replica-announced", True),
-    choice("durability", 0, numbered("async quorum")),
+    limited(choice("durability", 0, numbered("async quorum")), "durability"),
     integer("quorum-timeout", 10, 1, INT_MAX),
     text("allowed-peers", b"", 0, check_peers),
     yes_no("safe-start-guard", False),

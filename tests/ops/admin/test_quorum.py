@@ -71,6 +71,7 @@ def test_the_tools_follow_a_group_that_loses_its_members(servers):
     assert quorum_kinds(found) == {"at-risk"} and f"{at(second)} is absent" in found["quorum-at-risk"]["why"]
     assert "one more failure stops writes" in fails("quorum", "status", primary, status=3)
 
+    primary.value("CONFIG", "SET", "quorum-timeout", 3)
     first.crash()
     primary.wait_for_info(quorum_state="stalled")
     found = findings(primary)

@@ -1,11 +1,15 @@
 """A healthy majority serves, and stock clients outlast a short loss of quorum."""
 
-from contextlib import suppress
+import re
+from contextlib import closing, suppress
 
 import pytest
 import redis
 
 import gossamer
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.data import router
 from support.quorum import AOF, Servers, await_group, restart
 from support.servers import wait_until
 from support.wire import encode
@@ -154,7 +158,7 @@ def test_replicas_get_as_much_time_for_a_write_as_the_primary_took(shard):
     assert state(a) == "stalled"
 
 
-@pytest.mark.parametrize("compat", ["redis-7.0", "redis-7.2"])
+@pytest.mark.parametrize("compat", ["redis:7.0", "redis:7.2"])
 def test_delivery_counts_and_idle_consumers_survive_a_failover(compat):
     def consumers(client):
         counts = [each["times_delivered"] for each in client.xpending_range("s", "g", "-", "+", 10)]
@@ -201,7 +205,24 @@ def test_members_reconnect_to_a_primary_that_is_at_maxclients(servers):
     wait_until(lambda: b"quorum_members_online:3" in client.call("INFO", "replication").value)
     for each in (silent[0], silent[-1], servers.enter_context(a.client())):
         assert [reply.value for reply in each.read_to_end(60)] == [b"ERR max number of clients reached"]
+    wait_until(
+        lambda: re.search(rb" age=([5-9]|\d\d) ", client.call("CLIENT", "LIST", "TYPE", "replica").value)
+    )
     assert client.call("INCR", "n").value == 2
+
+
+def test_the_tools_wait_out_a_loss_of_quorum_and_name_it(servers, monkeypatch):
+    monkeypatch.setattr(router, "DROPS_MAX", 2)
+    a, b, c = servers.group()
+    a.value("CONFIG", "SET", "quorum-timeout", 1)
+    b.suspend()
+    c.suspend()
+    a.wait_for_info(quorum_state="stalled")
+    with closing(router.Router(Address("127.0.0.1", a.port), Access(), Connection)) as tool:
+        tool.wait_limit_s = 0
+        with pytest.raises(router.DataError, match="No quorum") as failure:
+            tool.call(0, b"k", "SET", "k", 1)
+    assert not isinstance(failure.value, router.Interrupted)
 
 
 @pytest.mark.parametrize("keys", [[b"new"], []])

@@ -53,8 +53,9 @@ Reply = object  # bytes, int, float, bool, None, ErrorReply, or a list of them
 class Unreachable(Exception):
     """The server cannot be reached, or the connection ended; the text names the server."""
 
-    def __init__(self, address: Address, reason: str) -> None:
+    def __init__(self, address: Address, reason: str, access: Access | None = None) -> None:
         super().__init__(f"{address}: {reason}")
+        self.access = access  # of the connection, if it had been open
         self.address = address
         self.reason = reason
 
@@ -422,7 +423,7 @@ class Connection:
         self.close()
         if self.tunnel is not None:
             reason = self.tunnel.last_error() or reason
-        return Unreachable(self.address, reason)
+        return Unreachable(self.address, reason, self.access)
 
     def close(self) -> None:
         self.socket.close()

@@ -25,6 +25,7 @@ from gossamer.ops.common.client import (
     text_of,
 )
 from gossamer.ops.common.discovery import Connect, System, address_in, discover
+from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, key_text
@@ -328,9 +329,11 @@ class Router:
                 raise connection.lost(text_of(last.message))  # the server closes it after this reply
         except Unreachable as error:
             link.close()
+            # A primary without a quorum closes every connection, which says nothing against the requests.
+            outage = lack_of_quorum(error) if is_sent and all(request.drops for request in requests) else ""
             for request in requests:
-                request.replies, request.asked, request.problem = (), None, str(error)
-                request.drops += is_sent
+                request.replies, request.asked, request.problem = (), None, outage or str(error)
+                request.drops += is_sent and not outage
             return
         replies = iter(answers)
         for request in requests:

@@ -37,7 +37,7 @@ class MemberPlaces:
         return membership is None or len(linked) + 1 < max(len(membership.members), MEMBERS_MIN)
 
     def is_member(self, client: Client) -> bool:
-        replica = self.quorum.replicas.by_client.get(client)
+        replica = self.quorum.replicas.by_client.get(client.client_id)
         return client.quorum_member != b"" or (replica is not None and replica.quorum_log != b"")
 
     def make_room(self, places: i64) -> bool:
