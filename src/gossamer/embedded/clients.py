@@ -139,8 +139,10 @@ class EmbeddedRedis(Redis):
 
         The directory is released when the pool is freed.
         """
-        with suppress(Exception):
+        try:  # not suppress(): at exit, this module's globals may be gone
             super().close()
+        except Exception:
+            pass
 
 
 class AsyncEmbeddedRedis(AsyncRedis):

@@ -230,11 +230,6 @@ class EngineSettings:
         acl.default.all_channels_by_default = acl.all_channels_by_default
 
 
-def connect_config(engine: Engine, config: Config) -> None:
-    """Attach `config` to the engine."""
-    EngineSettings(engine, config).connect()
-
-
 def rename_commands(engine: Engine, config: Config) -> None:
     """Apply the `rename-command` directives; an empty name removes the command. Raises FileError."""
     for number, line, words in config.renamed_commands:

@@ -115,7 +115,7 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
         verdict.lines.append(f"         {tally}")
     if foreign:
         verdict.lines.append(
-            f"decoded  {foreign:,} sets with expiring members, path hashes or long bitmaps: "
+            f"decoded  {foreign:,} sets with expiring members, path hashes, rate limiters or long bitmaps: "
             "only a server of the source's release can hold them"
         )
     if opaque or reader.extras.opaque():

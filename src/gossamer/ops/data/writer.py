@@ -36,13 +36,14 @@ from gossamer.rdb.entries import Entry, oldest_version
 from gossamer.rdb.entry_batches import batches_of, keys_of, of_types
 from gossamer.rdb.entry_batches import is_long_bitmap as is_long_bitmap
 from gossamer.rdb.entry_times import DamagedEntry, has_expired
-from gossamer.rdb.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION
+from gossamer.rdb.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION, LOST_RATE_LIMITER
 from gossamer.rdb.format import (
     PAYLOAD_FOOTER_BYTES,
     TYPE_BITMAP,
     TYPE_HASH_2,
     TYPE_MODULE_2,
     TYPE_PATH_HASH,
+    TYPE_RATE_LIMITER,
     TYPE_SET_LISTPACK_EX,
     TYPE_SET_METADATA,
     TYPE_STRING,
@@ -63,7 +64,8 @@ PIPELINED_KEYS: Final = 4000  # the batch size once the target has accepted keys
 CONVERTED_MAX_BYTES: Final = 32 << 20  # a larger value goes in pieces: decoding it would take too much memory
 ATTEMPTS: Final = 3
 # Gossamer accepts the RDB versions that have these types, but cannot hold every value of them.
-FOREIGN_TYPES: Final = frozenset((TYPE_BITMAP, TYPE_SET_LISTPACK_EX, TYPE_SET_METADATA, TYPE_PATH_HASH))
+UNCONVERTIBLE: Final = {TYPE_PATH_HASH: LOST_PATH_HASH, TYPE_RATE_LIMITER: LOST_RATE_LIMITER}
+FOREIGN_TYPES: Final = frozenset((TYPE_BITMAP, TYPE_SET_LISTPACK_EX, TYPE_SET_METADATA, *UNCONVERTIBLE))
 LOST_EXISTING: Final = "keys were not written because the target has another value (--replace overwrites it)"
 
 
@@ -403,8 +405,8 @@ class KeyWriter:
             module = module_type_name(Input(entry.value).unsigned()).decode()
             self.reject(entry, f"module values ({module}) that the target does not accept")
             return
-        if entry.value_type == TYPE_PATH_HASH:
-            self.reject(entry, LOST_PATH_HASH)
+        if entry.value_type in UNCONVERTIBLE:
+            self.reject(entry, UNCONVERTIBLE[entry.value_type])
             return
         if is_long_bitmap(entry):
             self.reject(entry, LOST_BITMAP)

@@ -30,6 +30,7 @@ from gossamer.ops.stores.object_store import (
     ExtraMissing,
     MultipartUpload,
     ObjectReader,
+    UploadLost,
     is_object_url,
     list_objects,
     open_store,
@@ -54,6 +55,10 @@ class Absent(StoreError):
     """The file does not exist."""
 
 
+class WriteAgain(StoreError):
+    """The upload is lost, but writing the file again may succeed."""
+
+
 def is_absent(error: Exception) -> bool:
     if any(code in str(error) for code in ("NoSuchBucket", "ContainerNotFound")):
         return False  # a mistyped address must not look like an empty store
@@ -72,6 +77,8 @@ class Failures:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
     ) -> None:
+        if isinstance(error, UploadLost):
+            raise WriteAgain(f"{self.location}: {error}") from None
         if isinstance(error, ExtraMissing):
             raise StoreError(str(error)) from None
         if isinstance(error, Exception) and not isinstance(error, StoreError | AssertionError | MemoryError):
