@@ -169,7 +169,7 @@ def parse_nodes(text: str, asked: Address) -> list[DiscoveredNode]:
     Raises Unreachable if the text is invalid: the server is then not a cluster node.
     """
     nodes = []
-    for line in text.splitlines():
+    for line in text.split("\n"):
         if line.strip():
             try:
                 nodes.append(parse_node(line, asked))
