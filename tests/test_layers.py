@@ -43,6 +43,24 @@ LAYERS = {
 }
 HIGHEST_LAYER_WITHOUT_IO = 7
 
+# The packages of ops/, as in docs/design/toolbox.md. A module that is named has a layer of its own.
+OPS_LAYERS = {
+    "common": 0,
+    "stores": 1,
+    "backup.records": 1.5,
+    "data": 2,
+    "files": 3,
+    "shell": 3,
+    "monitor": 3,
+    "backup": 4,
+    "cluster": 4,
+    "browse": 5,
+    "admin": 5,
+    "kubernetes": 6,
+    "monitor.node_actions": 6,
+    "monitor.stat_screen": 7,
+}
+
 # Modules by which a process reaches clock, chance, disk, network, threads, other processes or its log.
 IO_MODULES = frozenset(
     """asyncio concurrent ctypes datetime fcntl io logging mmap multiprocessing os pathlib queue random
@@ -106,14 +124,22 @@ def part_of(module: str) -> str | None:
     return parts[1] if parts[0] == "gossamer" and len(parts) > 1 else None
 
 
+def ops_part_of(module: str) -> str | None:
+    if not module.startswith("gossamer.ops."):
+        return None
+    name = module.removeprefix("gossamer.ops.")
+    return name if name in OPS_LAYERS else name.partition(".")[0]
+
+
 def upward_imports(uses: list[Use]) -> list[str]:
     found = []
-    for use in uses:
-        above, below = part_of(use.module), part_of(use.target)
-        if above is None or below is None or above == below:
-            continue
-        if LAYERS[below] >= LAYERS[above]:
-            found.append(f"{use}: {above} is layer {LAYERS[above]}, {below} is layer {LAYERS[below]}")
+    for layers, part in ((LAYERS, part_of), (OPS_LAYERS, ops_part_of)):
+        for use in uses:
+            above, below = part(use.module), part(use.target)
+            if above is None or below is None or above == below:
+                continue
+            if layers[below] >= layers[above]:
+                found.append(f"{use}: {above} is layer {layers[above]}, {below} is layer {layers[below]}")
     return found
 
 
@@ -254,6 +280,8 @@ PLANTED = [
     ("upward", "cluster/gossip.py", "import gossamer.sentinel.monitor"),
     ("upward", "keyspace/database.py", "from gossamer.rdb import strings"),
     ("upward", "ops/monitor/monitor.py", "from gossamer.server.main import main"),
+    ("upward", "ops/common/session.py", "from gossamer.ops.cluster.view import Member"),
+    ("upward", "ops/cluster/fix.py", "from gossamer.ops.backup.jobs import run"),
     ("io", "engine/dispatch.py", "import time"),
     ("io", "cluster/gossip.py", "from asyncio import sleep"),
     ("io", "cluster/gossip.py", "import os.path"),

@@ -5,6 +5,7 @@ Invariant: text that a client chose, such as an error name or a replica's announ
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from gossamer.base.copies import Copy
@@ -49,7 +50,7 @@ def is_number(text: str) -> bool:
     return text.isascii() and text.isdigit() and len(text) <= 20
 
 
-def number_in(fields: dict[str, str], name: str, default: int = 0) -> int:
+def number_in(fields: Mapping[str, str], name: str, default: int = 0) -> int:
     """A field as a number from 0 to NUMBER_MAX; `default` if it is missing, negative or not a number."""
     text = fields.get(name, "")
     return min(int(text), NUMBER_MAX) if is_number(text) else default

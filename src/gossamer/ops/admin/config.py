@@ -16,9 +16,7 @@ from gossamer.base.quoting import quote
 from gossamer.ops.admin.durability import DurabilitySwitch
 from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
-from gossamer.ops.common.replication import (
-    status_of,
-)
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.targets import Target

@@ -123,7 +123,7 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
         for node in second.nodes:
             before = next((n for n in first.nodes if n.address == node.address and n.fields), None)
             if before is not None and node.fields and node.at > before.at:
-                written = node.status.copy.offset - before.status.copy.offset
+                written = node.status.offset - before.status.offset
                 evidence.written_bytes[node.address] = max(0.0, written) / (node.at - before.at)
         for address, link in monitor.links.items():
             if link.connection is None:
@@ -334,7 +334,7 @@ def exposure(node: NodeSample, evidence: Evidence) -> list[Finding]:
 def backlog(node: NodeSample, evidence: Evidence) -> list[Finding]:
     """Check how long a replica may be absent before it needs a full synchronisation."""
     uptime_s = max(1.0, node.number("uptime_in_seconds"))
-    average = node.status.copy.offset / uptime_s
+    average = node.status.offset / uptime_s
     rate = max(average, evidence.written_bytes.get(node.address, 0.0))
     kept = node.number("repl_backlog_size")
     if not node.number("connected_slaves") or not kept or rate * BACKLOG_MIN_S <= kept:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_members
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem
 
@@ -53,7 +54,7 @@ class DurabilitySwitch:
                 )
 
     def check_on(self, primary: InspectedServer, replicas: list[InspectedServer]) -> None:
-        linked = [each for each in replicas if each.info("replication").get("master_link_status") == "up"]
+        linked = [each for each in replicas if status_of(each).is_linked]
         status = quorum_of(primary)
         if len(linked) < MEMBERS_MIN - 1 and not status.group:
             raise Stop(

@@ -37,11 +37,7 @@ from gossamer.ops.common.discovery import (
     replicas_in,
 )
 from gossamer.ops.common.quorum import MEMBERS_MIN
-from gossamer.ops.common.replication import (
-    ServerInfo,
-    best_replica,
-    status_of,
-)
+from gossamer.ops.common.replication import ServerInfo, best_replica, status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import (
     InspectedServer,
@@ -51,7 +47,7 @@ from gossamer.ops.common.system_nodes import (
     open_system,
 )
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.waiting import attempts, wait_for
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
@@ -324,7 +320,8 @@ def add_named(session: Session, target: Target, opened: OpenSystem, request: Fai
         if address is not None and opened.find(address) is None:
             with suppress(Unreachable, Refused), ExitStack() as unless_added:
                 connection = unless_added.enter_context(session.connect(address, target.access))
-                if is_replica_of(connection, primary):
+                is_listed = opened.primaries() and status_of(connection).is_linked  # under another address
+                if not is_listed and is_replica_of(connection, primary):
                     node = DiscoveredNode(address, "replica", primary=str(primary))
                     opened.servers.append(InspectedServer(node, connection))
                     unless_added.pop_all()
@@ -530,18 +527,18 @@ def preferred(
 def switch(session: Session, target: Target, sentinel: Connection, before: Address) -> Address:
     """Let the Sentinels do the failover while writes are paused. Returns the new primary."""
     name = target.sentinel_name
-    end_s = time.monotonic() + session.options.wait_s
 
     def has_moved() -> bool:
         return primary_by(sentinel, name) != before
 
-    while True:
+    for _ in attempts(session.options.wait_s, RETRY_S):
         with writes_held(session, target, before):
             try:
                 sentinel.call("SENTINEL", "FAILOVER", name)
             except Refused as error:
-                if error.code() not in NOT_YET or time.monotonic() > end_s:
+                if error.code() not in NOT_YET:
                     raise
+                refusal = error
             else:
                 if not wait_for(has_moved, session.options.wait_s):
                     raise Stop(
@@ -551,7 +548,7 @@ def switch(session: Session, target: Target, sentinel: Connection, before: Addre
                 # Otherwise the old primary would accept the paused writes.
                 send_with_retry(session, target, before, "REPLICAOF", after.host, after.port)
                 return after
-        time.sleep(RETRY_S)
+    raise refusal
 
 
 @contextmanager
@@ -569,8 +566,8 @@ def writes_held(session: Session, target: Target, address: Address) -> Iterator[
         try:
 
             def have_all() -> bool:
-                offset = status_of(primary).copy.offset
-                return all(status_of(replica).copy.offset >= offset for replica in replicas)
+                offset = status_of(primary).offset
+                return all(status_of(replica).offset >= offset for replica in replicas)
 
             if not wait_for(have_all, limit_s):
                 raise Stop(f"[ERR] The replicas of {primary} did not catch up within {limit_s:.0f} s.")

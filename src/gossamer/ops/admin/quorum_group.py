@@ -13,9 +13,7 @@ from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
-from gossamer.ops.common.replication import (
-    status_of,
-)
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named
 from gossamer.ops.common.targets import Address, Target

@@ -35,8 +35,9 @@ from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
 from gossamer.ops.common.progress import Progress, size_text
+from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError, Readable, key_text
+from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import UNLIMITED, Discarding
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot

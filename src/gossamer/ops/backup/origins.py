@@ -34,8 +34,9 @@ from gossamer.ops.backup.states import State, end_of, newest_snapshot, restarts_
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
-from gossamer.ops.data.dataset import DataError, Part, PrintLine, Readable, Scope, loss_lines, now_ms
+from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope, loss_lines, now_ms
 from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NoSnapshotFound, is_server, sources_of

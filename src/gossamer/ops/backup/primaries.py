@@ -15,15 +15,8 @@ from typing import Final
 from gossamer.base.info import info_fields
 from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
-from gossamer.ops.common.discovery import (
-    Connect,
-    DiscoveredNode,
-    Shard,
-    System,
-    discover,
-    read_cluster,
-)
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.server_info import counts_by_database, info_of
 from gossamer.ops.data.shards import candidates, with_nodes
@@ -143,10 +136,10 @@ class Primaries:
                     raise
                 problem = problem or error
                 continue
-            if (status := quorum_in(fields)).is_unavailable:  # it may lack acknowledged writes
-                raise Unreachable(node.address, f"no quorum: {status.problem}")
-            is_in_sync = node.role == "replica" and fields.get("master_link_status") == "up"
-            if "master_replid" in fields and (is_in_sync or fields.get("role") == "master"):
+            if (status := status_in(fields)).quorum.is_unavailable:  # it may lack acknowledged writes
+                raise Unreachable(node.address, f"no quorum: {status.quorum.problem}")
+            is_in_sync = node.role == "replica" and status.is_linked
+            if "master_replid" in fields and (is_in_sync or status.is_primary):
                 return self.connections[node.address], fields
         raise problem or Unreachable(shard.primary.address, "it has no primary")
 

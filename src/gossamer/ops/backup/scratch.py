@@ -14,8 +14,8 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +23,7 @@ from gossamer.base.compat import compat_for
 from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Connection, Unreachable, text_of
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 
@@ -87,16 +88,14 @@ class ScratchServer:
             raise
 
     def first_connection(self) -> Connection:
-        deadline_s = time.monotonic() + START_S
-        while True:
-            try:
+        for _ in attempts(START_S, POLL_S):
+            with suppress(Unreachable):
                 connection = Connection(self.address, SCRATCH)
                 connection.set_timeout(ANSWER_S)
                 return connection
-            except Unreachable:
-                if self.process.poll() is not None or time.monotonic() > deadline_s:
-                    raise self.failure("does not start") from None
-            time.sleep(POLL_S)
+            if self.process.poll() is not None:
+                break
+        raise self.failure("does not start")
 
     def failure(self, what: str) -> ScratchError:
         lines = self.log.read_text("utf-8", "replace").strip().splitlines() if self.log.exists() else []

@@ -16,7 +16,8 @@ from typing import Final
 from gossamer.base.info import info_fields
 from gossamer.ops.backup.records import Manifest, matching_backup, unused_name
 from gossamer.ops.common.client import Refused, Unreachable, text_of
-from gossamer.ops.common.discovery import Connect, System, replication_fields
+from gossamer.ops.common.discovery import Connect, System
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_target
 
 LOCAL_HOSTS: Final = ("localhost", "::1", "")
@@ -74,7 +75,7 @@ def is_still_primary(backup: Manifest, target: Target, system: System, connect: 
         if address in [node.address for node in system.nodes()]:
             return False
         with connect(address, target.access.without_login()) as connection:
-            return replication_fields(connection).get("role") == "master"
+            return status_of(connection).is_primary
     except Unreachable:
         return False
     except (Refused, TargetError):

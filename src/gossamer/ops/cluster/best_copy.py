@@ -12,11 +12,7 @@ from contextlib import suppress
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import as_list
-from gossamer.ops.common.replication import (
-    ServerInfo,
-    status_of,
-    would_lose,
-)
+from gossamer.ops.common.replication import ServerInfo, status_of, would_lose
 from gossamer.ops.common.session import Stop
 
 

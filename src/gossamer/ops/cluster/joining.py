@@ -41,9 +41,7 @@ from gossamer.ops.cluster.steps import (
 )
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
-from gossamer.ops.common.replication import (
-    best_replica,
-)
+from gossamer.ops.common.replication import best_replica
 
 OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a killed run
 ELECTION_S: Final = 10.0  # replicas get this long to replace a lost primary by themselves

@@ -12,9 +12,10 @@ from contextlib import suppress
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumStatus, quorum_in
+from gossamer.ops.common.replication import ServerInfo
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
-from gossamer.ops.data.server_info import ServerInfo, info_of
+from gossamer.ops.data.server_info import info_of
 
 
 def quorum_of(server: ServerInfo) -> QuorumStatus:

@@ -11,9 +11,7 @@ from dataclasses import dataclass, field
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.quorum import QuorumStatus
-from gossamer.ops.common.replication import (
-    ReplicationStatus,
-)
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address
 
 

@@ -18,12 +18,9 @@ from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_ser
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import as_list
-from gossamer.ops.common.replication import (
-    status_of,
-)
+from gossamer.ops.common.replication import ServerInfo, status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
-from gossamer.ops.data.server_info import ServerInfo
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5

@@ -41,6 +41,10 @@ class ReplicationStatus:
     rejected_writes: int  # that Redis or Valkey went on without; a full sync does not reset the count
 
     @property
+    def offset(self) -> int:
+        return self.copy.offset
+
+    @property
     def is_primary(self) -> bool:
         return self.role == "master"
 

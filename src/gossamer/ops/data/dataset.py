@@ -11,7 +11,9 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
+
+from gossamer.ops.common.readable import Readable
 
 if TYPE_CHECKING:
     from gossamer.ops.common.progress import Progress
@@ -32,14 +34,6 @@ PrintLine = Callable[[str], None]
 
 class DataError(Exception):
     """A job cannot continue; the message names the cause."""
-
-
-class Readable(Protocol):
-    """A source of bytes. `read` returns up to `size` bytes, and b"" at the end."""
-
-    def read(self, size: int, /) -> bytes: ...
-
-    def close(self) -> None: ...
 
 
 @dataclass

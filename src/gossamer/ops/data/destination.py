@@ -15,17 +15,10 @@ from typing import Final
 from gossamer.base.info import key_count, number_in
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys
-from gossamer.ops.data.dataset import (
-    DataError,
-    KeyTally,
-    Scope,
-    key_text,
-    label,
-    library_name,
-    loss_lines,
-)
+from gossamer.ops.data.dataset import DataError, KeyTally, Scope, key_text, label, library_name, loss_lines
 from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced, last_promotion
 from gossamer.ops.data.key_set import KeyLog
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
@@ -63,7 +56,7 @@ class InfoSnapshot:
         return {
             fields.get("run_id", str(address)): last_promotion(fields)
             for address, fields in self.nodes.items()
-            if fields.get("role") != "slave"
+            if not status_in(fields).is_replica
         }
 
     def has_failed_over_since(self, before: InfoSnapshot) -> bool:

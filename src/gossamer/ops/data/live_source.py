@@ -8,12 +8,15 @@ from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.info import key_count, number_in
+from gossamer.base.info import copy_in, key_count, number_in
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
+from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.refusals import lacks_quorum
+from gossamer.ops.common.replication import would_lose
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError, Part, PrintLine, Readable, Scope
+from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope
 from gossamer.ops.data.replica_snapshot import (
     ClosedOnRequest,
     ReadTooSlowly,
@@ -22,7 +25,7 @@ from gossamer.ops.data.replica_snapshot import (
 )
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_clock import ServerClock, read_clock
-from gossamer.ops.data.server_info import counts_by_database, info_of, would_lose
+from gossamer.ops.data.server_info import counts_by_database, info_of
 from gossamer.ops.data.shards import (
     Layout,
     best_first,
@@ -79,7 +82,7 @@ def check_followable(target: Target, system: System, connect: Connect, print_lin
     primary = next(shard.primary for shard in system.shards if node in shard.nodes())
     ours, theirs = (info_if_reachable(each, target.access, connect) for each in (node, primary))
     text = f"{target} is a replica, so the writes of its primary {primary.address} are followed"
-    if theirs and (reason := would_lose(theirs, ours)):
+    if theirs and (reason := would_lose(copy_in(theirs), copy_in(ours))):
         raise DataError(f"{text}, but {reason}; a plain backup or restore reads the replica itself")
     if ours.get("master_link_status") == "down":
         print_line(f"warning: {text}; the two are not in sync")
@@ -115,7 +118,9 @@ class LiveSource:
             return None
         if self.pinned is None:
             ours, theirs = (info_if_reachable(each, self.access, self.connect) for each in (node, primary))
-            if "quorum_state" in ours or (node.node_id and not (theirs and would_lose(theirs, ours))):
+            if quorum_in(ours).state or (
+                node.node_id and not (theirs and would_lose(copy_in(theirs), copy_in(ours)))
+            ):
                 return None
             if ours.get("master_link_status") == "down" and not key_count(ours):
                 raise DataError(
@@ -226,7 +231,7 @@ class LiveSource:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect(node.address, self.access))
             self.info = info_of(connection)
-            if "quorum_state" in self.info:
+            if quorum_in(self.info).state:
                 refuse_unconfirmed(connection, self.scans)
             snapshot: Readable
             if self.scans:

@@ -25,13 +25,9 @@ from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, divergence_in
+from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Access
-from gossamer.ops.data.replica_snapshot import (
-    LINE_MAX_BYTES,
-    ReplicaSnapshot,
-    SnapshotRefused,
-    send_options,
-)
+from gossamer.ops.data.replica_snapshot import LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused, send_options
 from gossamer.ops.data.server_info import info_of, may_mix_databases
 from gossamer.ops.data.shards import best_first, has_other_history, info_if_reachable, refuse_unconfirmed
 
@@ -103,7 +99,7 @@ class ReplicaFeed:
                     raise SnapshotRefused(f"{node.address} does not follow {nodes[-1].address}")
                 if may_mix_databases(self.info):
                     raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")
-                if "quorum_state" in self.info:
+                if quorum_in(self.info).state:
                     refuse_unconfirmed(connection)
                 snapshot = ReplicaSnapshot(connection, True)
             except (Unreachable, Refused, SnapshotRefused) as error:

@@ -5,19 +5,11 @@ Invariant: an error reply is never mistaken for "there are none".
 
 from __future__ import annotations
 
-from typing import Protocol
-
-from gossamer.base.copies import has_collapsed, objection
-from gossamer.base.info import copy_in, databases_in, info_fields, key_count, number_in, subfields
-from gossamer.ops.common.client import Refused, Reply, Word, pairs, text_of
+from gossamer.base.info import databases_in, info_fields, key_count, number_in, subfields
+from gossamer.ops.common.client import Refused, pairs, text_of
 from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.replication import ServerInfo, status_in
 from gossamer.ops.data.dataset import DataError
-
-
-class ServerInfo(Protocol):
-    """A connection, or anything else that sends a command to one server. An error reply raises Refused."""
-
-    def call(self, *words: Word) -> Reply: ...
 
 
 def info_of(server: ServerInfo, *section: str) -> dict[str, str]:
@@ -39,21 +31,13 @@ def counts_by_database(fields: dict[str, str], what: str = "keys") -> dict[int, 
     return {index: number_in(subfields(fields.get(f"db{index}", "")), what) for index in databases_in(fields)}
 
 
-def would_lose(candidate: dict[str, str], existing: dict[str, str]) -> str:
-    """Why replacing `existing` by `candidate` (both INFO fields) would lose most keys; empty if it would not."""
-    ours, theirs = copy_in(candidate), copy_in(existing)
-    if has_collapsed(theirs.keys, ours.keys) and objection(ours, theirs):
-        return f"it has {ours.keys:,} keys instead of {theirs.keys:,}, and lacks writes of that history"
-    return ""
-
-
 def may_mix_databases(fields: dict[str, str]) -> bool:
     """Whether a node is a replica that may hold keys in the wrong database.
 
     Valkey 9.1 passes the SELECT commands of an atomic slot import on to its replicas, and does not select its
     own database again afterwards.
     """
-    is_cluster_replica = fields.get("role") == "slave" and fields.get("cluster_enabled") == "1"
+    is_cluster_replica = status_in(fields).is_replica and fields.get("cluster_enabled") == "1"
     return is_cluster_replica and "valkey_version" in fields and any(databases_in(fields))
 
 

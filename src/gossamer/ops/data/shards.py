@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
@@ -23,8 +22,9 @@ from gossamer.ops.common.discovery import (
     read_cluster,
 )
 from gossamer.ops.common.quorum import quorum_in
-from gossamer.ops.common.replication import copy_rank, status_in
+from gossamer.ops.common.replication import copy_rank, status_in, status_of
 from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.server_info import info_of, may_mix_databases
@@ -89,17 +89,19 @@ def refuse_unconfirmed(connection: Connection, scans: bool = False) -> None:
     The node would withhold its snapshot until those writes are committed. A replica's keys can include uncommitted
     writes at any time, so with `scans` a replica is always refused.
     """
-    deadline_s = time.monotonic() + COMMIT_WAIT_S
     first = status = quorum_in(info_of(connection, "replication"))
     if scans and status.is_follower:
         raise SnapshotRefused(f"{connection.address} is a quorum replica, so only its primary can be scanned")
-    while status.is_unavailable or (status.is_follower and status.commit_offset < first.position[1]):
-        if time.monotonic() > deadline_s:
-            reason = status.problem or "no majority has confirmed its last writes"
-            reply = f"NOMASTERLINK Quorum: {reason}"
-            raise SnapshotRefused(f"{connection.address}: no quorum: {reason}", reply.encode())
-        time.sleep(POLL_S)
-        status = quorum_in(info_of(connection, "replication"))
+    for elapsed_s in attempts(COMMIT_WAIT_S, POLL_S):
+        status = status_of(connection).quorum if elapsed_s else first
+        if not status.is_unavailable and not (
+            status.is_follower and status.commit_offset < first.position[1]
+        ):
+            return
+    reason = status.problem or "no majority has confirmed its last writes"
+    raise SnapshotRefused(
+        f"{connection.address}: no quorum: {reason}", f"NOMASTERLINK Quorum: {reason}".encode()
+    )
 
 
 def has_other_history(replica: dict[str, str], primary: dict[str, str]) -> bool:
@@ -127,20 +129,18 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, co
     if node is primary:
         return True
     wanted = info_if_reachable(primary, access, connect)
-    deadline_s = time.monotonic() + CATCH_UP_S
     with connect(node.address, access) as connection:
-        while time.monotonic() < deadline_s:
+        for _ in attempts(CATCH_UP_S, POLL_S):
             found = info_of(connection)
             if divergence_in(found) or not wanted:
                 return not divergence_in(found)
             if has_other_history(found, wanted):
                 return False
-            lead = number_in(found, "master_repl_offset") - number_in(wanted, "master_repl_offset")
+            lead = status_in(found).offset - status_in(wanted).offset
             if found.get("master_link_status") == "down" or may_mix_databases(found):
                 return False
             if lead >= 0:
                 return lead > 0 or key_count(found) == key_count(wanted)
-            time.sleep(POLL_S)
     return False
 
 

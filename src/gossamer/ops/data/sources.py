@@ -31,15 +31,10 @@ from typing import Final
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect
-from gossamer.ops.common.targets import (
-    Access,
-    LocationError,
-    TargetError,
-    parse_target,
-    without_passwords,
-)
+from gossamer.ops.common.readable import Readable
+from gossamer.ops.common.targets import Access, LocationError, TargetError, parse_target, without_passwords
 from gossamer.ops.data.backup_files import store_hint, unread_data_by_path
-from gossamer.ops.data.dataset import DataError, Readable
+from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.extras import UNREAD_AOF
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused

@@ -12,9 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.base.copies import Copy
-from gossamer.ops.common.replication import (
-    copy_rank,
-)
+from gossamer.ops.common.replication import copy_rank
 
 WAITING: Final = "waiting"  # the pod has not started its server
 RUNNING: Final = "running"

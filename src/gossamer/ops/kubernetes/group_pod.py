@@ -13,9 +13,7 @@ from typing import Final
 
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.replication import (
-    status_of,
-)
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.kubernetes.api import Api

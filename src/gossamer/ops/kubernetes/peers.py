@@ -13,9 +13,7 @@ from typing import Final, TypeVar
 from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import as_list
-from gossamer.ops.common.replication import (
-    status_in,
-)
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.credentials import THREADS, Credentials
 from gossamer.ops.kubernetes.decisions import WAITING, Peer, majority_of

@@ -11,9 +11,7 @@ from typing import Final
 from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
-from gossamer.ops.common.replication import (
-    status_of,
-)
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.kubernetes.config_files import Directive, listening, server_file, user_directives

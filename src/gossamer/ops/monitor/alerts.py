@@ -187,7 +187,7 @@ class AlertEvaluator:
         primary = sample.primary_of(node)
         is_linked = node.status.is_linked
         if is_linked and node.address not in self.cuts:
-            self.offsets[node.address] = node.status.copy.offset
+            self.offsets[node.address] = node.status.offset
             return []
         if node.address not in self.cuts:
             if node.address in self.offsets:
@@ -196,7 +196,7 @@ class AlertEvaluator:
         if primary is None:
             return []
         cut = self.cuts[node.address]
-        missed = primary.status.copy.offset - cut.offset
+        missed = primary.status.offset - cut.offset
         kept = primary.number("repl_backlog_size")
         if is_linked:
             del self.cuts[node.address]

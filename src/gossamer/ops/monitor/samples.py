@@ -10,10 +10,7 @@ import math
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from gossamer.ops.common.replication import (
-    ReplicationStatus,
-    status_in,
-)
+from gossamer.ops.common.replication import ReplicationStatus, status_in
 
 PRIMARY = "primary"
 REPLICA = "replica"

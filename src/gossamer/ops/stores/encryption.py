@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from gossamer.base.text_files import plain_text
-from gossamer.ops.data.dataset import Readable
+from gossamer.ops.common.readable import Readable
 from gossamer.ops.stores.object_store import ExtraMissing
 from gossamer.ops.stores.stores import StoreError, Upload
 

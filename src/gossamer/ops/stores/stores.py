@@ -22,9 +22,9 @@ from urllib.parse import unquote, urlsplit
 
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import LocationError, without_passwords
 from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile, sync_directory
-from gossamer.ops.data.dataset import Readable
 from gossamer.ops.stores.object_store import (
     PART_BYTES,
     ExtraMissing,
