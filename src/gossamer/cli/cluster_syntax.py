@@ -133,10 +133,12 @@ class Line:
         if "://" not in text and not text.startswith("@") and text.rpartition("@")[2].isdigit():
             text = text.rpartition("@")[0] or text
         target = target_of(self.arguments, text, writes=self.writes)
+        named = self.options.access.named + target.seeds
         if self.options.access == self.default_access or target.access != self.default_access:
             self.options.access = replace(
                 target.access, read_only=target.read_only or self.options.access.read_only
             )
+        self.options.access = replace(self.options.access, named=named)
         return list(target.seeds)
 
     def after_seed(self, count: int) -> list[str]:

@@ -17,9 +17,9 @@ DEFAULT_TARGET: Final = "127.0.0.1:6379"
 DISCOVERY: Final = "info cluster|nodes"  # the commands that find all servers of a system
 # A snapshot, without the rights of a replica. On Redis, any other REPLCONF rule would allow announcing an address,
 # and PSYNC with a replication ID can promote a replica.
-READ_SNAPSHOT: Final = "psync|? replconf|ack"
+READ_SNAPSHOT: Final = "psync|? replconf|ack acl|dryrun"
 # The commands that find a system's Sentinels, in order to notice their failovers.
-FIND_SENTINELS: Final = "pubsub|numsub subscribe &__sentinel__:hello"
+FIND_SENTINELS: Final = "acl|users acl|dryrun pubsub|numsub subscribe &__sentinel__:hello"
 
 
 def text_option(flags: str, metavar: str, help: str, dest: str = "", not_with: str = "") -> Option:

@@ -71,7 +71,9 @@ OPTIONS: Final = (
     option("--latency", "measure the round-trip time"),
     option("--latency-history", "the same, with one line per interval"),
     option("--rdb FILE|-", "download a snapshot", needs=READ_SNAPSHOT),
-    option("--functions-rdb FILE|-", "download only the function libraries", needs="psync|? replconf"),
+    option(
+        "--functions-rdb FILE|-", "download only the function libraries", needs=f"{READ_SNAPSHOT} replconf"
+    ),
     option("--scan", "list keys", needs="scan"),
     option(
         "--pattern GLOB", "only matching keys", only_with=f"--scan {SAMPLERS}", not_with="--quoted-pattern"

@@ -51,7 +51,7 @@ from gossamer.ops.common.waiting import attempts, wait_for
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
-    f"cluster|info config|get acl|list subscribe &{HELLO_CHANNEL}"
+    f"cluster|info config|get acl|users acl|dryrun subscribe &{HELLO_CHANNEL}"
 )
 RETRY_S: Final = 1.0
 ATTEMPTS: Final = 5

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from gossamer.base.peers import restricts_hellos
+from gossamer.ops.admin.acl_users import restricted_users
 from gossamer.ops.admin.finding import Finding
-from gossamer.ops.common.acl_users import restricted_users
 from gossamer.ops.monitor.alerts import NOTICE, WARNING
 from gossamer.ops.monitor.samples import SENTINEL, NodeSample
 

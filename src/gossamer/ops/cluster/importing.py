@@ -88,7 +88,8 @@ def with_transport(session: Session, source: Target) -> Target:
     """The source has its own login, but shares the cluster's tunnel and TLS options unless it has its own."""
     own, cluster = source.access, session.options.access
     tls = (cluster.tls or own.tls) if own.tls in (None, Tls()) else own.tls
-    access = replace(own, tls=tls, via=own.via or cluster.via)
+    peers = own.allowed_peers or cluster.allowed_peers
+    access = replace(own, tls=tls, via=own.via or cluster.via, allowed_peers=peers, named=source.seeds)
     if tls and not own.tls:  # as in redis-cli, --tls is for the cluster: try the source without it first
         plain = replace(access, tls=None)
         with suppress(Unreachable), session.connect(source.seeds[0], plain.without_login()) as connection:

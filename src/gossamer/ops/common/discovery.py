@@ -21,7 +21,6 @@ from typing import Final
 
 from gossamer.base.info import info_fields
 from gossamer.base.peers import restricts_hellos
-from gossamer.ops.common.acl_users import restricted_users
 from gossamer.ops.common.client import Connection, Refused, Unreachable, mode_in, pairs, text_of
 from gossamer.ops.common.quorum import number, quorum_in
 from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
@@ -405,17 +404,22 @@ def trusts_hellos(connection: Connection) -> bool:
         return True
     try:
         fields = info_fields(text_of(connection.call("INFO")))
-        if (
-            fields.get("role") == "master" or "quorum_state" in fields
-        ):  # other replicas relay any primary's messages
-            return restricts_hellos(fields.get("gossamer_version", "")) or not any(
-                user.may_publish_hello()
-                for user in restricted_users(map(text_of, as_list(connection.call("ACL", "LIST"))))
-            )
-    except Refused as error:
-        if not error.is_denial():
-            raise
-    return False
+        if fields.get("role") != "master" and "quorum_state" not in fields:
+            return False  # a replica relays the messages of any primary
+        if restricts_hellos(fields.get("gossamer_version", "")):
+            return True
+        users = [each for each in as_list(connection.call("ACL", "USERS")) if isinstance(each, bytes)]
+        return len(users) == 1 or not any(may_forge_hello(connection, user) for user in users)
+    except Refused:  # we may not ask, or the server predates ACL DRYRUN
+        return False
+
+
+def may_forge_hello(connection: Connection, user: bytes) -> bool:
+    if connection.call("ACL", "DRYRUN", user, "PUBLISH", HELLO_CHANNEL, "") != b"OK":
+        return False
+    return b"OK" not in connection.call_each(
+        [["ACL", "DRYRUN", user, command, "NO", "ONE"] for command in ("SLAVEOF", "REPLICAOF")]
+    )
 
 
 def next_hello(connection: Connection) -> Hello | None:

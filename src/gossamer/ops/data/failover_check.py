@@ -19,6 +19,7 @@ from typing import Final, TypeVar
 
 from gossamer.base.info import number_in
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     NO_HISTORY,
@@ -248,6 +249,12 @@ class FailoverCheck:
                 return read(connection)
         except LoginRefused:
             self.skipped[address] = started_s + RETRY_S
-        except (Unreachable, Refused, SeveralPrimaries):
+        except (Unreachable, Refused, SeveralPrimaries) as error:
+            needs_login = isinstance(error, Refused) and error.code() == "NOAUTH"
+            if needs_login and access is not self.target.access and address not in self.skipped:
+                print_error(
+                    f"warning: {address} gets no password, because an application may have announced it. To notice "
+                    "every failover, name your Sentinel in a sentinel:// target, or in --allowed-peers"
+                )
             self.skipped[address] = started_s + (time.monotonic() - started_s) * BACKOFF_FACTOR
         return None

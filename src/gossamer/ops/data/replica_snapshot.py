@@ -48,11 +48,25 @@ class ReadTooSlowly(Unreachable):
     """The server ended the transfer after we had paused, for example while a backup store was unavailable."""
 
 
+def are_options_denied(connection: Connection) -> bool:
+    """Whether our user may not send REPLCONF options. Trying them would add an entry to ACL LOG at every backup."""
+    user = connection.access.user
+    if user in ("", "default"):
+        return False
+    server = connection.call_each([["INFO", "server"]])[0]
+    if not isinstance(server, bytes) or b"gossamer_version:" in server:
+        return False
+    verdict = connection.call_each([["ACL", "DRYRUN", user, "REPLCONF", "capa", "eof"]])[0]
+    return isinstance(verdict, bytes) and verdict != b"OK"
+
+
 def send_options(connection: Connection, continues: bool) -> bool:
     """Send the REPLCONF options, and return whether the server accepted our version.
 
     A server may refuse any of them. Without `capa eof` it sends the snapshot through its RDB file.
     """
+    if are_options_denied(connection):
+        return False
     options = [["capa", "eof", "capa", "psync2"], ["version", KNOWN_VERSION]]
     if not continues:
         options.append(["rdb-only", "1"])
