@@ -1,5 +1,6 @@
 """Every RDB tool terminates on a damaged snapshot, and reports it as damaged."""
 
+import io
 from collections.abc import Callable
 from random import Random
 
@@ -37,7 +38,7 @@ def converter() -> Converter:
 PASSERS: dict[str, Callable[[], RawValueHandler]] = {
     "report": lambda: Measurer(Summary(0, b":", 5), False, False),
     "table": lambda: Measurer(MemoryTable(nothing, bytes, 0, 3), True, True),
-    "json": lambda: ElementReader(JsonText(nothing)),
+    "json": lambda: ElementReader(JsonText(nothing, "", io.BytesIO, 0)),
     "records": lambda: KeyRecords(Partitioner(nothing, 0), nothing, None, None),
     "conversion": converter,
 }

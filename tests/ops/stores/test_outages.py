@@ -156,6 +156,18 @@ def test_an_upload_that_keeps_failing_ends(s3, quick, small_parts, monkeypatch, 
     assert store.files() == {}
 
 
+def test_a_shard_that_is_too_large_for_a_local_copy_is_read_again(s3, small_parts, monkeypatch):
+    monkeypatch.setattr("gossamer.ops.stores.object_store.SPOOL_MAX_BYTES", 0, raising=False)
+    left, value = iter([TIMED_OUT]), random.Random(2).randbytes(7 << 20)
+    s3.fault = lambda _, path: next(left, None) if "partNumber=2" in path else None
+    with server() as source:
+        source.value("SET", "key", value)
+        succeed(f"backup 127.0.0.1:{source.port} {s3.location}")
+        source.value("FLUSHALL")
+        succeed(f"restore {s3.location} 127.0.0.1:{source.port}")
+        assert source.value("GET", "key") == value and not list(left)
+
+
 def test_a_download_resumes_after_many_failures(endpoint, s3, quick, monkeypatch):
     open_location(s3.location).put("file", NOISE)
     with closing(Link(s3.port, 0)) as link:

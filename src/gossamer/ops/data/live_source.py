@@ -34,6 +34,7 @@ from gossamer.ops.data.shards import (
     is_current,
     refuse_unconfirmed,
 )
+from gossamer.ops.stores.stores import WriteAgain
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16
@@ -199,11 +200,11 @@ class LiveSource:
         raise next((each for each in problems[::-1] if is_without_quorum(each)), problems[-1])
 
     def read_retrying(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
-        """Read a node, and retry if it dropped us for exceeding `repl-timeout`, as when a backup store is slow."""
+        """Read a node. Retry if a backup store lost the upload, or was so slow that `repl-timeout` passed."""
         for _ in range(ATTEMPTS - 1):
             try:
                 return self.read_node(node, consume)
-            except ReadTooSlowly as error:
+            except (ReadTooSlowly, WriteAgain) as error:
                 self.print_line(f"{error}; reading it again")
         return self.read_node(node, consume)
 
