@@ -14,6 +14,7 @@ from gossamer.cli.values import duration_s
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
+from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 
 if TYPE_CHECKING:
@@ -59,7 +60,10 @@ def run_session(options: SessionOptions, job: Job) -> int:
     except Refused as error:
         session.print_line(f"[ERR] {error.address}: {refusal(error)}")
     except Unreachable as error:
-        session.print_error_for(error)
+        if outage := lack_of_quorum(error):
+            session.print_line(f"[ERR] {outage}")
+        else:
+            session.print_error_for(error)
     except DryRunStop as stop:
         session.document["next_step"] = str(stop)
         raise

@@ -117,6 +117,7 @@ class AppendOnlyFile(WriteFeed):
         self.postponed_since_us: i64 = -1
         self.write_error: str = ""  # why the last write failed
         self.error_logged_s: i64 = 0
+        self.wait_for_space: Callable[[], bool] | None = None  # returns whether to repeat a failed write
         # Syncs
         self.synced_bytes: i64 = 0
         self.sync_task: SyncTask | None = None
@@ -343,12 +344,31 @@ class AppendOnlyFile(WriteFeed):
         try:
             file.write(data)
         except OSError as error:
-            self.record_write_error(file, data, sums, error)
-            return False
+            if not self.write_when_space_is_free(file, data, error):
+                self.record_write_error(file, data, sums, error)
+                return False
         if watched:
             self.record_write_latency(since_us)
         self.record_written(i64(len(data)), sums)
         return True
+
+    def write_when_space_is_free(self, file: OutputFile, data: bytes, error: OSError) -> bool:
+        """Repeat a write that found the disk full, for as long as `wait_for_space` allows."""
+        wait = self.wait_for_space
+        while wait is not None and error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG) and wait():
+            if not self.write_error:
+                self.write_error = error.strerror or str(error)
+                self.log.warning(
+                    f"Error writing to the AOF file: {self.write_error}. Blocking until there is space."
+                )
+            try:
+                file.truncate(self.written_bytes)
+                file.write(data)
+            except OSError as again:
+                error = again
+            else:
+                return True
+        return False
 
     def record_write_latency(self, since_us: i64) -> None:
         """Report a write's duration to the latency monitor, under the event that names the likely cause of a delay."""

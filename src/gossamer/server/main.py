@@ -153,6 +153,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     )
     server.shutdown.when_cancelled.append(lifecycle.signals.stop_failed)
     server.shutdown.before_save = lambda: lifecycle.signals.remove_on_interrupt(temporary_name(os.getpid()))
+    server.persistence.aof.wait_for_space = lambda: wait_for_space(server, lifecycle)
     server.notify_supervisor = functools.partial(notify_supervisor, supervisor)
     log_start(log, config)
     warn_of_overcommit(log, "/proc/sys/vm/overcommit_memory")
@@ -170,6 +171,18 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         server.run()
 
     return lifecycle.run(load_and_serve, reason_for_exit)
+
+
+def wait_for_space(server: Server, lifecycle: Lifecycle) -> bool:
+    """Block a quorum primary whose disk is full for a moment. False if the server should exit instead.
+
+    A silent primary is replaced. One that exits and is restarted answers often enough to prevent a failover.
+    """
+    replication = server.replication
+    if not replication.quorum.has_group() or not replication.role.is_primary() or server.loop.stopped:
+        return False
+    server.host.sleep(1.0)
+    return not lifecycle.signals.take_stop_request()
 
 
 def reason_for_exit(error: Exception) -> str:

@@ -1,6 +1,7 @@
 """A healthy majority serves, and stock clients outlast a short loss of quorum."""
 
 import re
+import resource
 from contextlib import closing, suppress
 
 import pytest
@@ -10,7 +11,7 @@ import gossamer
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data import router
-from support.quorum import AOF, Servers, await_group, restart
+from support.quorum import AOF, Servers, await_group, promote, restart
 from support.servers import wait_until
 from support.wire import encode
 
@@ -177,6 +178,34 @@ def test_delivery_counts_and_idle_consumers_survive_a_failover(compat):
         group.primary.kill()
         group.wait_for_failover()
         assert consumers(group.client()) == before
+
+
+@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")
+def test_a_primary_with_a_full_disk_is_silent_until_there_is_space(servers):
+    def limit_files(server, size):
+        resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
+
+    def write_to_full_disk(value):
+        errors = a.log.read_text().count("Error writing to the AOF")
+        limit_files(a, 500_000)
+        client.send("SET", "large", value * 600_000)
+        wait_until(lambda: a.log.read_text().count("Error writing to the AOF") > errors)
+
+    a, b, c = servers.group()
+    client = servers.enter_context(a.client())
+    write_to_full_disk(b"x")
+    assert "Exiting" not in a.log_tail()
+    limit_files(a, resource.RLIM_INFINITY)
+    assert client.read().value == client.call("RENAME", "large", "kept").value == b"OK"
+    member_id = a.info()["quorum_id"]
+    write_to_full_disk(b"y")
+    promote(b, c)
+    a.process.terminate()
+    assert a.process.wait(60) == 1
+    restart(a, b)
+    await_group(b)
+    assert a.value("GET", "kept") == b.value("GET", "kept") == b"x" * 600_000
+    assert a.info()["quorum_id"] == member_id
 
 
 def test_a_value_above_the_replica_buffer_limit_needs_no_full_sync(servers):

@@ -169,6 +169,14 @@ class Signals(Endpoint):
                 signal.signal(signal.SIGINT, signal.SIG_DFL)
                 self.on_stop(signal.Signals(number).name)
 
+    def take_stop_request(self) -> bool:
+        """Whether SIGTERM or SIGINT has arrived, for a caller that blocks the event loop and will exit."""
+        try:
+            numbers = os.read(self.descriptor, 4096)
+        except BlockingIOError:
+            return False
+        return any([number in (signal.SIGTERM, signal.SIGINT) for number in numbers])
+
     def remove_on_interrupt(self, path: str) -> None:
         """The final save is about to write this file: remove it if a SIGINT ends the process."""
 
