@@ -23,13 +23,13 @@ class NameWaits:
         self.waiting: dict[Client, tuple[list[bytes], float]] = {}  # the pending names, and the time limit
 
     def hold(self, client: Client, argv: list[bytes], hosts: list[bytes], limit_s: float) -> bool:
-        command = client.last_command
-        if command is None or client.deny_blocking or self.engine.loop_state.depth > 0:
-            for host in hosts:  # a transaction or script cannot be suspended
-                self.resolver.wait(host, limit_s)
-            return False
         pending = [host for host in hosts if self.resolver.is_pending(host, limit_s)]
         if not pending:
+            return False
+        command = client.last_command
+        if command is None or client.deny_blocking or self.engine.loop_state.depth > 0:
+            for host in pending:  # a transaction or script cannot be suspended
+                self.resolver.wait(host, limit_s)
             return False
         if not self.waiting:
             self.add_timer(POLL_MS, self.poll)

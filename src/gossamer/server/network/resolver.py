@@ -71,10 +71,13 @@ class Resolver:
         self.ask = ask
         self.clock_s = clock_s
         self.names: dict[bytes, Name] = {}
-        self.is_blocking = False  # for the test kit, whose virtual clock does not wait for threads
+        # For the test kit, whose virtual clock does not wait for threads: names are resolved when they are used.
+        self.is_blocking = False
 
     def known(self, host: bytes) -> list[bytes]:
         """The last known IP addresses, if any."""
+        if self.is_blocking and host:
+            self.wait(host)
         return [host] if family_of(host) is not None else self.names.get(host, Name()).addresses
 
     def addresses(self, host: bytes) -> list[bytes]:
@@ -90,10 +93,7 @@ class Resolver:
 
     def is_pending(self, host: bytes, limit_s: float = math.inf) -> bool:
         """Refresh a name, and return whether its look-up is running and younger than `limit_s`."""
-        if self.is_blocking:
-            self.wait(host, limit_s)
-            return False
-        return self.refresh(host, limit_s) > 0
+        return not self.is_blocking and self.refresh(host, limit_s) > 0
 
     def wait(self, host: bytes, limit_s: float = math.inf) -> None:
         """Block while the name is pending: at start-up, and inside a transaction or script."""
