@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+import gossamer
 from gossamer.cli.main import main
 from gossamer.ops.backup import records as backup_records
 from gossamer.ops.backup.create import BackupError, BackupOptions, check_path, create_backup
@@ -187,21 +188,20 @@ def test_only_some_keys_go_into_a_live_server(filled: ServerProcess, tmp_path: P
 
 
 @pytest.mark.peers
-def test_keys_keep_their_remaining_ttl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_keep_their_remaining_ttl(tmp_path: Path) -> None:
     with ServerProcess("redis-server", AT_ONCE) as server, server.client() as client:
         client.call("SET", "short", 1, "EX", 100)
         save(server, tmp_path)
-        at_ms = client.call("PEXPIRETIME", "short").plain()
-        later_s = at_ms / 1000 + 5000
-        monkeypatch.setattr("gossamer.ops.data.dataset.time.time", lambda: later_s)
-        client.call("FLUSHALL")
-        bring(tmp_path, server)
-        assert 0 <= client.call("PEXPIRETIME", "short").plain() - later_s * 1000 <= 100_000
-        client.call("FLUSHALL")
-        result = bring(tmp_path, server, ttl="keep")
+    with gossamer.Server() as later:
+        later.clock.shift(5000)
+        client = later.client()
+        bring(tmp_path, later)
+        assert 0 < client.ttl("short") <= 103
+        client.flushall()
+        result = bring(tmp_path, later, ttl="keep")
         assert result is not None and (result.written, result.expired) == (0, 1)
-        bring(tmp_path, server, ttl="drop")
-        assert client.call("TTL", "short").plain() == -1
+        bring(tmp_path, later, ttl="drop")
+        assert client.ttl("short") == -1
 
 
 @pytest.mark.peers

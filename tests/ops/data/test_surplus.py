@@ -38,7 +38,12 @@ def test_exact_makes_the_target_equal_with_the_generated_user(redis_pair):
 
 @pytest.mark.parametrize(
     ("options", "left"),
-    [("--keys a*", "0a1 0b 4b"), ("--db 0", "0a1 4a2 4b"), ("--into-db 4", "0a2 0b 4a1")],
+    [
+        ("--keys b --scan", "0a2 4a2"),
+        ("--keys a*", "0a1 0b 4b"),
+        ("--db 0", "0a1 4a2 4b"),
+        ("--into-db 4", "0a2 0b 4a1"),
+    ],
 )
 def test_exact_deletes_only_within_its_filters(redis_pair, options, left):
     source, target = redis_pair
@@ -135,3 +140,13 @@ def test_the_pass_after_a_restart_reads_nothing_back_and_removes_its_own_stale_k
         assert "2 keys written" in succeeds("restore", source, target)
         assert "cmdstat_dump" not in target.info("commandstats")
         assert do(target, "MGET a b c mine") == [b"new", None, b"3", b"1"]
+
+
+def test_exact_leaves_a_read_only_target_unchanged(redis_pair, tmp_path, monkeypatch):
+    source, target = redis_pair
+    do(source, "SET a 1")
+    do(target, "SET mine 1")
+    (tmp_path / "targets.toml").write_text(f'[main]\nseeds = ["{at(target)}"]\nread-only = true\n')
+    monkeypatch.setenv("GOSSAMER_TARGETS", str(tmp_path / "targets.toml"))
+    assert "read-only" in fails("restore", source, "@main", "--exact", status=2)
+    assert do(target, "KEYS *") == [b"mine"]

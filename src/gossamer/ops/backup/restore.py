@@ -378,10 +378,13 @@ class ServerRestore:
                 self.report_leftovers(surplus, tally)
 
     def delete(self, surplus: Iterable[Keys], tally: KeyTally) -> None:
+        is_empty = not tally.read and not any(
+            part.databases for part in self.parts
+        )  # SCAN reads only the scope
         for db_index, keys in surplus:
-            if tally.read == tally.filtered and not self.options.allows_shrink:
+            if is_empty and not self.options.allows_shrink:
                 raise DataError(
-                    f"the source has no keys to restore, so those of {self.target} are kept; "
+                    f"the source has no keys, so those of {self.target} are kept; "
                     "--exact --allow-shrink deletes them"
                 )
             if not self.options.dry_run:

@@ -13,7 +13,7 @@ from gossamer.ops.browse.elements import Collection, Element, as_bytes, is_unrea
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import Clipped, Document, NeedsConfirmation, cell, size_of
 from gossamer.ops.browse.values import JSON_TYPE, flat_text, string_chunks, version_of
-from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
+from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 
 SHOWN_DIFFERENCES: Final = 100
 STEPS_MAX: Final = 1000

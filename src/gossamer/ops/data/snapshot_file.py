@@ -61,9 +61,7 @@ class SnapshotFile:
             with writing(path):
                 self.file = WholeFile(path)
         self.db_index = -1
-        self.at_ms = (
-            now_ms()
-        )  # a version without field expiry leaves out the fields that have expired by then
+        self.at_ms = now_ms()  # see `encoded_for`
         self.extras: set[bytes] = set()  # the libraries and module records that are written
         self.writer = Writer(self.write, version)
         self.writer.output.back_lengths = back_lengths
