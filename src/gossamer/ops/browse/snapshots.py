@@ -93,18 +93,11 @@ class SnapshotSource(DataSource):
 
     def start_server(self, at_ms: int, *directives: str) -> ScratchServer:
         self.frozen_ms = at_ms
-        common = [
-            "--compat",
-            "redis:8.8",
-            "--allow-newer-data",
-            "yes",
-            "--maxmemory",
-            str(memory_limit_bytes()),
-        ]
+        arguments = ["--maxmemory", str(memory_limit_bytes()), *directives]
         with self.lock:
             if self.is_closed:
                 raise DataError("it was closed")
-            self.scratch = ScratchServer("", [*common, *directives], frozen_ms=at_ms)
+            self.scratch = ScratchServer("redis 8.8", arguments, frozen_ms=at_ms)
             return self.scratch
 
     def load_parts(self, parts: Sequence[Part], scope: Scope) -> ScratchServer:
