@@ -98,6 +98,7 @@ def site(tmp_path, monkeypatch):
         def now(cls, tz=None):
             return datetime(2024, 1, 1, 3, tzinfo=tz) + timedelta(days=site.day)
 
+    monkeypatch.setattr("os.fsync", lambda descriptor: None)
     for module in (create, jobs, retention):
         monkeypatch.setattr(module, "datetime", Calendar)
     with ExitStack() as stack:
@@ -115,14 +116,15 @@ def test_an_ordinary_year_needs_no_flag_and_no_operator(site):
     assert run("backup", "verify", site.store) == 0
 
 
-def restart_empty(site):
+def crash_and_restart(site):
     site.server.crash()
     site.server.start()
+    site.server.wait_for_info(loading=0)
 
 
 ACCIDENTS = {  # and whether the evidence blocks a restore
     "flush": (lambda site: do(site.server, "FLUSHALL"), True),
-    "empty restart": (restart_empty, True),
+    "empty restart": (crash_and_restart, True),
     "one database flushed": (lambda site: do(site.server, "FLUSHDB"), False),
     "users deleted": (lambda site: site.hold("user", 0), False),
     "flush, then sessions": (lambda s: (do(s.server, "FLUSHALL"), s.hold("session", 999, ttl=True)), False),
@@ -177,6 +179,30 @@ def test_a_flush_of_keys_with_ttls_stays_recoverable_however_late_it_is_noticed(
     assert site.night() == 3 and site.restored(site.store) is None
     site.day += 90
     assert site.night(["--keep", "last=1"]) == 0 and site.is_healthy() == bool(left)
+    assert site.restored(site.store / names(site.store)[0]) == wanted
+
+
+def test_empty_backups_never_replace_the_last_one_before_a_deletion(site):
+    site.hold("user", 50)
+    site.night()
+    wanted = content(site.server)
+    site.hold("user", 0)
+    for _ in range(3):
+        site.day += 30
+        assert site.night(["--keep", "last=1"]) == 0
+    full, _ = names(site.store)
+    assert site.restored(site.store / full) == wanted
+
+
+def test_a_restart_from_an_older_snapshot_pins_the_backup_with_the_lost_writes(site):
+    site.hold("user", 50)
+    site.night()
+    site.server.wait_for_info(rdb_bgsave_in_progress=0)
+    do(site.server, "SAVE", "SET unsaved 1")
+    site.night()
+    wanted = content(site.server)
+    crash_and_restart(site)
+    assert site.night(["--keep", "last=1"]) == 0 and site.is_healthy()
     assert site.restored(site.store / names(site.store)[0]) == wanted
 
 

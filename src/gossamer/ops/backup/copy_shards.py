@@ -116,7 +116,7 @@ class ShardCopy:
         self.stopping = threading.Event()
         self.problem: BaseException | None = None
         self.process = ""  # the run ID of the primary that last continued the stream
-        self.is_behind = False  # more writes were waiting after the last ones that were read
+        self.is_behind = False  # more writes were probably waiting at the last read
         self.done_offset = -1
         self.written_offset = -1  # the offset after the last write; only PINGs follow it
         self.thread = threading.Thread(target=self.run, name=f"copy of {self.name}")
@@ -141,9 +141,10 @@ class ShardCopy:
         units: list[Unit] = []
         for number in range(READS_AT_ONCE):
             data = self.feed.read(0 if number else ITERATION_S)
+            if self.feed.connection is not None:
+                self.is_behind = len(data) >= BEHIND_BYTES
             if arrived := stream.units(data):
                 self.written_offset = self.feed.offset
-                self.is_behind = number > 0
                 units += arrived
             if len(data) < BEHIND_BYTES:
                 break

@@ -67,6 +67,10 @@ class Census:
         """None for a shard whose slots have changed, and for a database at the end of an archive."""
         return self.keys.get(part, 0 if part.startswith("database") and "database 0" in self.keys else None)
 
+    def awaits_keys(self, drop: Drop) -> bool:
+        """Whether the pin outlasts PIN_MS: empty backups never replace the last one with data."""
+        return drop.is_emptied or (drop.part == TOTAL and not drop.is_routine and not self.keys[TOTAL])
+
     def emptied(self, db_index: int = -1) -> Drop | None:
         """The drop that blocks a restore of everything, or of one database."""
         selected = f"database {db_index}"
@@ -144,7 +148,7 @@ def advance(state: State, before: Census, after: Census, cause: str) -> Census:
     for drop in [*before.drops, *after.drops, *drops_between(state, before, after, cause)]:
         if (left := after.count(drop.part)) is not None and not is_almost_empty(drop.before, left):
             drop = replace(drop, is_emptied=False)
-        if abs(after.at_ms - drop.at_ms) < PIN_MS or (drop.is_emptied and left is not None):
+        if abs(after.at_ms - drop.at_ms) < PIN_MS or (after.awaits_keys(drop) and left is not None):
             kind = drop.part, drop.to_latest, drop.is_routine, drop.is_emptied
             same = days.setdefault((drop.at_ms // DAY_MS, kind), [])
             same[1:] = [drop]  # a day's first and last, or a busy queue would pin every other backup
@@ -223,6 +227,9 @@ def take_census(
         cause = FLUSH
     elif any(all(relation(new, old) != CONTINUES for old in earlier[-1].shards) for new in started):
         cause = RESTART
+    if any(0 <= new.end_in(old.replication_id) < old.offset for new in started for old in snapshot.shards):
+        text = "the source has resumed its replication history at an earlier offset"
+        census.drops.append(Drop(snapshot.backup.name, False, TOTAL, 0, own.at_ms, text, False, False))
     if earlier[-1].window:  # it may have keys that no snapshot has
         census = advance(earlier[-1], counted(earlier[-1]), census, cause)
     return advance(snapshot, before, census, cause)

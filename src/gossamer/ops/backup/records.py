@@ -2,11 +2,7 @@
 
 A system is the server, replication group or cluster that was backed up. A manifest describes one backup.
 Owns the names in a store and the format of a manifest. Must not know servers.
-
-    20261217-095500/                      one backup, named by its start time in UTC
-        manifest.json                     written last: without it there is no backup, only leftovers
-        shard-0.rdb.zst                   the snapshot of a shard (.sealed where it is encrypted)
-        stream/0/...                      later writes, if `backup follow` was running (ops/backup/archive.py)
+docs/design/backup-format.md describes both.
 """
 
 from __future__ import annotations
@@ -70,7 +66,7 @@ class Manifest:
     is_named: bool = False  # the user chose the system
     identifiers: list[str] = field(default_factory=list)  # IDs and addresses that identify the system
     primary: str = ""  # the primary's address; empty for a cluster
-    is_baseline: bool = False  # it has not lost over half of the keys, or --allow-shrink accepted that
+    is_baseline: bool = False  # it pins no earlier backup (drops.py)
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
     order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
 

@@ -30,9 +30,10 @@ DIFFERING_KEYS: Final = "differing"
 
 # Any other command may have deleted keys. Those of a script or transaction are counted under their own names.
 READING: Final = frozenset(
-    "asking auth client cluster|info cluster|myid cluster|nodes cluster|shards cluster|slots command config|get "
-    "config|set dbsize dump eval evalsha exec exists fcall ft._list function get hello hget hgetall info keys mget "
-    "multi pexpiretime ping psync pttl publish readonly replconf role scan script select subscribe time type".split()
+    "acl asking auth client cluster|info cluster|myid cluster|nodes cluster|shards cluster|slots command config|get "
+    "config|set dbsize dump eval evalsha exec exists fcall ft._list function get hello hget hgetall info keys latency "
+    "lrange memory mget multi pexpiretime ping psync pttl publish readonly replconf role scan script select slowlog "
+    "smembers subscribe time ttl type wait xinfo xpending xrange zrange".split()
 )
 NEVER_DELETING: Final = frozenset(
     "append decr decrby hincrby hmset hset incr incrby lpush mset rpush sadd set setex setnx xadd zadd zincrby".split()

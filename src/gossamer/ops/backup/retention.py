@@ -111,10 +111,8 @@ def kept_archives(
 
 
 def pinned(states: Sequence[State], census: Census) -> Reasons:
-    for drop in {
-        drop.backup: drop for drop in sorted(census.drops[::-1], key=lambda d: d.is_emptied)
-    }.values():
-        until = "the keys are back" if drop.is_emptied else moment_text(drop.at_ms + PIN_MS)
+    for drop in {each.backup: each for each in sorted(census.drops[::-1], key=census.awaits_keys)}.values():
+        until = "the keys are back" if census.awaits_keys(drop) else moment_text(drop.at_ms + PIN_MS)
         yield drop.backup, f"pinned until {until}: {drop.text}"
     for state in states:
         until_ms = state.backup.begun_ms + PIN_MS
