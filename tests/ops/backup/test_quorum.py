@@ -101,6 +101,7 @@ def test_a_live_copy_follows_failovers_of_its_source_and_its_target(servers):
 
 def test_a_refused_write_is_sent_again_and_one_of_unknown_outcome_is_not(servers):
     primary, first, second = servers.group()
+    primary.value("CONFIG", "SET", "quorum-timeout", 3)
     with SystemRouter(parse_target(at(primary))) as router:
         first.crash()
         second.crash()

@@ -94,6 +94,7 @@ class RouterLink:
         self.access = access
         self.connect = connect
         self.connection: Connection | None = None
+        self.loss: Unreachable | None = None  # how the last exchange failed
         self.db_index = -1
         self.in_flight: deque[Pipeline] = deque()
 
@@ -316,6 +317,12 @@ class Router:
                 self.exchange(self.link(address), db_index, list(group))
 
     def exchange(self, link: RouterLink, db_index: int, requests: list[Request]) -> None:
+        # Without a quorum the server would close the connection again, and leave the outcome unknown.
+        if link.loss is not None and (outage := lack_of_quorum(link.loss)):
+            for request in requests:
+                request.replies, request.asked, request.problem = (), None, outage
+            return
+        link.loss = None
         commands: list[Sequence[Word]] = []
         for request in requests:
             for command in request.commands:
@@ -329,11 +336,10 @@ class Router:
                 raise connection.lost(text_of(last.message))  # the server closes it after this reply
         except Unreachable as error:
             link.close()
-            # A primary without a quorum closes every connection, which says nothing against the requests.
-            outage = lack_of_quorum(error) if is_sent and all(request.drops for request in requests) else ""
+            link.loss = error
             for request in requests:
-                request.replies, request.asked, request.problem = (), None, outage or str(error)
-                request.drops += is_sent and not outage
+                request.replies, request.asked, request.problem = (), None, str(error)
+                request.drops += is_sent
             return
         replies = iter(answers)
         for request in requests:
