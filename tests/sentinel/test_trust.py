@@ -90,8 +90,9 @@ def test_no_address_outside_allowed_peers_gets_a_password(bench):
     assert list(bench.primary.replicas) == [b"10.0.0.2:6379"]
 
 
-@pytest.mark.parametrize("password", ["", "secret-of-sentinels"])
-def test_sentinels_of_redis_find_each_other_and_ignore_an_application(password):
+@pytest.mark.parametrize("directives", [[], ["requirepass"], ["requirepass", "sentinel sentinel-pass"]])
+def test_sentinels_of_redis_find_each_other_and_ignore_an_application(directives):
+    password = "secret-of-sentinels" if directives else ""
     with (
         password_trap() as trap,
         SentinelGroup(
@@ -100,9 +101,7 @@ def test_sentinels_of_redis_find_each_other_and_ignore_an_application(password):
             down_after_ms=60_000,
             server_arguments=["--user", "sentinel", "on", ">secret", *SENTINEL.split()],
             lines=[f"auth-user {NAME} sentinel", f"auth-pass {NAME} secret"],
-            sentinel_lines=[f"requirepass {password}", f"sentinel sentinel-pass {password}"]
-            if password
-            else [],
+            sentinel_lines=[f"{each} {password}" for each in directives],
         ) as group,
     ):
         for sentinel in group.sentinels:

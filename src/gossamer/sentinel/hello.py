@@ -108,8 +108,8 @@ def send_hello(core: SentinelCore, instance: Instance) -> bool:
     )
     if not send(core, instance, [mapped(instance, b"PUBLISH"), HELLO_CHANNEL, message], REQUEST_PUBLISH):
         return False
-    if primary.unconfirmed and state.sentinel_password and not instance.flags & SENTINEL:
-        proof = trust.signed(message, state.sentinel_password)
+    if primary.unconfirmed and state.peer_password() and not instance.flags & SENTINEL:
+        proof = trust.signed(message, state.peer_password())
         send(core, instance, [mapped(instance, b"PUBLISH"), HELLO_CHANNEL, proof], REQUEST_PUBLISH)
     instance.last_publish_ms = core.now_ms
     return True
@@ -149,7 +149,7 @@ def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
 
 def receive(core: SentinelCore, message: bytes, server: Instance | None = None) -> None:
     """Handle a hello message, received from a server or directly. This Sentinel's own messages are ignored."""
-    is_signed = message.count(b",") == FIELDS and trust.is_signed(message, core.state.sentinel_password)
+    is_signed = message.count(b",") == FIELDS and trust.is_signed(message, core.state.peer_password())
     hello = parse(message.rpartition(b",")[0] if is_signed else message)
     if hello is None or hello.run_id == core.state.my_id:
         return

@@ -281,6 +281,7 @@ class SentinelState:
         self.sentinel_user: bytes = b""
         self.sentinel_password: bytes = b""
         self.allowed_peers: bytes = b""  # the server directive
+        self.requirepass: bytes = b""  # the server directive
         # the port that this Sentinel listens on; set by the server
         self.port: int = 26379
         # tilt
@@ -290,6 +291,10 @@ class SentinelState:
         # SENTINEL SIMULATE-FAILURE
         self.crash_after_election: bool = False
         self.crash_after_promotion: bool = False
+
+    def peer_password(self) -> bytes:
+        """The password for other Sentinels. Without `sentinel-pass`, they share this one's `requirepass`."""
+        return self.sentinel_password or self.requirepass
 
     def announced(self, address: Address) -> bytes:
         """The host as events, replies, hello messages and the file show it."""

@@ -161,7 +161,8 @@ def greeting(core: SentinelCore, instance: Instance, purpose: int) -> list[list[
     """The first commands on a connection: AUTH if there is a password, and CLIENT SETNAME."""
     state = core.state
     if instance.flags & SENTINEL:
-        user, password = state.sentinel_user, state.sentinel_password
+        user = state.sentinel_user if state.sentinel_password else b""
+        password = state.peer_password()
     else:
         primary = instance.primary or instance
         user, password = primary.auth_user, primary.auth_password

@@ -21,7 +21,7 @@ KEY_ROUNDS: Final = 200_000  # subscribers see signatures, so testing a guessed 
 
 def has_passwords(core: SentinelCore, primary: Instance) -> bool:
     """Without passwords there is nothing to protect: every client can do what this Sentinel does."""
-    return bool(primary.auth_password or core.state.sentinel_password)
+    return bool(primary.auth_password or core.state.peer_password())
 
 
 def is_trusted_channel(primary: Instance, server: Instance) -> bool:

@@ -109,6 +109,7 @@ class SentinelServer:
         self.links.machine = self.machine
         lines.state.port = self.announced_port()
         lines.state.allowed_peers = config.settings.allowed_peers
+        lines.state.requirepass = config.text("requirepass")
         lines.load(self.backend, self.backend.is_executable, self.now_ms(), config.compat)
         self.engine.add_commands(sentinel_commands(self.engine, self.machine, self.now_ms))
         start_users(self.engine, config)
