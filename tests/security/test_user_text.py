@@ -266,6 +266,19 @@ def test_the_users_of_an_included_file_survive_rewrites(main):
     assert b"kept" not in files.files[b"/f.conf"]
 
 
+@pytest.mark.parametrize("main", [b"", b"port 7000", b"user own on\n\n"])
+def test_a_user_on_the_command_line_overrides_its_saved_line(main):
+    files = Files({b"/f.conf": main})
+    for keys in (b"~a", b"~a", b"~b"):
+        engine, config = new_engine(), start([b"/f.conf", b"--user", b"app", b"on", keys], files)
+        start_users(engine, config)
+        assert engine.acl.users[b"app"].root.keys_text() == keys
+        files.files[b"/f.conf"] = rewritten(config, files.files[b"/f.conf"])
+        assert files.files[b"/f.conf"].count(b"user app ") == 1
+    with pytest.raises(ConfigError, match="Duplicate user"):
+        start([b"/f.conf", b"--user", b"app", b"--user", b"app"], files)
+
+
 def test_unquoted_names_of_a_released_configuration_keep_their_meaning():
     content = (Path(__file__).parents[1] / "data/released/rewritten-0.3.0.conf").read_bytes()
     engine, config = new_engine(), loaded(content, REDIS_72)

@@ -129,6 +129,7 @@ def start(
     if arguments.file:
         path = absolute_path(arguments.file, backend)
         text = read_file(path, backend)
+    file_lines = text.rstrip().count(b"\n") + 1 if text.strip() else 0
     if arguments.reads_input:
         text += (b"\n" if text[-1:].strip() else b"") + plain_text(backend.read_standard_input())
     if arguments.options:
@@ -141,7 +142,7 @@ def start(
         config.put("port", SENTINEL_PORT)
         config.put("protected-mode", False)
     try:
-        Loader(config).load(text)
+        Loader(config, file_lines).load(text)
         defaults = backend.directory_defaults(config) if sentinel_lines is None else b""
         # A directory of `gossamer.open()` holds default lines. They can be found only once the text has set `dir`,
         # but the text must override them. So start over: load the defaults first, then the text again.
@@ -151,7 +152,7 @@ def start(
             config.config_file = path
             lines = [line for line in defaults.split(b"\n") if not line.startswith(b"compat ")]
             Loader(config).load_text(b"\n".join(lines))
-            Loader(config).load(text)
+            Loader(config, file_lines).load(text)
     except FileError as error:
         error.compat = config.compat
         raise
@@ -195,8 +196,10 @@ def find_compat(text: bytes, compat: Compat) -> Compat:
 class Loader:
     """Reads lines into a Config before the server runs; no listener is called."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, file_lines: int = 0) -> None:
         self.config: Config = config
+        self.file_lines: int = file_lines  # later lines come from standard input and the command line
+        self.file_users: set[bytes] = set()  # those that such a line may still override
         self.saw_save: bool = False
         self.depth: int = 0
         self.is_rewritten: bool = False
@@ -275,9 +278,17 @@ class Loader:
         config.store(directive, value)
 
     def apply_user_line(self, number: int, line: bytes, words: list[bytes]) -> None:
-        """Declare a user once, except that a user saved by CONFIG REWRITE replaces that of an included file."""
+        """Declare a user once, except that a user saved by CONFIG REWRITE replaces that of an included file.
+
+        The command line overrides the main file, to which CONFIG REWRITE copies its users.
+        """
         config = self.config
         is_included = self.depth > 0
+        if not is_included and number <= self.file_lines:
+            self.file_users.add(words[1])
+        elif not is_included and words[1] in self.file_users:
+            self.file_users.remove(words[1])
+            config.users = [known for known in config.users if known[2][1] != words[1]]
         for known in list(config.users):
             if known[2][1] != words[1]:
                 continue
