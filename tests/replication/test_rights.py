@@ -52,7 +52,15 @@ def test_a_backup_user_sets_transfer_options_but_announces_no_address(server, ru
 
 
 @pytest.mark.parametrize(
-    "rules", [REPLICATION, "+psync +replconf", f"~* {REPLICATION} +info +cluster|myid", "~* +@all"]
+    "rules",
+    [
+        REPLICATION,
+        "+psync +replconf",
+        f"~* {REPLICATION} +info +cluster|myid",
+        "~* +@all",
+        f"~* +@all -@admin {REPLICATION}",
+        f"~* +@read +@connection +info {REPLICATION}",
+    ],
 )
 def test_a_replication_user_announces_its_address(server, rules):
     with client_as(server, rules) as client:

@@ -126,10 +126,11 @@ class Words:
         is_exposed = access.password and ("-a" in self.flags or "@" in url)
         if is_exposed and self.flags.isdisjoint(("--no-auth-warning", "--askpass")):
             print_error(WARNING)
+        seeds = (seed, *target.seeds[1:])
         return replace(
             target,
-            seeds=(seed, *target.seeds[1:]),
-            access=with_seed_name(access, seed.hostname or seed.host),
+            seeds=seeds,
+            access=with_seed_name(replace(access, named=seeds), seed.hostname or seed.host),
             database=self.number("-n", target.database),
         )
 

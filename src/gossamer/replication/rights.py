@@ -18,8 +18,13 @@ NOT_A_MEMBER: Final = (
 
 
 def is_tool_user(user: User) -> bool:
-    """Whether a user has what `gossamer acl` grants to every tool, and a replica has no use for."""
-    explores = user.may_run(b"cluster|nodes") or user.may_run(b"command|info")
+    """Whether a user has what `gossamer acl` grants to every tool, and a replica has no use for.
+
+    It grants single subcommands. A category such as +@all includes HELP, and says nothing about the user's purpose.
+    """
+    explores = (user.may_run(b"cluster|nodes") and not user.may_run(b"cluster|help")) or (
+        user.may_run(b"command|info") and not user.may_run(b"command|help")
+    )
     return explores and user.may_run(b"info") and user.root.reads_every_key()
 
 

@@ -81,6 +81,23 @@ def test_a_replica_outside_allowed_peers_is_not_contacted(redis, monkeypatch):
     assert not trap.received and "not in allowed-peers" in output + errors
 
 
+def test_cli_reaches_the_addresses_that_its_user_names(redis):
+    command = [
+        sys.executable,
+        "-m",
+        "gossamer",
+        "cli",
+        "--allowed-peers",
+        "127.0.0.1:1",
+        "-p",
+        str(redis.port),
+    ]
+    lines = f"incr n\nconnect localhost {redis.port}\nincr n\n"
+    environment = os.environ | {"PYTHONPATH": str(PACKAGE_ROOT)}
+    subprocess.run(command, input=lines, text=True, env=environment, timeout=60, check=True)
+    assert redis.value("GET", "n") == b"2"
+
+
 @pytest.mark.parametrize("kind", ["gossamer", "redis-server", "valkey-server"])
 def test_printed_users_are_harmless_and_old_and_new_ones_read_a_snapshot(kind):
     with ServerProcess(kind, OPTIONS) as server:
@@ -108,11 +125,12 @@ def test_printed_users_are_harmless_and_old_and_new_ones_read_a_snapshot(kind):
                 assert "greeting" in succeed(f"rdb report {url(server, 'limited:weak')}")
 
 
-@pytest.mark.parametrize(("kind", "named"), [("gossamer", []), ("redis-server", ["old"])])
+@pytest.mark.parametrize(("kind", "named"), [("gossamer", ["wide"]), ("redis-server", ["old", "wide"])])
 def test_doctor_names_only_the_users_who_are_too_powerful(kind, named, monkeypatch):
     monkeypatch.setattr("gossamer.ops.admin.doctor.SAMPLE_INTERVAL_S", 0.01)
     users = {"old": RELEASED_BACKUP, "new": printed_rules("backup"), "app": APPLICATION, "link": REPLICATION,
-             "sentinel": SENTINEL, "disabled": f"{RELEASED_BACKUP} off"}  # fmt: skip
+             "sentinel": SENTINEL, "disabled": f"{RELEASED_BACKUP} off",
+             "wide": f"~* +@all -@admin {REPLICATION}"}  # fmt: skip
     with ServerProcess(kind, [*OPTIONS, "--masteruser", "link"]) as server:
         for name, rules in users.items():
             assert server.value("ACL", "SETUSER", name, "on", ">weak", *rules.split()) == b"OK"

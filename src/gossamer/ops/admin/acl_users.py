@@ -14,8 +14,8 @@ CATEGORIES: Final = {
     **dict.fromkeys((*ADMINISTRATION, "psync", "sync", "replconf"), "@admin @slow @dangerous"),
     "publish": "@pubsub @fast",
     "info": "@slow @dangerous",
-    "cluster|nodes": "@slow",
-    "command|info": "@slow @connection",
+    **dict.fromkeys(("cluster|nodes", "cluster|help"), "@slow"),
+    **dict.fromkeys(("command|info", "command|help"), "@slow @connection"),
 }
 
 
@@ -37,7 +37,9 @@ class ListedUser:
         return self.may_run("replconf") and (self.may_run("psync") or self.may_run("sync"))
 
     def is_tool_user(self) -> bool:
-        explores = self.may_run("cluster|nodes") or self.may_run("command|info")
+        explores = (self.may_run("cluster|nodes") and not self.may_run("cluster|help")) or (
+            self.may_run("command|info") and not self.may_run("command|help")
+        )
         return explores and self.may_run("info") and not {"~*", "%R~*"}.isdisjoint(self.selectors[0])
 
 

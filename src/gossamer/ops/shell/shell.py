@@ -352,6 +352,7 @@ class Shell:
             self.close()
             host = words[1].decode("utf-8", "surrogateescape")
             self.address = Address(host, leading_number(words[2].decode("latin-1")))
+            self.access = replace(self.access, named=(*self.access.named, self.address))
             self.open_quietly()
         elif name == b"clear" and len(words) == 1:
             self.write(b"\x1b[H\x1b[2J")
