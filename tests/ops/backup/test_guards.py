@@ -10,7 +10,7 @@ import pytest
 
 from gossamer.ops.backup.archiver import LATE_MS
 from ops.backup.test_better_copy import AOF, UNATTENDED, fill, names, run, size, source, target  # noqa: F401
-from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
+from ops.backup.test_follow import AT_ONCE, archived_until, bring, following, now_ms, settle
 from ops.backup.test_live_copy import copying
 from ops.backup.test_released_stores import STORES
 from support.data_path import data, do
@@ -154,6 +154,41 @@ def test_prune_accepts_a_flush_inside_the_newest_archive(source, target, tmp_pat
     assert run("backup", "prune", tmp_path, "--keep", "last=2", "--allow-shrink") == 0
     assert run("backup", "list", tmp_path) == run(*latest) == 0 and do(target, "KEYS *") == [b"only"]
     assert run("backup", source, tmp_path, "--keep", "last=2") == 0
+
+
+def test_a_refresh_does_not_repeat_a_flush_inside_the_archive(source, target, tmp_path):
+    fill(source)
+    do(target, "SET kept 1")
+    with following(source.port, tmp_path):
+        do(source, "FLUSHALL", "SET only 1")
+    refresh = ["restore", tmp_path, target, "--to", "latest", "--exact"]
+    assert run(*refresh) == 1 and do(target, "KEYS *") == [b"kept"]
+    assert run(*refresh, "--allow-shrink") == 0 and do(target, "KEYS *") == [b"only"]
+
+
+def test_keys_that_were_written_and_flushed_in_one_archive_pin_it(source, target, tmp_path, monkeypatch):
+    monkeypatch.setattr("gossamer.ops.backup.archive.JOINED_S", 0.0)  # every key count is kept
+    with following(source.port, tmp_path):
+        fill(source)
+        count, full_ms = size(source), archived_until(tmp_path, settle())
+        archived_until(tmp_path, settle())
+        do(source, "FLUSHALL")
+    with following(source.port, tmp_path):
+        pass
+    assert run("backup", source, tmp_path, "--keep", "last=1") == 0
+    bring(tmp_path, target, to_ms=full_ms)
+    assert size(target) == count
+
+
+def test_a_restore_equals_an_archive_that_has_grown_without_writes(source, target, tmp_path):
+    do(source, "SET session 1 EX 900")
+    with following(source.port, tmp_path):
+        first_ms = archived_until(tmp_path, settle())
+        archived_until(tmp_path, first_ms + 3000)
+        bring(tmp_path, target, to_ms=first_ms)  # like a slow restore of what was then the end
+        assert run("compare", tmp_path, target, "--to", "latest") == 0
+    do(target, "EXPIRE session 9000")
+    assert run("compare", tmp_path, target, "--to", "latest", "--rechecks", 0) == 3
 
 
 def test_a_store_that_0_3_0_blocked_after_a_busy_day_works_again(target, tmp_path):

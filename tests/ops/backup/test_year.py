@@ -169,6 +169,23 @@ def test_a_queue_that_drains_every_other_hour_blocks_nothing_and_pins_little(sit
     assert len(names(site.store)) == 3
 
 
+@pytest.mark.parametrize("flush", ["", "before", "after", "in the AOF"])
+def test_a_queue_that_drains_after_a_clean_restart_is_told_from_a_flush(site, flush):
+    site.hold("job", 50)
+    site.night()
+    wanted = content(site.server)
+    if flush == "in the AOF":
+        do(site.server, "CONFIG SET appendonly yes")
+        site.server.wait_for_info(aof_rewrite_in_progress=0, aof_rewrite_scheduled=0)
+        site.server.arguments += ["--appendonly", "yes"]
+    do(site.server, "FLUSHALL" if flush in ("before", "in the AOF") else "PING")
+    site.restart()
+    do(site.server, "FLUSHALL" if flush == "after" else "PING")
+    site.hold("job", 0)
+    assert site.night(["--keep", "last=1"]) == (3 if flush else 0) and site.is_healthy() == (not flush)
+    assert site.restored(site.store / names(site.store)[0]) == wanted
+
+
 @pytest.mark.parametrize("left", [0, 5])
 def test_a_flush_of_keys_with_ttls_stays_recoverable_however_late_it_is_noticed(site, left):
     site.hold("session", 200, ttl=True)

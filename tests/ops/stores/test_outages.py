@@ -16,6 +16,7 @@ import pytest
 from gossamer.ops.common.whole_file import INCOMPLETE
 from gossamer.ops.data.replica_snapshot import PAUSE_S, ReplicaSnapshot
 from gossamer.ops.stores.stores import PART_BYTES, StoreError, open_location
+from ops.backup.test_follow import following
 from support.links import Link
 from support.manager import run_tool
 from support.object_store import seaweedfs_server, use_s3
@@ -156,13 +157,18 @@ def test_an_upload_that_keeps_failing_ends(s3, quick, small_parts, monkeypatch, 
     assert store.files() == {}
 
 
-def test_a_shard_that_is_too_large_for_a_local_copy_is_read_again(s3, small_parts, monkeypatch):
+@pytest.mark.parametrize("follows", [False, True])
+def test_a_shard_that_is_too_large_for_a_local_copy_is_read_again(s3, small_parts, monkeypatch, follows):
     monkeypatch.setattr("gossamer.ops.stores.object_store.SPOOL_MAX_BYTES", 0, raising=False)
     left, value = iter([TIMED_OUT]), random.Random(2).randbytes(7 << 20)
     s3.fault = lambda _, path: next(left, None) if "partNumber=2" in path else None
     with server() as source:
         source.value("SET", "key", value)
-        succeed(f"backup 127.0.0.1:{source.port} {s3.location}")
+        if follows:
+            with following(source.port, s3.location):
+                pass
+        else:
+            succeed(f"backup 127.0.0.1:{source.port} {s3.location}")
         source.value("FLUSHALL")
         succeed(f"restore {s3.location} 127.0.0.1:{source.port}")
         assert source.value("GET", "key") == value and not list(left)

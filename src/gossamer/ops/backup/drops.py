@@ -201,6 +201,27 @@ def restorable_census(store: Store, states: Sequence[State], state: State) -> Ce
     return replace(census, drops=[drop for drop in census.drops if drop.backup in names])
 
 
+def has_kept_keys(info: dict[str, str], state: State) -> bool:
+    """Whether a new primary began with the keys of `state`, so that its start explains no drop."""
+    if any(relation(copy_in(info), old) == CONTINUES for old in state.shards):
+        return True
+    # The count of loaded keys says nothing about one of several databases, or about a flush later in an AOF.
+    if info.get("aof_enabled") != "0" or any(len(shard.keys) > 1 for shard in state.backup.shards):
+        return False
+    loaded = number_in(info, "rdb_last_load_keys_loaded")
+    return loaded > 0 and not has_collapsed(max(old.keys for old in state.shards), loaded)
+
+
+def drops_inside(end: State, after: Census) -> Iterator[Drop]:
+    """The drop of keys that were both written and flushed during an archive, unless it is pinned already."""
+    if end.window and end.window.has_flush and all(drop.backup != end.backup.name for drop in after.drops):
+        peak = sum(max((each.keys for each in counts), default=0) for counts in end.window.counts)
+        if peak >= FEW_KEYS and has_collapsed(peak, left := after.keys[TOTAL]):
+            text = f"the key count of {TOTAL} fell from {peak:,} to {left:,} after {FLUSH}"
+            text += " (restore with --to and a time before it)"
+            yield Drop(end.backup.name, False, TOTAL, peak, after.at_ms, text, False, False)
+
+
 def take_census(
     store: Store, earlier: Sequence[State], own: State, infos: Sequence[dict[str, str]]
 ) -> Census:
@@ -220,16 +241,21 @@ def take_census(
     if snapshot is None:
         return replace(census, accepted_ms=own.at_ms)
     before, cause = census_at(store, earlier, snapshot), ""
-    started = [copy_in(info) for info in infos if info.get("run_id") not in before.flushes]
+    started = [info for info in infos if info.get("run_id") not in before.flushes]
     if not census.flushes or not before.flushes:
         cause = UNKNOWN
     elif any(count > before.flushes.get(process, 0) for process, count in census.flushes.items()):
         cause = FLUSH
-    elif any(all(relation(new, old) != CONTINUES for old in earlier[-1].shards) for new in started):
+    elif not all(has_kept_keys(new, earlier[-1]) for new in started):
         cause = RESTART
-    if any(0 <= new.end_in(old.replication_id) < old.offset for new in started for old in snapshot.shards):
+    if any(
+        0 <= copy_in(new).end_in(old.replication_id) < old.offset
+        for new in started
+        for old in snapshot.shards
+    ):
         text = "the source has resumed its replication history at an earlier offset"
         census.drops.append(Drop(snapshot.backup.name, False, TOTAL, 0, own.at_ms, text, False, False))
     if earlier[-1].window:  # it may have keys that no snapshot has
         census = advance(earlier[-1], counted(earlier[-1]), census, cause)
-    return advance(snapshot, before, census, cause)
+    census = advance(snapshot, before, census, cause)
+    return replace(census, drops=[*census.drops, *drops_inside(earlier[-1], census)])

@@ -31,7 +31,7 @@ from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
-from gossamer.ops.stores.stores import Store, StoreError
+from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
 
 RETRY_S: Final = 10.0
 FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptError, BackupError, DataError)
@@ -72,7 +72,7 @@ def follow(
                     check_followable(target, backup.system, connect, print_line)
                 following = begin(Archiver(backup, open_store, options.segment_s, print_line), stop, archiver)
             except FAILURES as error:
-                if archiver is None and not isinstance(error, ReadTooSlowly):
+                if archiver is None and not isinstance(error, (ReadTooSlowly, WriteAgain)):
                     raise
                 print_line(str(error) if stop.is_set() else f"{error}; retrying")
                 stop.wait(retry_s := min(retry_s * 4, RETRY_S))

@@ -277,6 +277,7 @@ def snapshot_parts(store: Store, manifest: Manifest, key: bytes | None) -> list[
 
 def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Choice) -> list[Part]:
     to_ms = end_of(manifest, window) if choice.to_ms == LATEST else choice.to_ms
+    growth_ms = to_ms - manifest.begun_ms if choice.to_ms == LATEST else 0
     snapshots = snapshot_parts(store, manifest, choice.key)
 
     def replay(index: int) -> Readable:
@@ -300,7 +301,9 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
         return replayed
 
     parts = [
-        replace(each, size_bytes=-1, taken_ms=to_ms, opener=partial(replay, i), keys=None)
+        replace(
+            each, size_bytes=-1, taken_ms=to_ms, opener=partial(replay, i), keys=None, growth_ms=growth_ms
+        )
         for i, each in enumerate(snapshots)
     ]
     return parts

@@ -82,7 +82,7 @@ class BackupRestoreOptions(Choice):
     merges: bool = True  # whether several databases may go into `into_db`
 
     def is_unattended(self) -> bool:
-        return self.if_empty or self.if_backup_exists
+        return self.if_empty or self.if_backup_exists or self.is_exact
 
     def is_selective(self) -> bool:
         return bool(self.keys) or self.db >= 0

@@ -267,7 +267,8 @@ class Comparison:
             shift_ms = statistics.median_low(deltas or medians or [0])
             taken_ms = stored.reader.taken_ms[part]
             age_ms = self.moment_ms() - taken_ms  # negative if the other side's clock is behind
-            if taken_ms and (0 if age_ms >= 0 else -taken_ms) < shift_ms <= age_ms:
+            limit_ms = age_ms + stored.reader.parts[part].growth_ms
+            if taken_ms and (0 if age_ms >= 0 else -taken_ms) < shift_ms <= limit_ms:
                 stored.leads_ms[part] = -shift_ms
         self.shift_ms = max(stored.leads_ms, key=abs) * (-1 if stored is self.source_pass else 1)
 
