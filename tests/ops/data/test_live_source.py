@@ -36,6 +36,20 @@ def test_the_data_of_a_replica_is_rescued_from_its_emptied_primary(group, tmp_pa
     assert data(primary) == wanted
 
 
+def test_a_replica_is_rescued_although_its_primary_has_lost_the_user(group, tmp_path):
+    primary, replica, target = group
+    do(replica, "ACL SETUSER operator on >secret ~* +@all")
+    named = f"operator:secret@{at(replica)}"
+    assert "login refused" in fails("backup", named, tmp_path)
+    do(replica, "CONFIG SET masterauth wrong", "CLIENT KILL TYPE master")
+    do(primary, "FLUSHALL")
+    assert "not in sync" in succeeds("backup", named, tmp_path)
+    succeeds("restore", named, target)
+    for source in (named, tmp_path):
+        succeeds("compare", source, target)
+    assert do(target, "MGET a b") == [b"1", b"2"]
+
+
 def test_only_an_identical_replica_stands_in_for_its_primary(group):
     primary, replica, target = group
     do(replica, "CONFIG SET replica-read-only no", "SET a own")

@@ -144,13 +144,29 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, co
     return False
 
 
+def discover_source(target: Target, connect: Connect) -> System:
+    """Like `discover`, but a named replica without a link stands alone if its primary refuses us.
+
+    A primary that restarted empty may have lost its users too, and the replica then has the only copy of the data.
+    """
+    try:
+        return discover(target, connect)
+    except Refused as error:
+        if len(target.seeds) == 1 and error.address != target.seeds[0]:
+            node = DiscoveredNode(target.seeds[0], "replica")
+            fields = info_if_reachable(node, target.access, connect)
+            if fields.get("master_link_status") == "down" and not quorum_in(fields).state:
+                return System("single", [Shard(node)])
+        raise
+
+
 class Layout:
     """The shards of a system at one moment. Each primary is asked: only it knows its migrating and importing slots."""
 
     def __init__(self, target: Target, connect: Connect, needs_all_slots: bool = True) -> None:
         self.target = target
         self.connect = connect
-        self.system = discover(target, connect)
+        self.system = discover_source(target, connect)
         self.shards = data_shards(self.system)
         self.imported = 0  # keys that the nodes with open slots have ever received by MIGRATE
         if self.system.kind == "cluster":

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from gossamer.ops.common.client import Connection, Refused
-from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, discover
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import (
     MARKER,
@@ -20,6 +20,7 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.live_source import LiveSource, is_forbidden
 from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_info import libraries_of, search_data_of
+from gossamer.ops.data.shards import discover_source
 
 
 @dataclass
@@ -40,7 +41,7 @@ def common_shard(one: Target, other: Target, connect: Connect) -> Shard | None:
     """
     named: set[str] = set()
     for target in (one, other):
-        if len(target.seeds) != 1 or (system := discover(target, connect)).kind != "cluster":
+        if len(target.seeds) != 1 or (system := discover_source(target, connect)).kind != "cluster":
             return None
         named.update(node.node_id for node in system.nodes() if "myself" in node.flags)
     if len(named) < 2 or not named <= {node.node_id for node in system.nodes()}:
