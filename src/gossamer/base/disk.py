@@ -89,6 +89,10 @@ class Disk:
         """A number that survives a rename or a remount, and usually differs in a copy; 0 without such a file."""
         raise NotImplementedError
 
+    def generation(self, name: str) -> int:
+        """The inode's generation: fixed for the life of a file, and different in a copy. 0 if it is unknown."""
+        return 0
+
     def location(self) -> tuple[str, str, str]:
         """The host name, the network namespace and the absolute path under which this directory is used."""
         raise NotImplementedError

@@ -1,10 +1,12 @@
 """The real file system (`Disk` in base/disk.py), and the background thread that syncs and closes files."""
 
 import errno
+import fcntl
 import os
 import socket
+import sys
 import time
-from typing import TYPE_CHECKING, final
+from typing import TYPE_CHECKING, Final, final
 
 from mypy_extensions import i64
 
@@ -19,6 +21,8 @@ from gossamer.server.process.system import OPEN_FLAGS, sync_file
 
 if TYPE_CHECKING:
     import queue
+
+FS_IOC_GETVERSION: Final = 0x80087601  # of 64-bit Linux
 
 
 @final
@@ -136,6 +140,18 @@ class SystemDisk(Disk):
 
     def inode(self, name: str) -> int:
         return os.stat(name).st_ino if os.path.exists(name) else 0
+
+    def generation(self, name: str) -> int:
+        if os.uname().sysname != "Linux" or not os.path.exists(name):
+            return 0
+        descriptor = os.open(name, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            answer = fcntl.ioctl(descriptor, FS_IOC_GETVERSION, bytes(8))
+        except OSError:
+            return 0  # the file system has no generations; the error code varies
+        finally:
+            os.close(descriptor)
+        return int.from_bytes(answer[:4], sys.byteorder)
 
     def location(self) -> tuple[str, str, str]:
         return socket.gethostname(), str(self.inode("/proc/self/ns/net")), os.getcwd()

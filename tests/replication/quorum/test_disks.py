@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from gossamer.server.storage import SystemDisk
 from sim.disk.disk_model import Image
 from sim.quorum.stack_scenarios import Scenario, file_of
 from sim.quorum.stack_simulator import Disk
@@ -93,7 +94,8 @@ def test_a_copy_gets_a_new_id_and_a_moved_directory_does_not(servers, tmp_path):
     a, b, c = servers.group()
     ids = [node.info()["quorum_id"] for node in (a, b, c)]
     b.crash()
-    shutil.copytree(b.directory.rename(tmp_path / "old-disk"), b.directory)
+    for path in b.directory.rglob("*"):
+        path.chmod(0o770)
     b.start()
     c.crash()
     c = start_in(servers, c.directory.rename(tmp_path / "renamed"), a)
@@ -110,11 +112,85 @@ def test_a_copy_gets_a_new_id_and_a_moved_directory_does_not(servers, tmp_path):
         assert f"{at(twin)} is a twin of {at(a)}" in text
 
 
+def test_a_directory_that_is_restored_in_place_gets_a_new_id(servers, tmp_path):
+    """The restored files often get the inode numbers of the deleted ones."""
+    a, b, _ = servers.group()
+    if not SystemDisk().generation(str(next(b.directory.glob("*.quorum")))):
+        pytest.skip("the file system has no inode generations")
+    identity = b.info()["quorum_id"]
+    b.crash()
+    shutil.copytree(b.directory, tmp_path / "copy")
+    shutil.rmtree(b.directory)
+    shutil.copytree(tmp_path / "copy", b.directory)
+    b.start()
+    assert b.info()["quorum_id"] != identity
+    await_group(a)
+
+
 # -- in the simulator -----------------------------------------------------------------------------------------
 
 
 def member_id(node):
     return node.server.machine.vote.member_id
+
+
+def copied(disk):
+    copy = Disk(disk.volatile())
+    copy.volume = disk.volume + 1
+    return copy
+
+
+def change_disk(node, disk):
+    node.disk = disk
+    node.damaged_id = node.acknowledged[0]  # the simulator then allows another ID
+
+
+@pytest.mark.parametrize("older", ["copy", "original"])
+def test_an_older_directory_at_the_same_address_completes_no_majority(older):
+    s = Scenario(0)
+    a, b, c = s.group()
+    b.stop(False)
+    unused = copied(b.disk)
+    if older == "original":
+        unused = b.disk
+        change_disk(b, copied(b.disk))
+    b.start()
+    s.wait(3000)
+    c.stop(False)
+    s.written(a)
+    data = s.data_of(a)
+    s.lose_power()
+    change_disk(b, unused)
+    s.promote(b, [c])
+    b.start()
+    c.start()
+    s.wait(5000)
+    assert not b.server.machine.is_serving
+    a.follow(b)
+    a.start()
+    s.await_whole(b, s.members)
+    assert s.data_of(b) == data
+    assert not s.history.violations
+
+
+@pytest.mark.parametrize(("moved", "primary"), [((0, 1, 2), 0), ((0, 1, 2), 2), ((0, 1), 2), ((1, 2), 0)])
+def test_a_majority_moves_to_other_disks_without_an_operator(moved, primary):
+    s = Scenario(0)
+    a, _, c = nodes = s.group()
+    c.stop(False)
+    s.written(a)
+    data = s.data_of(a)
+    for number in moved:
+        nodes[number].stop(False)
+        change_disk(nodes[number], copied(nodes[number].disk))
+    s.promote(nodes[primary], [node for node in nodes if node is not nodes[primary]])
+    for node in reversed(nodes):
+        if node.server is None:
+            node.start()
+            s.wait(2000)
+    s.await_whole(nodes[primary], nodes)
+    assert [s.data_of(node) for node in nodes] == [data] * 3
+    assert not s.history.violations
 
 
 @pytest.mark.parametrize("preamble", [True, False])

@@ -249,6 +249,9 @@ class Disk(ModelDisk):
     def inode(self, name: str) -> int:
         return 0 if self.lookup(name) is None else self.volume
 
+    def generation(self, name: str) -> int:
+        return self.inode(name)
+
     def location(self) -> tuple[str, str, str]:
         return "node", "", "/data"
 

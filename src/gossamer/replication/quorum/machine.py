@@ -477,7 +477,11 @@ class Quorum:
         return [each for each in reports if self.is_member(each.sender.member_id) and self.is_of_group(each)]
 
     def advance(self) -> None:
-        if self.state == LEADER:
+        if (self.state == LEADER or self.state == CANDIDATE) and self.has_moved_majority():
+            self.stop_fetching()
+            if self.begin_new_group():
+                self.backend.notice("Most members run on copies of their directories: a new group begins")
+        elif self.state == LEADER:
             self.count()
             self.change_members()
         elif self.state == CANDIDATE or self.state == PENDING:
@@ -683,14 +687,38 @@ class Quorum:
             raise CommandError(b"ERR A majority of the members is attached: nothing needs to be forced")
         if self.source is not None:
             raise CommandError(b"ERR This server is still fetching writes from a replica: try again later")
+        if not self.begin_new_group():
+            raise CommandError(b"ERR The quorum state file cannot be written: see the log")
+
+    def has_moved_majority(self) -> bool:
+        """Whether copies have displaced the majority, and this node has every write that any member still has.
+
+        Each member must be attached, itself or as its copy at its address, so no original is running elsewhere.
+        """
+        membership = self.membership
+        if membership is None or not self.backend.is_intact():
+            return False
+        attached: i64 = len(self.attached_members()) + int(self.is_member(self.vote.member_id))
+        if attached >= membership.majority():
+            return False
+        mine = self.position()
+        reports = [peer.report for peer in self.peers.values() if self.is_of_group(peer.report)]
+        if any([each.position.exceeds(mine) for each in reports]):
+            return False
+        nodes = [self.myself(), *[each.sender for each in reports]]
+        return all([any([stands_for(node, member) for node in nodes]) for member in membership.members])
+
+    def begin_new_group(self) -> bool:
+        """Lead a new group that continues this node's log; False if the vote cannot be saved."""
         origin = self.position()
         if self.state == LEADER:
             self.step_down()
         term: i64 = self.next_term([peer.report for peer in self.peers.values()])
         if not self.store(term, self.vote.member_id, self.vote.log_term):
-            raise CommandError(b"ERR The quorum state file cannot be written: see the log")
+            return False
         self.committed = 0
         self.lead(Membership(self.backend.new_id(), term, [self.myself()], origin))
+        return True
 
     # -- as a leader --------------------------------------------------------------------------------------
 
@@ -912,6 +940,12 @@ class Quorum:
             raise CommandError(b"ERR No majority of the remaining members is attached")
         self.backend.notice(f"Removing the member at {named[0].address.decode()} (user request)")
         self.set_members([each for each in membership.members if each is not named[0]])
+
+
+def stands_for(node: Member, member: Member) -> bool:
+    """Whether `node` is the member, or its copy at its address. The member may be a vacancy already."""
+    is_copy: bool = node.member_id.endswith(copy_suffix(member.member_id.removeprefix(VACANT)))
+    return node.member_id == member.member_id or (is_copy and node.address == member.address)
 
 
 def refusal_to_replace(old: LogPosition, new: LogPosition, origin: LogPosition) -> str:

@@ -35,13 +35,15 @@ def with_checksum(text: bytes) -> bytes:
 
 
 def is_copy(saved: list[bytes], now: list[bytes]) -> bool:
-    """Whether two places (`StateFile.place`) are other files under another server, so that both could be running.
+    """Whether two places (`StateFile.place`) are different files. A copy may be outdated, and its original may run.
 
-    A renamed or remounted directory keeps its files. One that was moved to another disk keeps its server.
+    Another generation proves it. Inode numbers can change at a remount, so they count only under another server.
     """
     if len(saved) < len(now):
         return False  # saved by release 0.3
-    files, address, network, path = [saved[i] != now[i] for i in range(len(now))]
+    files, address, network, path, generation = [saved[i] != now[i] for i in range(len(now))]
+    if generation and saved[4] != b"0" and now[4] != b"0":
+        return True
     return files and (address or (network and path))
 
 
@@ -69,7 +71,10 @@ class StateFile:
         return f"{self.name()}-synced"
 
     def place(self) -> list[bytes]:
-        """Digests of the files' inodes, the server's address, its network namespace and its path. Raises OSError."""
+        """Digests of the files' inodes, the server's address, its network namespace and its path; then a generation.
+
+        Raises OSError.
+        """
         config = self.persistence.config
         settings = config.settings
         disk = self.disk
@@ -77,7 +82,8 @@ class StateFile:
         files = b"%d %d" % (disk.inode(decode_name(settings.appenddirname)), disk.inode(self.synced_name()))
         ports = b"%d %d" % (config.number("port"), config.number("tls-port"))
         address = b" ".join([encode_name(host), ports, settings.replica_announce_ip, *config.addresses()])
-        return [b"%x" % crc64(each, 0) for each in (files, address, encode_name(network), encode_name(path))]
+        digests = [crc64(each, 0) for each in (files, address, encode_name(network), encode_name(path))]
+        return [b"%x" % each for each in [*digests, disk.generation(self.synced_name())]]
 
     def read(self, name: str) -> bytes | None:
         """A file's line; None if there is no file. Raises OSError and MalformedMessage."""
