@@ -239,3 +239,10 @@ def test_the_name_of_a_sentinel_system_is_not_masked_in_a_choice_of_systems(tmp_
             )
     status, _, errors = run_tool(["backup", "verify", str(tmp_path)])
     assert status == 1 and "10.0.0.5:26379/mymaster" in errors
+
+
+def test_several_addresses_need_no_url():
+    """`failover` recommends this form."""
+    assert parse_target("a:1,[::1]:2,b").seeds == (Address("a", 1), Address("::1", 2), Address("b"))
+    with pytest.raises(TargetError, match="empty"):
+        parse_target("a:1,")

@@ -208,7 +208,10 @@ def target_of_text(text: str, given: Access) -> Target:
         return Target((Address("", 0, text),), given)
     login, _, host_port = text.rpartition("@")
     host_port, _, tail = host_port.partition("/")
-    target = Target((parse_address(host_port),), with_login(given, login))
+    hosts = host_port.split(",")
+    if len(hosts) > 1 and not all(hosts):
+        raise TargetError(f"an address is empty in {host_port}")
+    target = Target(tuple(map(parse_address, hosts)), with_login(given, login))
     if login or re.fullmatch("[0-9]{0,2}", tail):
         return with_database(target, tail)
     return replace(target, access=replace(given, password=tail))
