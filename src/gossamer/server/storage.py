@@ -1,7 +1,6 @@
 """The real file system (`Disk` in base/disk.py), and the background thread that syncs and closes files."""
 
 import errno
-import fcntl
 import os
 import socket
 import sys
@@ -142,6 +141,8 @@ class SystemDisk(Disk):
         return os.stat(name).st_ino if os.path.exists(name) else 0
 
     def generation(self, name: str) -> int:
+        import fcntl
+
         if os.uname().sysname != "Linux" or not os.path.exists(name):
             return 0
         descriptor = os.open(name, os.O_RDONLY | os.O_CLOEXEC)
