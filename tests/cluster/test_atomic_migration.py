@@ -115,7 +115,8 @@ def test_a_cancelled_migration_leaves_nothing(cluster: ClusterOfProcesses) -> No
     key = f"{{{tag_of(100)}}}big"
     with cluster.nodes[0].client(timeout_s=LONG_S) as client:
         client.pipeline([("SET", f"{key}{number}", "x" * 1000) for number in range(3000)])
-        size = cluster.call(1, "DBSIZE")
+        # DBSIZE may still count the writer's short-lived keys.
+        size = b":%d\r\n" % sum(not key.endswith(b":short") for key in cluster.nodes[1].value("KEYS", "*"))
         cluster.nodes[1].suspend()  # so that it cannot end too early
         assert (
             client.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 100, 100, "NODE", target).raw == b"+OK\r\n"

@@ -23,7 +23,15 @@ from support.servers import ServerAbsent, ServerProcess
 pytestmark = pytest.mark.peers
 
 # The peer has none of these.
-OURS = ("rdb-version", "commandlog-", "cluster-databases", "cluster-voters", "allowed-peers", "safe-start-")
+OURS = (
+    "rdb-version",
+    "commandlog-",
+    "cluster-databases",
+    "cluster-voters",
+    "allowed-peers",
+    "safe-start-",
+    "quorum-",
+)
 # What would end the conversation, not the server: no more clients, no writes, other ports.
 NOT_HERE = {"port", "tls-port", "cluster-port", "maxclients", "min-replicas-to-write"}
 # What the peer cannot start with on every machine: memory for so many databases, so many threads.

@@ -139,7 +139,7 @@ def test_a_failed_command_that_changes_no_data_is_no_divergence(server):
 UNLOADABLE = {
     "is newer": snapshot(b"new", header=b"REDIS0018"),
     "nosuchmod": snapshot(b"new", lambda w: w.raw_key(b"m", TYPE_MODULE_2, MODULE_DATA, -1, -1, -1)),
-    "not known": snapshot(b"new", lambda w: w.raw_key(b"m", 99, b"", -1, -1, -1)),
+    "value type 99": snapshot(b"new", lambda w: w.raw_key(b"m", 99, b"", -1, -1, -1)),
     "istpack": snapshot(b"new", lambda w: w.raw_key(b"h", TYPE_HASH_LISTPACK, b"\x01x", -1, -1, -1)),
     "database 99": snapshot(b"new", lambda w: w.select(99)),
     "Engine": snapshot(b"new", lambda w: w.function(b"#!js name=x\n")),

@@ -6,7 +6,6 @@
 import ast
 import inspect
 import re
-import textwrap
 from importlib import import_module
 from pathlib import Path
 
@@ -48,13 +47,22 @@ def arguments(name, function):
     yield f"call {name}({', '.join(required)})"
 
 
+def definition_of(cls):
+    """The syntax tree of a class. `inspect` finds no source for a compiled one."""
+    loaded = Path(import_module(cls.__module__).__file__)
+    tree = ast.parse(loaded.with_name(f"{loaded.name.partition('.')[0]}.py").read_text("utf-8"))
+    return next(
+        node for node in ast.walk(tree) if isinstance(node, ast.ClassDef) and node.name == cls.__name__
+    )
+
+
 def members(cls):
     """The names without an underscore that our own classes define, including attributes of instances."""
     names = set()
     for base in cls.__mro__:
         if base.__module__.startswith("gossamer."):
             names |= {*vars(base), *inspect.get_annotations(base)}
-            for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(base)))):
+            for node in ast.walk(definition_of(base)):
                 if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store):
                     names |= {node.attr} if ast.unparse(node.value) == "self" else set()
     return [

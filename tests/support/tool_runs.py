@@ -123,9 +123,14 @@ class Server(ServerProcess):
         info = [line for line in self.value("INFO").splitlines() if line.startswith(wanted)]
         nodes = self.value("CLUSTER", "NODES").splitlines() if b"cluster_enabled:1" in info else []
         settings = self.value("CONFIG", "GET", "*")
+        try:
+            functions = self.value("FUNCTION", "LIST")
+        except ConnectionError:  # how a primary without a majority refuses
+            assert self.info()["quorum_members"] == "1"
+            functions = None
         return {
             "info": info,
-            "data": [self.value("DEBUG", "DIGEST"), self.value("FUNCTION", "LIST")],
+            "data": [self.value("DEBUG", "DIGEST"), functions],
             "nodes": sorted([line.split()[0], *line.split()[8:]] for line in nodes),
             "settings": dict(zip(settings[::2], settings[1::2], strict=True)),
             "file": (self.directory / "server.conf").read_bytes(),
