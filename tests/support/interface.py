@@ -83,7 +83,8 @@ def python_names():
         for member in members(value):
             yield f"member {name}.{member}"
             function = getattr(value, member, None)
-            if inspect.isroutine(function) and function.__module__.startswith("gossamer."):
+            owner = getattr(function, "__objclass__", function)  # a compiled method has no module
+            if inspect.isroutine(function) and owner.__module__.startswith("gossamer."):
                 if member != "__init__" or name not in RETURNED.values():
                     yield from arguments(f"{name}.{member}", function)
 
