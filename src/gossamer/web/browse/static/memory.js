@@ -59,13 +59,11 @@ const prefixLink = (prefix) =>
 const longest = (node) => (node.below.length === 1 && node.below[0].keys === node.keys ? longest(node.below[0]) : node);
 
 function partsOf(node) {
-  const parts = node.below
-    .map(longest)
-    .map((each) => ({
-      ...each,
-      name: each.prefix,
-      href: each.below.length ? amended({ prefix: each.prefix }) : prefixLink(each.prefix),
-    }));
+  const parts = node.below.map(longest).map((each) => ({
+    ...each,
+    name: each.prefix,
+    href: each.below.length ? amended({ prefix: each.prefix }) : prefixLink(each.prefix),
+  }));
   const rest = (field) => node[field] - parts.reduce((sum, each) => sum + each[field], 0);
   const name = !parts.length ? node.prefix || "All keys" : `Other keys${node.prefix && ` in ${node.prefix}`}`;
   if (rest("keys") > 0)
