@@ -19,6 +19,7 @@ from gossamer.engine.engine import Engine
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 from gossamer.replication import requirements
 from gossamer.replication.interfaces import ReplicationEnvironment
+from gossamer.replication.peer_request import PeerRequest
 from gossamer.replication.probe import Probe
 from gossamer.replication.replica import Replica
 from gossamer.replication.requirements import (
@@ -118,6 +119,23 @@ def explanation(replica: Replica, requirement: bytes) -> bytes:
     )
 
 
+def connect_to_replica(
+    environment: ReplicationEnvironment, replica: Replica, request: PeerRequest
+) -> Callable[[], None] | None:
+    """Start connecting to a replica's client port. Returns how to close the connection; None if it failed at once."""
+    # Use the peer address, not the announced one: a client must not be able to direct this server to another host.
+    host = replica.client.address.rpartition(b":")[0].strip(b"[]")
+    if not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0"):
+        request.on_lost("it has no TCP port")
+        return None
+    try:
+        request.send, close = environment.connect_to_replica(host, replica.port, request)
+    except OSError as error:
+        request.on_lost(error.strerror or str(error))
+        return None
+    return close
+
+
 @final
 class ProbeAttempt:
     """A probe's connection and deadline, and the handling of its result."""
@@ -134,17 +152,8 @@ class ProbeAttempt:
         self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
 
     def start(self, environment: ReplicationEnvironment) -> None:
-        replica = self.replica
-        replica.is_being_probed = True
-        # Use the peer address, not the announced one: a client must not be able to direct this server to another host.
-        host = replica.client.address.rpartition(b":")[0].strip(b"[]")
-        if not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0"):
-            self.probe.on_lost("it has no TCP port")
-        else:
-            try:
-                self.probe.send, self.close = environment.connect_to_replica(host, replica.port, self.probe)
-            except OSError as error:
-                self.probe.on_lost(error.strerror or str(error))
+        self.replica.is_being_probed = True
+        self.close = connect_to_replica(environment, self.replica, self.probe)
         environment.add_timer(0, self.poll)
 
     def poll(self) -> int:

@@ -11,16 +11,19 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.errors import ProtocolError
 from gossamer.base.info import info_fields, key_count
-from gossamer.base.outgoing import OutgoingHandler
 from gossamer.engine.engine import Engine
-from gossamer.replication.capabilities import PROBE_CONNECT_US, PROBE_POLL_MS, PROBE_REPLY_US
+from gossamer.replication.capabilities import (
+    PROBE_CONNECT_US,
+    PROBE_POLL_MS,
+    PROBE_REPLY_US,
+    connect_to_replica,
+)
 from gossamer.replication.interfaces import ReplicationEnvironment
+from gossamer.replication.peer_request import PeerRequest
 from gossamer.replication.probe import PROBE_REPLY_BYTES
 from gossamer.replication.replica import Replica
-from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
-from gossamer.resp.requests import request_bytes
+from gossamer.resp.reply_reader import ErrorReply
 
 KEYS_MAX: Final = 1 << 40
 
@@ -43,20 +46,17 @@ def logins_for(engine: Engine, replica: Replica) -> list[list[bytes]]:
 
 
 @final
-class KeyCountRequest(OutgoingHandler):
+class KeyCountRequest(PeerRequest):
     """Records the key count in `replica`, or why it is unknown, and then calls `on_done` between commands."""
 
     def __init__(self, engine: Engine, replica: Replica, on_done: Callable[[Replica], None]) -> None:
+        super().__init__(PROBE_REPLY_BYTES)
         self.engine: Engine = engine
         self.replica: Replica = replica
         self.on_done: Callable[[Replica], None] = on_done
-        self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
-        self.send: Callable[[bytes], None] | None = None
         self.close: Callable[[], None] | None = None
         self.logins: list[list[bytes]] = logins_for(engine, replica)
         self.is_connected: bool = False
-        self.is_logging_in: bool = False
-        self.is_over: bool = False
         self.is_overdue: bool = False
         self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
 
@@ -65,14 +65,7 @@ class KeyCountRequest(OutgoingHandler):
         replica.is_being_probed = True
         replica.keys = 0
         replica.is_unreachable = True  # until it replies
-        # Use the peer address, not the announced one: a client must not be able to direct this server to another host.
-        host = replica.client.address.rpartition(b":")[0].strip(b"[]")
-        self.is_over = not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0")
-        if not self.is_over:
-            try:
-                self.send, self.close = environment.connect_to_replica(host, replica.port, self)
-            except OSError as error:
-                self.on_lost(str(error))
+        self.close = connect_to_replica(environment, replica, self)
         environment.add_timer(PROBE_POLL_MS, self.poll)
 
     def on_connected(self) -> None:
@@ -80,20 +73,10 @@ class KeyCountRequest(OutgoingHandler):
         self.request([b"INFO"])
 
     def request(self, argv: list[bytes]) -> None:
-        send = self.send
-        assert send is not None
-        self.is_logging_in = argv[0] == b"AUTH"
         self.deadline_us = self.engine.loop_state.now_us + PROBE_REPLY_US
-        send(request_bytes(argv))
+        self.ask([argv])
 
-    def on_data(self, data: bytes) -> None:
-        try:
-            self.reader.feed(data)
-            reply = self.reader.next()
-        except ProtocolError:
-            reply = None
-        if reply is NOTHING or self.is_over:
-            return
+    def on_reply(self, command: bytes, reply: object) -> None:
         if isinstance(reply, ErrorReply):
             self.replica.key_count_error = reply.code()[:20].decode("ascii", "replace")
             if self.logins:
@@ -101,7 +84,7 @@ class KeyCountRequest(OutgoingHandler):
             else:
                 self.is_over = True
             return
-        if self.is_logging_in:
+        if command == b"AUTH":
             self.request([b"INFO"])
             return
         self.is_over = True
@@ -111,7 +94,8 @@ class KeyCountRequest(OutgoingHandler):
             self.replica.is_unreachable = False
             self.replica.keys = min(key_count(fields), KEYS_MAX)
 
-    def on_lost(self, reason: str) -> None:
+    def on_invalid_reply(self) -> None:
+        self.replica.key_count_error = ""
         self.is_over = True
 
     def poll(self) -> int:

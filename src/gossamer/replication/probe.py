@@ -5,15 +5,12 @@ are sent. If the replica refuses to answer, each command is sent without argumen
 because "unknown command" takes precedence over authentication and ACL errors.
 """
 
-from collections.abc import Callable
 from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.errors import ProtocolError
-from gossamer.base.outgoing import OutgoingHandler
-from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
-from gossamer.resp.requests import request_bytes
+from gossamer.replication.peer_request import PeerRequest
+from gossamer.resp.reply_reader import ErrorReply
 
 PROBE_REPLY_BYTES: Final = 1 << 20
 NAMES_PER_BATCH: Final = 8  # an unauthenticated client may have 1 KB of pending replies
@@ -23,49 +20,31 @@ _COMMAND: Final = b"COMMAND"
 
 
 @final
-class Probe(OutgoingHandler):
+class Probe(PeerRequest):
     """One attempt. Its owner sets `send`, and closes the connection once `is_over`."""
 
     def __init__(self, names: list[bytes]) -> None:
+        super().__init__(PROBE_REPLY_BYTES)
         self.names: list[bytes] = names
-        self.send: Callable[[bytes], None] | None = None
-        self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
-        self.awaited: list[bytes] = []
         self.unsent: list[bytes] = []
         self.commands: set[bytes] = set()
         self.steps: i64 = 0  # counts the connect and each reply
-        self.is_over: bool = False
         self.failure: str = ""
 
     def on_connected(self) -> None:
         self.steps += 1
         self.ask([[_ROLE]])
 
-    def ask(self, requests: list[list[bytes]]) -> None:
-        send = self.send
-        assert send is not None
-        self.awaited = [request[0] for request in requests]
-        send(b"".join([request_bytes(request) for request in requests]))
-
-    def on_data(self, data: bytes) -> None:
-        try:
-            self.reader.feed(data)
-            while self.awaited:
-                reply = self.reader.next()
-                if reply is NOTHING:
-                    return
-                self.steps += 1
-                self.handle_reply(self.awaited.pop(0), reply)
-        except ProtocolError:
-            self.on_lost("the reply is not valid RESP")
+    def on_answered(self) -> None:
         if self.unsent:
             self.ask([[name] for name in self.unsent[:NAMES_PER_BATCH]])
             del self.unsent[:NAMES_PER_BATCH]
         else:
             self.is_over = True
 
-    def handle_reply(self, request: bytes, reply: object) -> None:
-        if request == _ROLE:
+    def on_reply(self, command: bytes, reply: object) -> None:
+        self.steps += 1
+        if command == _ROLE:
             if isinstance(reply, list) and reply[:1] != [b"slave"]:
                 self.on_lost("another server answers at its address")
             elif isinstance(reply, ErrorReply) and reply.code() == b"DENIED":
@@ -75,19 +54,17 @@ class Probe(OutgoingHandler):
                 self.unsent = [NO_SUCH_COMMAND, *self.names]
             else:
                 self.ask([[_COMMAND, b"INFO", *self.names]])
-        elif request == _COMMAND:
+        elif command == _COMMAND:
             if isinstance(reply, list) and len(reply) == len(self.names):
                 self.commands = {self.names[index] for index in range(len(reply)) if reply[index]}
             else:
                 self.unsent = [NO_SUCH_COMMAND, *self.names]
         elif not (isinstance(reply, ErrorReply) and reply.message.startswith(b"ERR unknown command")):
-            self.commands.add(request)
-            if request == NO_SUCH_COMMAND:
+            self.commands.add(command)
+            if command == NO_SUCH_COMMAND:
                 self.on_lost("it requires authentication")
 
     def on_lost(self, reason: str) -> None:
         if not self.is_over:
             self.is_over = True
             self.failure = reason
-            self.awaited = []
-            self.unsent = []

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, final
 
-from gossamer.base.outgoing import OutgoingHandler
 from gossamer.base.peers import NOT_ALLOWED, is_allowed_peer
 from gossamer.cluster.nodes import Node
 from gossamer.config.config import Config
-from gossamer.resp.writer import ReplyWriter
+from gossamer.replication.peer_request import PeerRequest
+from gossamer.resp.reply_reader import ErrorReply
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.outgoing import OutgoingConnection
@@ -38,41 +38,55 @@ def login_requests(config: Config) -> list[list[bytes]]:
     return [[b"AUTH", user, password] if user else [b"AUTH", password]]
 
 
+class NodeClient(PeerRequest):
+    """An exchange with another node, on a connection of its own."""
+
+    def __init__(self, loop: Loop, config: Config) -> None:
+        super().__init__(REPLY_MAX_BYTES)
+        self.config: Config = config
+        self.connection: OutgoingConnection | None = None
+        self.loop: Loop = loop
+
+    def begin(self, node: Node) -> None:
+        connection = OutgoingConnection(self.loop, self)
+        self.connection = connection
+        self.send = connection.send
+        try:
+            connect_to(connection, self.config, node)
+        except (OSError, TlsError) as error:
+            self.on_lost(str(error))
+
+    def close(self) -> None:
+        self.is_over = True
+        connection = self.connection
+        if connection is not None:
+            connection.close()
+
+
 @final
-class NodeRequest(OutgoingHandler):
+class NodeRequest(NodeClient):
     """Sends one command to another node's client port. `on_error` gets the reason if it fails."""
 
     def __init__(
         self, loop: Loop, config: Config, argv: list[bytes], on_error: Callable[[str], None]
     ) -> None:
-        self.config: Config = config
+        super().__init__(loop, config)
         self.on_error: Callable[[str], None] = on_error
         self.requests: list[list[bytes]] = [*login_requests(config), argv]
-        self.received: bytes = b""
-        self.connection: OutgoingConnection = OutgoingConnection(loop, self)
-
-    def begin(self, node: Node) -> None:
-        try:
-            connect_to(self.connection, self.config, node)
-        except (OSError, TlsError) as error:
-            self.connection.close()
-            self.on_lost(str(error))
+        self.errors: list[bytes] = []
 
     def on_connected(self) -> None:
-        writer = ReplyWriter()
-        for argv in self.requests:
-            writer.bulk_array(argv)
-        self.connection.send(writer.out.getvalue())
+        self.ask(self.requests)
 
-    def on_data(self, data: bytes) -> None:
-        self.received += data
-        lines = self.received.split(b"\r\n")
-        if len(lines) <= len(self.requests) and len(self.received) < REPLY_MAX_BYTES:
-            return
-        self.connection.close()
-        for line in lines:
-            if line.startswith(b"-"):
-                self.on_lost(line.decode("utf-8", "replace"))
+    def on_reply(self, command: bytes, reply: object) -> None:
+        if isinstance(reply, ErrorReply):
+            self.errors.append(reply.message)
+
+    def on_answered(self) -> None:
+        self.close()
+        for message in self.errors:
+            self.on_error("-" + message.decode("utf-8", "replace"))
 
     def on_lost(self, reason: str) -> None:
+        self.close()
         self.on_error(reason)

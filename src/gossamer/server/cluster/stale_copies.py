@@ -8,20 +8,15 @@ from __future__ import annotations
 
 from typing import Final, final
 
-from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.base.outgoing import OutgoingHandler
 from gossamer.cluster.migration.key_sources import fence_request
-from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.engine.engine import Engine
-from gossamer.resp.requests import write_request
-from gossamer.server.cluster.node_request import connect_to, login_requests
+from gossamer.resp.reply_reader import ErrorReply
+from gossamer.server.cluster.node_request import NodeClient, login_requests
 from gossamer.server.loop import Loop
-from gossamer.server.network.connection import TlsError
-from gossamer.server.network.outgoing import OutgoingConnection
 
 KEYS_A_REQUEST: Final = 500
 SILENCE_MAX_MS: Final = 3000
@@ -72,52 +67,35 @@ class StaleCopies:
         request = self.request
         self.request = None
         if request is not None:
-            request.connection.close()
+            request.close()
 
 
 @final
-class DiscardRequest(OutgoingHandler):
+class DiscardRequest(NodeClient):
     """Sends a slot's target a fence request, which ends earlier MIGRATE connections, and then the keys to discard."""
 
     def __init__(self, owner: StaleCopies, slot: int) -> None:
+        super().__init__(owner.loop, owner.router.engine.config)
         self.owner: StaleCopies = owner
         self.router: Router = owner.router
         self.slot: int = slot
-        self.connection: OutgoingConnection = OutgoingConnection(owner.loop, self)
-        self.received: bytes = b""
         self.received_ms: i64 = owner.router.core.now_ms
-        self.replies_due: i64 = 0
         self.has_sent_keys: bool = False
         self.failed_transfers: i64 = owner.router.failed_transfers
 
-    def begin(self, target: Node) -> None:
-        try:
-            connect_to(self.connection, self.router.engine.config, target)
-        except (OSError, TlsError) as error:
-            self.on_lost(str(error))
-
-    def send(self, requests: list[list[bytes]]) -> None:
-        out = BytesWriter()
-        for argv in requests:
-            write_request(out, argv)
-        self.replies_due = len(requests)
-        self.connection.send(out.getvalue())
-
     def on_connected(self) -> None:
         fence = fence_request(self.router.core.group.group_id())
-        self.send([*login_requests(self.router.engine.config), fence])
+        self.ask([*login_requests(self.config), fence])
 
     def on_data(self, data: bytes) -> None:
         self.received_ms = self.router.core.now_ms
-        lines = (self.received + data).split(b"\r\n")
-        self.received = lines.pop()
-        for line in lines:
-            if line.startswith(b"-"):
-                self.on_error(line)
-                return
-            self.replies_due -= 1
-        if self.replies_due > 0:
-            return
+        super().on_data(data)
+
+    def on_reply(self, command: bytes, reply: object) -> None:
+        if isinstance(reply, ErrorReply):
+            self.on_error(b"-" + reply.message)
+
+    def on_answered(self) -> None:
         if self.has_sent_keys:
             self.finish()
         elif self.router.core.group.has_lease() and not self.router.engine.loop_state.runs_command():
@@ -129,7 +107,7 @@ class DiscardRequest(OutgoingHandler):
         requests = discard_requests(self.router.engine, self.slot)
         self.has_sent_keys = True
         if requests:
-            self.send(requests)
+            self.ask(requests)
         else:
             self.finish()
 
@@ -143,7 +121,7 @@ class DiscardRequest(OutgoingHandler):
             self.owner.last_error = line
             text = b"The target of slot %d does not discard its copies of keys that are still here: %b"
             self.router.core.log(LOG_WARNING, text % (self.slot, line[1:200]))
-        if is_unsupported(line) and not self.has_sent_keys and self.replies_due == 1:
+        if is_unsupported(line) and not self.has_sent_keys and not self.awaited:
             self.finish()
         else:
             self.owner.cancel()
