@@ -439,12 +439,8 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
                 session.print_error(
                     "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
                 )
-            priorities = {
-                server.node.address: status_of(server).priority
-                for server in opened.servers
-                if not server.is_primary
-            }
             replicas = [server for server in opened.servers if not server.is_primary]
+            priorities = {server.node.address: status_of(server).priority for server in replicas}
             members = eligible(replicas, opened.primaries())
             unpromotable = [
                 s.node.address for s in replicas if s not in members or not status_of(s).is_in_sync

@@ -19,7 +19,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.base.info import info_fields
+from gossamer.base.info import info_fields, subfields
 from gossamer.base.peers import restricts_hellos
 from gossamer.ops.common.client import Connection, Refused, Unreachable, mode_in, pairs, text_of
 from gossamer.ops.common.quorum import number, quorum_in
@@ -240,32 +240,27 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
     """The primary at the top of the chain, and all replicas below it."""
     fields = replication_fields(connection)
     top = connection
-    opened: list[Connection] = []
-    try:
+    with ExitStack() as opened:
         for _ in range(CHAIN_MAX):
             above = primary_in(fields)
             if above is None:
                 break
             try:
-                opened.append(connect(above, access))
+                candidate = opened.enter_context(connect(above, access))
             except Unreachable:
                 break  # the primary is gone, but the remaining servers still belong together
-            fields_above = replication_fields(opened[-1])
+            fields_above = replication_fields(candidate)
             if is_unrelated(fields, fields_above):
                 break
-            top, fields = opened[-1], fields_above
+            top, fields = candidate, fields_above
         if (elected := elected_primary(fields, access, connect)) is not None:
-            opened.append(elected)
-            top, fields = elected, replication_fields(elected)
+            top, fields = opened.enter_context(elected), replication_fields(elected)
         root = DiscoveredNode(top.address, "primary" if fields.get("role") == "master" else "replica")
         shard = Shard(root, list(replicas_below(fields, root.address, access, connect, CHAIN_MAX)))
         if connection.address not in [node.address for node in shard.nodes()] and connection is not top:
             shard.replicas.append(DiscoveredNode(connection.address, "replica", primary=str(root.address)))
         members = [address for each in quorum_in(fields).members if (address := each.parsed_address())]
         return System("replication" if shard.replicas else "single", [shard], quorum_members=members)
-    finally:
-        for other in opened:
-            other.close()
 
 
 def elected_primary(fields: dict[str, str], access: Access, connect: Connect) -> Connection | None:
@@ -333,7 +328,7 @@ def replicas_in(fields: dict[str, str]) -> list[tuple[Address, bool]]:
     found = []
     for name, value in fields.items():
         if name.startswith("slave") and name[5:].isdigit():
-            parts = dict(part.split("=", 1) for part in value.split(",") if "=" in part)
+            parts = subfields(value)
             address = address_in(parts.get("ip"), parts.get("port"))
             if address is not None and address.port:
                 found.append((address, parts.get("state") == "online"))
@@ -392,9 +387,7 @@ class Hello:
     sentinel: Address
     name: str
     primary: Address
-    is_trusted: (
-        bool  # if not, a restricted user may have published it, and its addresses must get no password
-    )
+    is_trusted: bool  # if not, a restricted user may have published it: its addresses must get no password
 
 
 def trusts_hellos(connection: Connection) -> bool:
@@ -404,7 +397,7 @@ def trusts_hellos(connection: Connection) -> bool:
         return True
     try:
         fields = info_fields(text_of(connection.call("INFO")))
-        if fields.get("role") != "master" and "quorum_state" not in fields:
+        if fields.get("role") != "master" and not quorum_in(fields).state:
             return False  # a replica relays the messages of any primary
         if restricts_hellos(fields.get("gossamer_version", "")):
             return True
