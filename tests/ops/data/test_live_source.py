@@ -36,6 +36,40 @@ def test_the_data_of_a_replica_is_rescued_from_its_emptied_primary(group, tmp_pa
     assert data(primary) == wanted
 
 
+@pytest.mark.parametrize("form", ["{0},{0}", "{0},{0}/0", "secret@{0},{0}", "{0}/secret"])
+def test_every_form_of_an_address_is_a_source(redis_pair, form):
+    target = redis_pair[1]
+    with ServerProcess(target.kind, AT_ONCE) as server:
+        do(server, "SET a 1", "CONFIG SET requirepass secret" if "secret" in form else "PING")
+        source = form.format(at(server))
+        succeeds("restore", source, target, "--if-empty", "--if-backup-exists")
+        assert do(target, "GET a") == b"1"
+        succeeds("compare", target, source)
+
+
+def test_a_pattern_in_a_folder_named_after_a_server_is_no_address(redis_pair, tmp_path, monkeypatch):
+    source, target = redis_pair
+    do(source, "SET a 1")
+    (tmp_path / at(target)).mkdir()
+    succeeds("restore", source, tmp_path / at(target) / "dump.rdb")
+    monkeypatch.chdir(tmp_path)
+    succeeds("restore", f"{at(target)}/*.rdb", f"redis://{at(target)}")
+    assert data(target) == data(source)
+
+
+def test_several_addresses_name_the_replica_that_has_what_the_primary_lost(group, tmp_path):
+    primary, replica, _ = group
+    orders = [f"redis://{at(primary)},{at(replica)}", f"redis://{at(replica)},{at(primary)}"]
+    assert "warning" not in succeeds("backup", orders[0], tmp_path / "store")
+    do(replica, "CONFIG SET masterauth wrong")
+    primary.crash()
+    (primary.directory / "dump.rdb").unlink(missing_ok=True)
+    primary.start()
+    for number, both in enumerate(orders):
+        for tool, name in (("restore", f"{number}.rdb"), ("backup", f"store{number}")):
+            assert f"less than its replica {at(replica)}" in succeeds(tool, both, tmp_path / name)
+
+
 def test_a_replica_is_rescued_although_its_primary_has_lost_the_user(group, tmp_path):
     primary, replica, target = group
     do(replica, "ACL SETUSER operator on >secret ~* +@all")

@@ -175,6 +175,21 @@ class LiveSource:
                 f"note: reading the up-to-date replica {node.address}, to spare its primary the load"
             )
 
+    def warn_of_fuller_seeds(self, node: DiscoveredNode) -> None:
+        """Several addresses stand for their primary. Say so if one of them has data that the node just read lacks."""
+        seeds = self.layout.target.seeds
+        if len(seeds) == 1 or self.layout.system.kind not in ("single", "replication"):
+            return
+        for seed in seeds if self.info.get("role") == "master" else ():
+            fields = info_if_reachable(DiscoveredNode(seed), self.access, self.connect)
+            if fields.get("master_link_status") == "down" and (
+                reason := would_lose(copy_in(self.info), copy_in(fields))
+            ):
+                self.print_line(
+                    f"warning: reading the primary {node.address}, which has less than its replica {seed}: "
+                    f"{reason}. To read that replica, name it alone"
+                )
+
     def read_shard(self, shard: Shard, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         """Call `consume` with the snapshot of one node after another, until it succeeds.
 
@@ -186,6 +201,7 @@ class LiveSource:
                 if node in (shard.primary, self.pinned) or self.can_stand_in(node, shard.primary):
                     result = self.read_retrying(node, consume)
                     self.explain_choice(shard, node)
+                    self.warn_of_fuller_seeds(node)
                     return result
             except READ_FAILURES as error:
                 problems.append(error)

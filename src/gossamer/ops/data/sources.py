@@ -222,7 +222,10 @@ def is_server(word: str) -> bool:
         return True
     if os.path.exists(word):
         return stat.S_ISSOCK(os.stat(word).st_mode)
-    return ADDRESS.fullmatch(re.sub(r"/\d{1,2}$", "", word.rpartition("@")[2])) is not None
+    hosts, _, tail = word.rpartition("@")[2].partition("/")
+    if os.path.isdir(hosts) and not re.fullmatch(r"\d{1,2}", tail) and "@" not in word:
+        return False  # a pattern or a missing file, in a folder that is named after a server
+    return any(map(ADDRESS.fullmatch, hosts.split(",")))
 
 
 def sources_of_word(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
