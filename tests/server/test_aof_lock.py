@@ -12,7 +12,8 @@ def serve(directory, process, **directives):
 
 @pytest.mark.parametrize(("first", "second"), [(False, False), (True, False), (False, True)])
 def test_a_second_server_is_refused_until_the_first_is_dead(tmp_path, first, second):
-    with serve(tmp_path, first) as owner:
+    # Under everysec, a write waits in memory while a sync runs, and the rewrite starts one.
+    with serve(tmp_path, first, appendfsync="always") as owner:
         owner.execute("SET", "a", 1)
         with pytest.raises(Exception, match="in use by another server"):
             serve(tmp_path, second).start()
