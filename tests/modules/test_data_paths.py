@@ -60,7 +60,8 @@ def test_a_snapshot(ours):
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
 def test_the_aof(preamble):
-    with start_gossamer("redis:7.2", "--appendonly", "yes", "--aof-use-rdb-preamble", preamble) as server:
+    options = ["--appendonly", "yes", "--appendfsync", "always", "--aof-use-rdb-preamble", preamble]
+    with start_gossamer("redis:7.2", *options) as server:
         do(
             server,
             *INDEXES,
@@ -96,7 +97,7 @@ def test_loading_ends_only_when_the_indexes_are_built(ours):
     def indexed(server, *before):
         return int(pairs(do(server, *before, "FT.INFO i"))[b"num_docs"])
 
-    with start_gossamer("redis:7.2", "--appendonly", "yes") as server:
+    with start_gossamer("redis:7.2", "--appendonly", "yes", "--appendfsync", "always") as server:
         do(server, *(f"HSET {n} n {n}" for n in range(4000)), "FT.CREATE i SCHEMA n NUMERIC")
         assert indexed(server, "DEBUG LOADAOF") == indexed(server, "DEBUG RELOAD") == 4000
         for replica, load in zip(ours, ["disabled", "swapdb"], strict=True):

@@ -101,7 +101,7 @@ def test_a_child_that_is_slow_on_purpose_still_runs() -> None:
 
 @pytest.mark.parametrize("appendonly", ["no", "yes"])
 def test_loading_can_be_slowed_down_and_released(appendonly: str) -> None:
-    with start_gossamer("redis:7.2", "--appendonly", appendonly) as server:
+    with start_gossamer("redis:7.2", "--appendonly", appendonly, "--appendfsync", "always") as server:
         with server.client() as client:
             client.pipeline([("SET", f"key:{n}", "x" * 100) for n in range(400)])
             client.call("SAVE")

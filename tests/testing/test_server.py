@@ -204,7 +204,7 @@ def test_rollback_unblocks_a_client_waiting_for_a_restored_key(server: gossamer.
 
 
 def test_rollback_holds_in_the_append_only_file() -> None:
-    with gossamer.Server(appendonly=True) as server:
+    with gossamer.Server(appendonly=True, appendfsync="always") as server:
         client = server.client()
         client.set("a", "kept")
         snapshot = server.snapshot()
@@ -261,7 +261,7 @@ def test_reset_leaves_nothing(server: gossamer.Server) -> None:
 
 
 def test_a_server_begins_with_the_data_it_is_given(tmp_path: Path) -> None:
-    with gossamer.Server(appendonly=True) as server:
+    with gossamer.Server(appendonly=True, appendfsync="always") as server:
         server.client().set("a", 1)
         server.client().save()
         shutil_copy(server.directory, tmp_path)

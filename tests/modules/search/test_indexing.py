@@ -83,7 +83,9 @@ def test_random_writes_expiry_and_swapped_databases():
 def test_restarts_full_sync_and_failover():
     rng = random.Random(2)
     with (
-        start_gossamer("redis:7.4", "--appendonly", "yes", "--repl-diskless-sync-delay", "0") as primary,
+        start_gossamer(
+            "redis:7.4", "--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"
+        ) as primary,
         start_gossamer("redis:7.4") as replica,
     ):
         with primary.client() as client:
