@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 import pytest
 
 from gossamer.ops.backup import create, jobs, retention
+from gossamer.ops.data.server_clock import ServerClock
 from ops.backup.test_better_copy import UNATTENDED, names, run
 from ops.backup.test_follow import AT_ONCE
 from support.data_path import do
@@ -242,3 +243,25 @@ def test_a_damaged_census_loses_no_pin(site, capfd, text):
     (site.store / empty / "census.json").write_text(text)
     assert site.night(["--keep", "last=1"]) == 0 and "is damaged" in capfd.readouterr().err
     assert names(site.store)[0] == full and site.restored(site.store) is None
+
+
+@pytest.mark.parametrize("days", [30, -30])
+def test_a_wrong_clock_on_the_host_does_not_end_a_pin(site, monkeypatch, days):
+    keep = ["--keep", "last=1"]
+    site.hold("user", 100)
+    full = content(site.server)
+    assert site.night(keep) == 0
+    (pinned,) = names(site.store)
+    site.hold("user", 20)
+    assert site.night(keep) == 0
+    with monkeypatch.context() as wrong:
+        offset_ms = ServerClock.of_host().offset_ms + days * 86_400_000
+        wrong.setattr(ServerClock, "of_host", lambda: ServerClock(offset_ms))
+        site.day += days
+        assert site.night(keep) == 0
+    site.day -= days
+    assert site.night(keep) == 0
+    assert site.restored(site.store / pinned) == full
+    site.day += 7
+    assert site.night(keep) == 0
+    assert pinned not in names(site.store)

@@ -62,6 +62,12 @@ class Census:
     flushes: dict[str, int] = field(default_factory=dict)  # by the run ID of a primary
     drops: list[Drop] = field(default_factory=list)
     accepted_ms: int = 0  # --allow-shrink has accepted the restarts up to this time
+    clock_lead_ms: int = 0  # how far the server's clock was ahead of `at_ms`
+
+    def age_ms(self, earlier: Census) -> int:
+        """The time since `earlier`, by the host's or the server's clock, whichever moved less: either may be wrong."""
+        by_host = self.at_ms - earlier.at_ms
+        return min(by_host, by_host + self.clock_lead_ms - earlier.clock_lead_ms, key=abs)
 
     def count(self, part: str) -> int | None:
         """None for a shard whose slots have changed, and for a database at the end of an archive."""
@@ -110,7 +116,8 @@ def by_part(backup: Manifest, shards: Sequence[dict[str, int]]) -> dict[str, int
 
 def counted(state: State) -> Census:
     shards = [{"": s.keys} for s in state.shards] if state.window else [s.keys for s in state.backup.shards]
-    return Census(state.at_ms, by_part(state.backup, shards))
+    lead_ms = max((shard.clock_lead_ms for shard in state.backup.shards), key=abs, default=0)
+    return Census(state.at_ms, by_part(state.backup, shards), clock_lead_ms=lead_ms)
 
 
 def drops_between(state: State, before: Census, after: Census, cause: str) -> Iterator[Drop]:
@@ -145,7 +152,9 @@ def drops_between(state: State, before: Census, after: Census, cause: str) -> It
 def advance(state: State, before: Census, after: Census, cause: str) -> Census:
     """`after`, with the drops since `state` and the earlier ones that still pin a backup."""
     days: dict[tuple[object, ...], list[Drop]] = {}
-    for drop in [*before.drops, *after.drops, *drops_between(state, before, after, cause)]:
+    step_ms = after.at_ms - before.at_ms - after.age_ms(before)  # by which the host's clock was changed
+    earlier = [replace(drop, at_ms=drop.at_ms + step_ms) for drop in before.drops]
+    for drop in [*earlier, *after.drops, *drops_between(state, before, after, cause)]:
         if (left := after.count(drop.part)) is not None and not is_almost_empty(drop.before, left):
             drop = replace(drop, is_emptied=False)
         if abs(after.at_ms - drop.at_ms) < PIN_MS or (after.awaits_keys(drop) and left is not None):

@@ -15,7 +15,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from gossamer.ops.backup.archive import backup_damage, moment_text
-from gossamer.ops.backup.drops import CENSUS, PIN_MS, Census
+from gossamer.ops.backup.drops import CENSUS, PIN_MS, Census, counted
 from gossamer.ops.backup.records import (
     MANIFEST,
     NAME_FORM,
@@ -24,7 +24,7 @@ from gossamer.ops.backup.records import (
     open_shard,
     read_catalog,
 )
-from gossamer.ops.backup.states import State, states_of
+from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
@@ -115,13 +115,11 @@ def pinned(states: Sequence[State], census: Census) -> Reasons:
         until = "the keys are back" if census.awaits_keys(drop) else moment_text(drop.at_ms + PIN_MS)
         yield drop.backup, f"pinned until {until}: {drop.text}"
     for state in states:
-        until_ms = state.backup.begun_ms + PIN_MS
-        if (
-            state.window
-            and state.window.restarted_after
-            and state.backup.begun_ms > max(census.accepted_ms, census.at_ms - PIN_MS)
-        ):
-            yield state.window.restarted_after, f"pinned until {moment_text(until_ms)}: the source restarted"
+        if state.window and state.window.restarted_after and state.backup.begun_ms > census.accepted_ms:
+            left_ms = PIN_MS - census.age_ms(counted(snapshot_state(state.backup)))
+            if left_ms > 0:
+                until = moment_text(census.at_ms + left_ms)
+                yield state.window.restarted_after, f"pinned until {until}: the source restarted"
 
 
 def reasons_to_keep(
