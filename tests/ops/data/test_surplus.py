@@ -71,6 +71,22 @@ def test_exact_deletes_nothing_for_a_doubtful_source(redis_pair, tmp_path, monke
     assert not data(target)
 
 
+@pytest.mark.parametrize("way", ["snapshot", "scan", "backup"])
+def test_exact_deletes_nothing_for_a_half_restored_source(redis_pair, tmp_path, monkeypatch, way):
+    full, half = redis_pair
+    do(full, "MSET a 1 b 2")
+    interrupted(monkeypatch, "restore", full, half)
+    do(half, "DEL b", "SET a 1")
+    if way == "backup":
+        succeeds("backup", half, tmp_path)
+    words = ["restore", tmp_path if way == "backup" else half, full, *["--scan"] * (way == "scan")]
+    assert "had not finished" in fails(*words, "--exact")
+    assert "had not finished" in succeeds(*words, "--replace")
+    assert do(full, "MGET a b") == [b"1", b"2"]
+    succeeds(*words, "--exact", "--allow-shrink")
+    assert do(full, "KEYS *") == [b"a"]
+
+
 def test_exact_covers_a_cluster_while_a_slot_moves(redis_pair, monkeypatch):
     source = redis_pair[0]
     do(source, "MSET a 1 b 2")

@@ -63,6 +63,7 @@ from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 
 PASSES: Final = 3
 SHARDS_AT_ONCE: Final = 4  # this process cannot keep more servers busy
+UNFINISHED: Final = "a restore or copy into the source had not finished, so keys may be missing"
 FIELDS_EXPIRED: Final = (
     "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"
 )
@@ -126,6 +127,8 @@ def timed_batches(reader: DataReader, ttl: str, clocks: Clocks) -> Generator[lis
                     group = unexpired(group, shift_ms, target.now_ms(), tally)
                 if group:
                     yield group
+    if reader.marker:
+        tally.notes.add(f"key shows that {UNFINISHED}", MARKER)
 
 
 def file_clock(reader: DataReader, ttl: str) -> ServerClock:
@@ -340,7 +343,7 @@ class ServerRestore:
             if not options.dry_run:
                 destination.reconcile()
             if not destination.has_failed_over:
-                self.handle_surplus(destination, reader.extras)
+                self.handle_surplus(destination, reader)
         except Exception:
             self.router.wait_limit_s = 0  # no retries during the clean-up: report the original error
             with suppress(DataError, Unreachable, Refused):
@@ -359,7 +362,7 @@ class ServerRestore:
             carry_libraries(self.router, reader.extras.libraries, self.scope, options.replaces, tally)
             tally.held = destination.check_failover().key_count()
 
-    def handle_surplus(self, destination: Destination, extras: Extras) -> None:
+    def handle_surplus(self, destination: Destination, reader: DataReader) -> None:
         """After the whole source was written, deal with what only the target has."""
         options, tally = self.options, destination.tally
         surplus = beyond(destination.stored, held_keys(self.router, self.scope.in_target()))
@@ -367,8 +370,13 @@ class ServerRestore:
             if options.is_exact:
                 self.print_line("warning: --exact deletes nothing, because the restore is incomplete")
         elif options.is_exact:
+            into_source = marked(reader.marker)
+            if into_source.get("was_empty") and not into_source.get("scope") and not options.allows_shrink:
+                raise DataError(
+                    f"{UNFINISHED}. Those of {self.target} are kept; --exact --allow-shrink deletes them"
+                )
             self.delete(surplus, tally)
-            self.prune_extras(extras, tally)
+            self.prune_extras(reader.extras, tally)
         else:
             if self.earlier:
                 self.delete(

@@ -19,6 +19,7 @@ from gossamer.base.limits import Limits
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import (
     AUX_OMITTED,
+    MARKER,
     DataError,
     KeyTally,
     Part,
@@ -34,6 +35,7 @@ from gossamer.rdb.entry_batches import batches_of, of_types, split_by_slots
 from gossamer.rdb.format import (
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_HASH_METADATA_PRE_GA,
+    TYPE_STRING,
     VERSION_WITH_FIELD_EXPIRY,
 )
 from gossamer.rdb.input import Input
@@ -175,6 +177,7 @@ class DataReader:
         self.is_releasing = False  # all parts are read, and the keys that were held back follow
         self.version = 0  # the RDB version of the part that was opened last
         self.aux: dict[bytes, bytes] = {}
+        self.marker = b""  # the value of MARKER, if a job was writing to the source when it was read
         # When each part was taken, by its server's clock; 0 if that is unknown.
         self.taken_ms = [part.taken_ms + part.clock_lead_ms for part in parts]
 
@@ -217,6 +220,11 @@ class DataReader:
         kept = scope.selection.covered(batch)
         self.tally.read += len(batch)
         self.tally.filtered += len(batch) - len(kept)
+        if len(kept) < len(batch):
+            for entry in batch:
+                if entry.key == MARKER and entry.value_type == TYPE_STRING:
+                    value = Decoder(Limits()).read(Input(entry.value), TYPE_STRING)
+                    self.marker = value if isinstance(value, bytes) else b""
         if kept:
             self.databases.add(db_index)
         if (target_db := scope.target_db(db_index)) != db_index:

@@ -14,7 +14,7 @@ from typing import Final
 from gossamer.ops.common.client import Connection, Refused, Reply, Word
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Scope, key_text
+from gossamer.ops.data.dataset import AUX_OMITTED, MARKER, DataError, Scope, key_text
 from gossamer.ops.data.key_reader import FIRST_BATCH_KEYS, KeyReader
 from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.router import Pipeline, Router
@@ -194,6 +194,8 @@ class ScanSnapshot:
         if self.scope is None:
             return keys
         wanted = self.scope.selection.covered_keys(db_index, keys)
+        if not self.scope.patterns and MARKER in keys:
+            wanted.append(MARKER)  # it tells the reader that the data may be incomplete
         self.count += len(keys) - len(wanted)
         return wanted
 
