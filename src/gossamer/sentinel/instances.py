@@ -105,6 +105,10 @@ class Address:
             return False
         return self.ip.lower() == other.ip.lower() or self.hostname.lower() == other.hostname.lower()
 
+    def set_keys(self) -> list[tuple[str, bytes, int]]:
+        """For look-ups in a set: two addresses share one of these if they are the `same_as` each other."""
+        return [("ip", self.ip.lower(), self.port), ("name", self.hostname.lower(), self.port)]
+
 
 class Request:
     """A command that awaits its reply. It is passed to SentinelBackend.send, and comes back with the reply.

@@ -68,8 +68,10 @@ def change_address(core: SentinelCore, primary: Instance, address: Address) -> N
     ]
     if not old.same_as(address):
         kept.append(old)
-    deposed = [each.address for each in primary.replicas.values() if each.is_deposed]
-    deposed.append(old)
+    deposed = {
+        key for each in primary.replicas.values() if each.is_deposed for key in each.address.set_keys()
+    }
+    deposed.update(old.set_keys())
     reset_primary(core, primary, False, False)
     primary.address = Address(address.hostname, address.ip, address.port)
     if not old.same_as(address):
@@ -81,7 +83,7 @@ def change_address(core: SentinelCore, primary: Instance, address: Address) -> N
             replica = add_replica(core.state, core.backend, primary, known.hostname, known.port, core.now_ms)
         except InstanceError:
             continue
-        replica.is_deposed = any([known.same_as(each) for each in deposed])
+        replica.is_deposed = not deposed.isdisjoint(known.set_keys())
         core.event(LOG_NOTICE, b"+slave", replica)
     core.has_unsaved_changes = True
 
