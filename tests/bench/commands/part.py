@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import csv
+from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from statistics import geometric_mean, median
@@ -66,6 +67,17 @@ def summary(results: Sequence[Result], clock: str) -> list[str]:
     return report.table(header, [cells(name, ratios) for name, ratios in groups.items() if ratios])
 
 
+def headline(results: Sequence[Result], clock: str) -> str:
+    """What the page says of the rows, which are all in the CSV file."""
+    ratios = [result.ratio(clock) for result in results]
+    slow = Counter(result.case.group for result in results if result.ratio(clock) < LEAST_ROW)
+    groups = ", ".join(f"{group} {count}" for group, count in slow.most_common())
+    return (
+        f"Over {len(ratios)} rows the geometric mean is **{geometric_mean(ratios):.2f}** and the lowest ratio "
+        f"{min(ratios):.2f}. Rows under {LEAST_ROW}: {f'{slow.total()} ({groups})' if slow else 'none'}."
+    )
+
+
 def missed_bounds(results: Sequence[Result], clock: str) -> list[str]:
     figures = [(result.case.name, result.ratio(clock), LEAST_ROW) for result in results]
     figures.append(("geometric mean of the commands", geometric_mean(f[1] for f in figures), LEAST_MEAN))
@@ -75,7 +87,7 @@ def missed_bounds(results: Sequence[Result], clock: str) -> list[str]:
 def write_pages(
     output: Path, results: Sequence[Result], servers: Sequence[str], clock: str, how: str
 ) -> None:
-    report.replace_section(output, "commands", [how, "", *summary(results, clock)])
+    report.replace_section(output, "commands", [how, "", headline(results, clock)])
     with output.with_name(TABLE).open("w", encoding="utf-8", newline="") as file:
         rows = csv.writer(file, lineterminator="\n")
         rows.writerow(["group", "requests", "data", "ratio", *(f"{name}_{clock}_us" for name in servers)])
