@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from gossamer.cli.options import Arguments, Option, flag
 from gossamer.cli.values import duration_s
-from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
 from gossamer.ops.common.outages import lack_of_quorum
@@ -58,7 +57,7 @@ def run_session(options: SessionOptions, job: Job) -> int:
             session.print_line(text)
         return stop.status
     except Refused as error:
-        session.print_line(f"[ERR] {error.address}: {refusal(error)}")
+        session.print_line(f"[ERR] {error.address}: {error.text}")
     except Unreachable as error:
         if outage := lack_of_quorum(error):
             session.print_line(f"[ERR] {outage}")

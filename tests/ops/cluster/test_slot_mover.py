@@ -3,10 +3,9 @@
 import pytest
 
 from gossamer.ops.cluster.epoch_guard import require_epoch_known
-from gossamer.ops.cluster.view import address_at, view_cluster
+from gossamer.ops.cluster.view import address_at, open_view
 from gossamer.ops.common.client import Connection
-from gossamer.ops.common.session import Stop
-from gossamer.ops.common.targets import Access
+from gossamer.ops.common.session import Session, SessionOptions, Stop
 from support.bus_proxy import ProxiedCluster
 from support.cluster_load import tag_of
 from support.clusters import ClusterOfProcesses
@@ -174,7 +173,7 @@ def test_a_partitioned_redis_primary_is_given_no_slot(monkeypatch):
         assert status == 1 and "is cut off" in output, output
         assert b"cluster_my_epoch:1\r" in cluster.call(0, "CLUSTER", "INFO")
         # The same cut, had it come just after that check:
-        with view_cluster([address_at(at(cluster))], Access()) as view:
+        with open_view(Session(SessionOptions([address_at(at(cluster))]))) as view:
             cluster.call(0, "CLUSTER", "BUMPEPOCH")
             with pytest.raises(Stop, match="not all primaries have heard"):
                 require_epoch_known(view, view.members[0])

@@ -5,7 +5,7 @@ import pytest
 from gossamer.ops.cluster.takeover import Takeover, share_of_votes
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
-from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.targets import Address
 from gossamer.resp.reply_reader import ErrorReply
 from support.clusters import ClusterOfProcesses
 from support.data_path import AT_ONCE, do, fails, succeeds
@@ -143,7 +143,7 @@ class Scripted:
 def test_a_vote_counts_only_if_it_would_be_granted_and_arrive(port, change, share):
     links = [Scripted(each, change if each == port else ("", "")) for each in (1, 2, 3, 4)]
     members = [Member(link.address, link, None) for link in links]
-    view = ClusterView(members, Access(), None)
+    view = ClusterView(members)
     view.reread()
     links[-1].is_loading = True
     assert share_of_votes(view, members[2]) == share

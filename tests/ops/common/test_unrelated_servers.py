@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from gossamer.ops.cluster.view import ClusterView, join_member
+from gossamer.ops.cluster.view import open_view
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.session import Session, SessionOptions
 from gossamer.ops.common.system_nodes import open_system
 from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.data.dataset import DataError
@@ -79,6 +80,5 @@ def test_a_node_of_another_cluster_is_not_used():
                 opener(target, connect)
         with open_system(target, connect) as opened:
             assert [node.address for node, _ in opened.absent] == [address(ours.nodes[1])]
-        with ClusterView([join_member(target.seeds[0], Access(), connect)], Access(), connect) as view:
-            view.find_others()
+        with open_view(Session(SessionOptions(target.seeds), connect)) as view:
             assert [node.address for node in view.absent] == [address(ours.nodes[1])]

@@ -15,7 +15,7 @@ from typing import Final
 from gossamer.base.quoting import quote
 from gossamer.ops.admin.durability import DurabilitySwitch
 from gossamer.ops.admin.replication_login import stale_logins
-from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
@@ -35,11 +35,6 @@ OWN: Final = (
 UNHEALTHY: Final = 3
 UNITS: Final = {"": 1, "b": 1, "k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb": 1 << 30}
 Settings = dict[str, str]
-
-
-def settings_of(server: InspectedServer, pattern: str = "*") -> Settings:
-    """The reply to CONFIG GET, by name. Raises Refused."""
-    return {name: text_of(value) for name, value in pairs(server.call("CONFIG", "GET", pattern)).items()}
 
 
 def shown(name: str, value: str) -> str:
@@ -71,7 +66,7 @@ def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
         for server in opened.servers:
             known: Settings = {}
             for pattern in patterns:
-                known.update(settings_of(server, pattern))
+                known.update(server.settings(pattern))
             settings[str(server)] = known
         names = sorted({name for known in settings.values() for name in known})
         if not names:
@@ -116,7 +111,7 @@ def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int
         with open_system(target, session.connect) as opened:
             report_absent(session, opened)
             is_whole = is_whole and not opened.absent
-            settings.update({str(server): settings_of(server) for server in opened.servers})
+            settings.update({str(server): server.settings() for server in opened.servers})
     found = differences(settings, with_own)
     for name, values in found.items():
         report_values(session, name, values)
@@ -158,7 +153,9 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
         elif session.options.dry_run:
             return 0
         # Rewrite the files even if nothing changed: an earlier run may have been killed at this point.
-        unsaved = sum(write_file(session, server, wanted) for server in opened.servers if plan[str(server)])
+        unsaved = sum(
+            not write_file(session, server, wanted) for server in opened.servers if plan[str(server)]
+        )
         if switch is not None:
             switch.wait()
         if not LOGINS.isdisjoint(wanted):
@@ -171,7 +168,7 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
 
 
 def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, wanted: Settings) -> None:
-    settings = {str(server): settings_of(server) for server in opened.servers}
+    settings = {str(server): server.settings() for server in opened.servers}
     warnings = [
         f"{stale} Run `gossamer config set TARGET masterauth ...`."
         for stale in stale_logins(opened.system, settings, target.access, session.connect)
@@ -187,7 +184,7 @@ def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, w
 def current(server: InspectedServer, wanted: Settings) -> Settings:
     known: Settings = {}
     for name in wanted:
-        found = settings_of(server, name)
+        found = server.settings(name)
         if name not in found:
             raise Stop(f"[ERR] {server} has no directive {name}.")
         known[name] = found[name]
@@ -249,18 +246,11 @@ def undo(session: Session, server: InspectedServer, before: Settings) -> bool:
     return True
 
 
-def write_file(session: Session, server: InspectedServer, wanted: Settings) -> int:
-    """Write the change to the configuration file, for the next start. Returns 1 if that fails, else 0."""
+def write_file(session: Session, server: InspectedServer, wanted: Settings) -> bool:
+    """Write the change to the configuration file, for the next start. Returns whether that succeeded."""
     if wanted.get("appendonly", "").lower() == "yes":
         wait_for_append_only_file(session, server)
-    try:
-        server.call("CONFIG", "REWRITE")
-    except Refused as error:
-        session.print_line(
-            f"*** {server} will lose the change at its next restart: {error.error.message.decode()}"
-        )
-        return 1
-    return 0
+    return server.save_settings(session, "the change at its next restart")
 
 
 def wait_for_append_only_file(session: Session, server: InspectedServer) -> None:

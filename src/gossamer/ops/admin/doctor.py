@@ -21,7 +21,7 @@ from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, as_list, parse_nodes
 from gossamer.ops.common.refusals import lacks_quorum
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
@@ -84,10 +84,8 @@ class Evidence:
 def run_doctor(
     session: Session, targets: list[Target], ignored: Iterable[str] = (), quiet: bool = False
 ) -> int:
-    try:
+    with stop_on(SeveralPrimaries):
         evidence = gather(targets, session.connect)
-    except SeveralPrimaries as error:
-        raise Stop(f"[ERR] {error}") from None
     skipped = set(ignored)
     findings = [finding for finding in examine(evidence) if finding.kind not in skipped]
     session.document["findings"] = [vars(finding) for finding in findings]

@@ -9,7 +9,6 @@ The members of a shard are the servers whose acknowledgements count for the majo
 from __future__ import annotations
 
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_members
-from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
@@ -26,7 +25,7 @@ class DurabilitySwitch:
     def __init__(self, session: Session, opened: OpenSystem, wanted: dict[str, str]) -> None:
         self.session = session
         self.is_on = wanted["durability"].lower() == "quorum"
-        self.servers = [server for server in opened.servers if supports_durability(server)]
+        self.servers = [server for server in opened.servers if "durability" in server.settings("durability")]
         self.servers.sort(key=lambda server: not server.is_primary)
         self.groups: list[tuple[InspectedServer, int]] = []  # each primary, and how many members it will have
         for shard in opened.system.shards:
@@ -41,9 +40,7 @@ class DurabilitySwitch:
                 name = shard.primary.node_id or str(shard.primary.address)
                 self.check_on(primary, [server for server in self.servers if server.node.primary == name])
         for server in self.servers if self.is_on else ():
-            setting = wanted.get("appendonly") or text_of(
-                pairs(server.call("CONFIG", "GET", "appendonly"))["appendonly"]
-            )
+            setting = wanted.get("appendonly") or server.settings("appendonly")["appendonly"]
             if setting.lower() != "yes":
                 raise Stop(f"[ERR] {server} needs an AOF for that: set `appendonly yes durability quorum`.")
         for server in opened.servers if self.is_on else ():
@@ -80,7 +77,3 @@ class DurabilitySwitch:
         for primary, count in self.groups:
             wait_for_members(self.session, primary, count)
             self.session.print_line(f">>> {primary}: {describe_quorum(primary)}")
-
-
-def supports_durability(server: InspectedServer) -> bool:
-    return "durability" in pairs(server.call("CONFIG", "GET", "durability"))

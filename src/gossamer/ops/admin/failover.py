@@ -101,7 +101,7 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
         if not primary.is_primary:
             return without_primary(session, opened, request)
         is_outdated = has_lost_data(primary, opened)
-        if request.to == primary.node.address and not is_outdated:
+        if request.to == primary.address and not is_outdated:
             session.print_line(f"[OK] {primary} is the primary.")
             return 0
         watcher = sentinel_of(session, target, primary)
@@ -199,7 +199,7 @@ def direct_failover(
     session: Session, opened: OpenSystem, primary: InspectedServer, successor: InspectedServer
 ) -> int:
     """Send FAILOVER: the primary waits until the successor has all data, and then hands over."""
-    at = str(primary.node.address)  # replicas of replicas keep their primary
+    at = str(primary.address)  # replicas of replicas keep their primary
     others = [server for server in opened.servers if server.node.primary == at and server is not successor]
     refuse_worse_copy(primary, [successor, *others])
     followers = "".join(f", {other}" for other in others)
@@ -208,7 +208,7 @@ def direct_failover(
     ):
         return declined(session)
     started_s = time.monotonic()
-    address = successor.node.address
+    address = successor.address
     try:
         timeout_ms = int(session.options.wait_s * 1000)
         primary.call("FAILOVER", "TO", address.host, address.port, "TIMEOUT", timeout_ms)
@@ -239,7 +239,7 @@ def direct_failover(
 
 def follow(session: Session, successor: InspectedServer, others: list[InspectedServer]) -> None:
     """Make all others replicas of the new primary. Each server then writes its role to its file."""
-    address = successor.node.address
+    address = successor.address
     for other in others:
         other.call("REPLICAOF", address.host, address.port)
 
@@ -257,12 +257,7 @@ def follow(session: Session, successor: InspectedServer, others: list[InspectedS
 
 def save_role(session: Session, server: InspectedServer) -> None:
     """Write the new role to the configuration file, if there is one, so that it survives a restart."""
-    try:
-        server.call("CONFIG", "REWRITE")
-    except Refused as error:
-        session.print_line(
-            f"*** {server} will lose its new role at a restart: {error.error.message.decode()}"
-        )
+    server.save_settings(session, "its new role at a restart")
 
 
 def by_election(session: Session, target: Target, group: QuorumGroup, request: FailoverRequest) -> int:
@@ -315,7 +310,7 @@ def has_lost_data(primary: InspectedServer, opened: OpenSystem) -> bool:
 
 def add_named(session: Session, target: Target, opened: OpenSystem, request: FailoverRequest) -> None:
     """Add the replicas that the user named and discovery missed: no server lists a replica that has no link."""
-    primary = status_of(opened.servers[0]).primary or opened.servers[0].node.address
+    primary = status_of(opened.servers[0]).primary or opened.servers[0].address
     for address in (*target.seeds, request.to):
         if address is not None and opened.find(address) is None:
             with suppress(Unreachable, Refused), ExitStack() as unless_added:
@@ -334,7 +329,7 @@ def is_replica_of(server: ServerInfo, primary: Address) -> bool:
 
 def without_primary(session: Session, opened: OpenSystem, request: FailoverRequest) -> int:
     """Promote a replica of a primary that is down or has lost data. Writes that it had not sent are lost."""
-    name = status_of(opened.servers[0]).primary or opened.servers[0].node.address
+    name = status_of(opened.servers[0]).primary or opened.servers[0].address
     old = opened.primaries()
     problem = f"The primary {name} {'has less data than a replica' if old else 'does not answer'}"
     if old and (guard := status_of(old[0]).guard):
@@ -370,7 +365,7 @@ def sentinel_of(session: Session, target: Target, primary: InspectedServer) -> T
     try:
         if " name=sentinel-" not in text_of(primary.call("CLIENT", "LIST")):
             return None
-        with session.connect(primary.node.address, target.access) as listener:
+        with session.connect(primary.address, target.access) as listener:
             hello = next_hello(listener)
     except Refused as error:
         session.print_line(
@@ -434,17 +429,15 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
         wait_for(lambda: not misses_replicas(session, target, before), session.options.wait_s)
         with open_system(target, session.connect) as opened:
             replica = chosen_in_sync(session, opened, request)
-            successor = replica.node.address
+            successor = replica.address
             if request.force and not rejected_writes(replica):
                 session.print_error(
                     "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
                 )
             replicas = [server for server in opened.servers if not server.is_primary]
-            priorities = {server.node.address: status_of(server).priority for server in replicas}
+            priorities = {server.address: status_of(server).priority for server in replicas}
             members = eligible(replicas, opened.primaries())
-            unpromotable = [
-                s.node.address for s in replicas if s not in members or not status_of(s).is_in_sync
-            ]
+            unpromotable = [s.address for s in replicas if s not in members or not status_of(s).is_in_sync]
         # The Sentinels also promote a replica without a link, or outside the quorum, if it ranks higher.
         needs_preference = request.to is not None or any(priorities[address] for address in unpromotable)
         if request.to is not None and not priorities[successor]:

@@ -19,7 +19,7 @@ from typing import Final
 from gossamer.base.info import databases_in
 from gossamer.ops.common.client import Refused, Reply
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, find_system, open_system
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.failover_check import FailoverCheck, FailoverInProgress
@@ -59,10 +59,8 @@ class Found:
 def watch_primaries(session: Session, target: Target) -> Callable[[], str]:
     """Wait until no failover is in progress. Returns a function that describes any failover since; "" if none."""
     check = FailoverCheck(target, find_system(target, session.connect), session.connect)
-    try:
+    with stop_on(FailoverInProgress, prefix="[ERR] Nothing was changed, because ", suffix="."):
         return partial(check.failover_since, check.primaries())
-    except FailoverInProgress as error:
-        raise Stop(f"[ERR] Nothing was changed, because {error}.") from None
 
 
 @contextmanager
@@ -104,10 +102,8 @@ def run_keys(session: Session, target: Target, job: KeysJob) -> int:
         what = "Delete them" if job.verb == "delete" else f"Expire them in {job.ttl_ms / 1000:g} s"
         if not session.agreed(f"{what}? (type 'yes' to accept): "):
             return 1
-        try:
+        with stop_on(SlotsKeepMoving, prefix="[ERR] Only the keys that were found are changed. "):
             return change(session, each_pass(), job, databases, failover)
-        except SlotsKeepMoving as error:
-            raise Stop(f"[ERR] Only the keys that were found are changed. {error}") from None
 
 
 def report_others(session: Session, opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> None:

@@ -58,15 +58,15 @@ class QuorumGroup:
         return len(self.members()) >= self.best().status.majority()
 
     def find(self, address: Address) -> Participant | None:
-        found = address_named(address, [each.server.node.address for each in self.participants])
-        return next((each for each in self.participants if each.server.node.address == found), None)
+        found = address_named(address, [each.server.address for each in self.participants])
+        return next((each for each in self.participants if each.server.address == found), None)
 
     def point_at(self, primary: InspectedServer) -> list[InspectedServer]:
         """Outside a cluster: make this server the primary, and the others its replicas. Returns the replicas."""
         others = [each.server for each in self.participants if each.server is not primary]
         primary.call("REPLICAOF", "NO", "ONE")
         for other in others:
-            other.call("REPLICAOF", primary.node.address.host, primary.node.address.port)
+            other.call("REPLICAOF", primary.address.host, primary.address.port)
         return others
 
 

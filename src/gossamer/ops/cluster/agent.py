@@ -25,7 +25,7 @@ from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.joining import absent_nodes, assumes_nat, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
-from gossamer.ops.cluster.plan import MigrationOptions, refusal
+from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.cluster.search_warnings import warn_before_assigning
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.steps import (
@@ -164,7 +164,7 @@ class Agent:
         member = self.members.get(address)
         try:
             if member is None:
-                member = join_member(address, self.session.options.access, self.session.connect)
+                member = join_member(self.session, address)
                 member.call("CLIENT", "SETNAME", NAME)
                 member.named_machine = machine_of(member)
             else:
@@ -172,9 +172,7 @@ class Agent:
             member.connection.set_timeout(ANSWER_S)
             return member
         except (Unreachable, Refused, NoCluster, StopIteration, ValueError) as error:
-            self.problems[address] = (
-                "is not a cluster node" if isinstance(error, NoCluster) else reason_of(error)
-            )
+            self.problems[address] = reason_of(error)
             if member is not None:
                 member.connection.close()
             return None
@@ -233,7 +231,7 @@ class Agent:
         """Run a step. Raises Refused, Unreachable and Stop; the next round then looks at the result."""
         members = self.state.members
         by_id = {member.node_id: member for member in members}
-        view = ClusterView(members, self.session.options.access, self.session.connect)
+        view = ClusterView(members)
         for member in members:
             member.connection.set_timeout(STEP_S)
         if isinstance(step, Meet):
@@ -309,9 +307,7 @@ class Agent:
         linking = ["links"] if isinstance(step, Wait) and step.is_for_links else []
         linking_s = self.lasting("linking", linking).get("links", 0.0)
         if step is None:
-            if not ClusterView(
-                self.state.members, self.session.options.access, self.session.connect
-            ).serves():
+            if not ClusterView(self.state.members).serves():
                 self.report(">>> All nodes have their roles; the cluster is about to serve.")
                 return False
             shards = sum(bool(member.me.slots) for member in self.state.members)
@@ -347,7 +343,9 @@ def machine_of(member: Member) -> str:
 def reason_of(error: Exception) -> str:
     if isinstance(error, Unreachable):
         return error.reason
-    return refusal(error) if isinstance(error, Refused) else "invalid reply"
+    if isinstance(error, NoCluster):
+        return "is not a cluster node"
+    return error.text if isinstance(error, Refused) else "invalid reply"
 
 
 def is_foreign_with_keys(member: Member) -> bool:

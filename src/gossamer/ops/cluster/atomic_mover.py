@@ -48,7 +48,7 @@ def uses_atomic(
     if not (has_migrateslots(source) and has_migrateslots(target)):
         session.print_error(f"*** {source} or {target} lacks CLUSTER MIGRATESLOTS: moving key by key.")
         return False
-    if any([*source.databases(), *target.databases()]) and "gossamer_version" not in target.info("server"):
+    if any([*source.databases(), *target.databases()]) and not target.is_gossamer():
         # After such an import, the replicas of Valkey 9.1 apply its next writes to the wrong database.
         session.print_error(f"*** {target} cannot import several databases safely: moving key by key.")
         return False
@@ -59,7 +59,7 @@ def uses_atomic(
 
 
 def fences_slots(member: Member) -> bool:
-    if "gossamer_version" not in member.info("server"):  # Valkey would not reply to SYNCSLOTS CAPA
+    if not member.is_gossamer():  # Valkey would not reply to SYNCSLOTS CAPA
         return False
     reply = member.connection.call_each([["CLUSTER", "SYNCSLOTS", "CAPA"]])[0]
     return isinstance(reply, list) and b"handover" in reply

@@ -11,7 +11,6 @@ from contextlib import suppress
 
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
-from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.replication import ServerInfo, status_of, would_lose
 from gossamer.ops.common.session import Stop
 
@@ -51,5 +50,5 @@ def is_volatile(view: ClusterView, member: Member) -> bool:
         return False
     with suppress(Refused):  # the user may lack permission for CONFIG GET
         if member.info("persistence").get("aof_enabled") == "0":
-            return as_list(member.call("CONFIG", "GET", "save"))[1:] == [b""]
+            return member.settings("save").get("save") == ""
     return False

@@ -8,18 +8,18 @@ a killed run, the same command finishes the work from its journal, a file with t
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, format_address, join_member
+from gossamer.ops.cluster.view import ClusterView, Member, join_named
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.quorum import MEMBERS_MIN
-from gossamer.ops.common.session import Session, Stop
-from gossamer.ops.common.targets import Address
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 
 PRIMARIES_MIN: Final = 3
@@ -52,10 +52,12 @@ class CreateOptions:
 def run_create(session: Session, layout: CreateOptions) -> int:
     options = session.options
     journal = Journal("create", [*map(str, options.seeds), str(layout.replicas)], options.journal)
-    with ClusterView([], options.access, session.connect) as view:
+    with closing(ClusterView([])) as view:
         journaled = journal.read()
         for seed in options.seeds:
-            member = connect_node(session, view, seed)
+            with stop_on(Refused):
+                member = join_named(session, [seed])
+            view.members.append(member)
             known = journaled.get("ids")
             is_ours = isinstance(known, dict) and known.get(str(member)) == member.node_id
             if not is_ours and not is_empty(member):
@@ -87,26 +89,11 @@ def run_create(session: Session, layout: CreateOptions) -> int:
         return 0 if check(session, view).is_healthy() else 1
 
 
-def connect_node(session: Session, view: ClusterView, address: Address) -> Member:
-    """Connect to one of the nodes on the command line, and add it to the view."""
-    try:
-        member = join_member(address, session.options.access, session.connect)
-    except Unreachable as error:
-        session.print_error_for(error)
-        raise Stop() from None
-    except NoCluster:
-        raise Stop(f"[ERR] Node {format_address(address)} is not configured as a cluster node.") from None
-    except Refused as error:
-        raise Stop(f"[ERR] {address}: {refusal(error)}") from None
-    view.members.append(member)
-    return member
-
-
 def check_durability(layout: CreateOptions, view: ClusterView) -> bool:
     """Whether all shards will have `durability quorum`. Raises Stop if a shard could not form a quorum."""
     wanted = layout.durability
     for member in view.members if wanted else ():
-        if "gossamer_version" not in member.info("server"):
+        if not member.is_gossamer():
             raise Stop(f"[ERR] --durability needs Gossamer nodes, and {member} is none.")
     missing = [str(member) for member in view.members if not wanted and not quorum_of(member).state]
     if wanted == "async" or len(missing) == len(view.members):
@@ -130,12 +117,7 @@ def set_durability(session: Session, member: Member, wanted: str) -> None:
     if wanted == "quorum":
         member.call("CONFIG", "SET", "appendonly", "yes")
     member.call("CONFIG", "SET", "durability", wanted)
-    try:
-        member.call("CONFIG", "REWRITE")
-    except Refused as error:
-        session.print_line(
-            f"*** {member} will lose durability {wanted} at its next restart: {refusal(error)}"
-        )
+    member.save_settings(session, f"durability {wanted} at its next restart")
 
 
 def is_empty(member: Member) -> bool:
@@ -279,7 +261,7 @@ def report_role_plan(session: Session, view: ClusterView, role_plan: RolePlan) -
 
 def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
     """Carry out the role plan. An earlier run may already have taken any of the steps."""
-    try:
+    with stop_on(Refused, Unreachable):
         for node_id, (first, last) in role_plan.slots.items():
             member = view.find(node_id)
             assert member is not None
@@ -305,8 +287,6 @@ def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
             return view.settled() and all(replicas_known(m) == roles for m in view.members) and view.serves()
 
         wait_for(is_whole, session.options.wait_s)
-    except (Refused, Unreachable) as error:
-        raise Stop(f"[ERR] {error}") from None
 
 
 def replicas_known(member: Member) -> int:
@@ -397,7 +377,7 @@ def replicate(session: Session, replica: Member, primary_id: str) -> None:
         try:
             replica.cluster("REPLICATE", primary_id)
         except Refused as error:
-            if "nknown node" not in refusal(error):
+            if "nknown node" not in error.text:
                 raise
             problem[:] = [error]
             return False

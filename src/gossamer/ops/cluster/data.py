@@ -12,7 +12,6 @@ from pathlib import Path
 
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.view import ClusterView, Member, format_address, open_view
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.session import Session, Stop
@@ -91,7 +90,7 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
                     member.call("CONFIG", "SET", "cluster-node-timeout", timeout_ms)
                     member.call("CONFIG", "REWRITE")
             except Refused as error:
-                session.print_line(f"ERR setting node-timeout for {member}: {refusal(error)}")
+                session.print_line(f"ERR setting node-timeout for {member}: {error.text}")
                 continue
             done += 1
             session.print_line(f"*** New timeout set for {member}")

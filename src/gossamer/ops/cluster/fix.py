@@ -8,29 +8,22 @@ values for a key, the owner's value stays in the cluster, and the other one is w
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from gossamer.ops.cluster.check import check, report_keys
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
-from gossamer.ops.cluster.plan import MigrationOptions, Move, refusal
+from gossamer.ops.cluster.plan import MigrationOptions, Move
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.slot_mover import Mover, demand
+from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.takeover import refuse_diverged
-from gossamer.ops.cluster.view import (
-    ClusterView,
-    Member,
-    counts,
-    ranges_of,
-    ranges_text,
-    settled_view,
-    slots_of,
-)
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, settled_view, slots_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import best_replica, status_of
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
 
@@ -44,7 +37,7 @@ def run_fix(
         report_keys(session, view)
         check(session, view)
         fixer = Fixer(session, migration, view, fix_unreachable)
-        try:
+        with stop_on(Refused, Unreachable, DataError):
             if any(member.fenced_slots() for member in view.primaries()):
                 raise Stop(
                     "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
@@ -60,8 +53,6 @@ def run_fix(
                 fixer.resolve_owners()
                 view.reread()
             has_no_strays = fixer.collect_strays()
-        except (Refused, Unreachable, DataError) as error:
-            raise Stop(f"[ERR] {error}") from None
         session.document["actions"] = fixer.actions
         if session.options.dry_run:
             return 0
@@ -106,14 +97,14 @@ class Fixer:
             or self.session.options.dry_run
             or not others
         ):
-            return counts(member, slots)
+            return member.counts(slots)
         hidden = sorted(set(slots) - member.slots() - set(member.me.importing))
         owners = self.view.owners()
-        demand(
-            member, [("SETSLOT", slot, "IMPORTING", owners.get(slot, others)[0].node_id) for slot in hidden]
+        member.cluster_each(
+            [("SETSLOT", slot, "IMPORTING", owners.get(slot, others)[0].node_id) for slot in hidden]
         )
-        found = counts(member, slots)
-        demand(member, [("SETSLOT", slot, "STABLE") for slot in hidden if slot not in found])
+        found = member.counts(slots)
+        member.cluster_each([("SETSLOT", slot, "STABLE") for slot in hidden if slot not in found])
         return found
 
     def check_roles(self) -> None:
@@ -133,7 +124,7 @@ class Fixer:
         for member in self.view.primaries():
             before = sum(member.databases().values())
             own = member.slots()
-            if sum(counts(member, sorted(own)).values()) < min(before, sum(member.databases().values())):
+            if sum(member.counts(sorted(own)).values()) < min(before, sum(member.databases().values())):
                 strays.update(self.count(member, sorted(set(owners) - own)))
         if self.session.options.dry_run:
             strays.difference_update(self.view.open_slots())
@@ -233,13 +224,13 @@ class Fixer:
             self.session, self.view, [Move(slot, each.node_id, owner.node_id) for each in others]
         )
         for member in self.view.primaries():
-            ignoring(member, "already unassigned", "DELSLOTS", slot)
+            member.cluster_each([("DELSLOTS", slot)], but="already unassigned")
         owner.cluster("ADDSLOTS", slot)
         owner.cluster("SETSLOT", slot, "STABLE")
         owner.cluster("BUMPEPOCH")
-        for member in self.view.primaries():
-            if member is not owner:
-                ignoring(member, "", "SETSLOT", slot, "NODE", owner.node_id)
+        for member in others:
+            with suppress(Refused):
+                member.cluster("SETSLOT", slot, "NODE", owner.node_id)
 
     def move_keys_to_owner(self, slot: int, owner: Member, strays: Sequence[Member]) -> None:
         """Move all keys of the slot from other nodes to its owner."""
@@ -347,7 +338,7 @@ class Fixer:
             self.session.print_line("[OK] No multiple owners found.")
         for slot, owners in several.items():
             self.session.print_line(f">>> Fixing multiple owners for slot {slot}...")
-            keys = {member.node_id: counts(member, [slot]).get(slot, 0) for member in owners}
+            keys = {member.node_id: member.counts([slot]).get(slot, 0) for member in owners}
             owner = self.owner_of(
                 slot, keys | {m.node_id: 0 for m in self.view.primaries() if m not in owners}, [], []
             )
@@ -364,12 +355,3 @@ def lost_primaries(view: ClusterView) -> list[DiscoveredNode]:
         for node in view.absent
         if node.role == "primary" and any(slot not in owners for slot in slots_of(node))
     ]
-
-
-def ignoring(member: Member, part: str, *words: str | int) -> None:
-    """Send a CLUSTER command, and ignore a refusal whose text contains `part`."""
-    try:
-        member.cluster(*words)
-    except Refused as error:
-        if part not in refusal(error):
-            raise

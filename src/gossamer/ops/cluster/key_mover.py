@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Final
 
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
-from gossamer.ops.cluster.plan import MigrationOptions, journal_directory, refusal, slot_groups
+from gossamer.ops.cluster.plan import MigrationOptions, journal_directory, slot_groups
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
 from gossamer.ops.common.guard import check_change
@@ -142,7 +142,7 @@ class KeyMover:
                 source.call(*words, "KEYS", *keys)
                 return True
             except Refused as error:
-                if any(part in refusal(error) for part in ("BUSYKEY", *NOT_LOADED)):
+                if any(part in error.text for part in ("BUSYKEY", *NOT_LOADED)):
                     return False
                 if (
                     may_renew
@@ -151,7 +151,7 @@ class KeyMover:
                 ):
                     may_renew = False
                     continue
-                if time.monotonic() > deadline_s or not any(part in refusal(error) for part in TRANSIENT):
+                if time.monotonic() > deadline_s or not any(part in error.text for part in TRANSIENT):
                     raise
             time.sleep(RETRY_S)
 

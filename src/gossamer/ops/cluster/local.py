@@ -119,7 +119,7 @@ def pid_in(directory: Path) -> str:
 
 
 def is_lone(session: Session, address: Address) -> bool:
-    member = join_member(address, session.options.access, session.connect)
+    member = join_member(session, address)
     member.connection.close()
     return len(member.known) == 1
 

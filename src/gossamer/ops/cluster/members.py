@@ -13,7 +13,7 @@ from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
 from gossamer.ops.cluster.move_checks import copy_functions
-from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.quorum_checks import (
     describe_quorum,
     quorum_of,
@@ -29,11 +29,12 @@ from gossamer.ops.cluster.view import (
     address_at,
     format_address,
     join_member,
+    join_named,
     settled_view,
 )
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import address_named
 from gossamer.ops.common.targets import Address, parse_address
 from gossamer.ops.common.waiting import attempts
@@ -63,8 +64,8 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
         primary = chosen_primary(session, view, others, primary_id) if primary_id or as_replica else None
         if primary is None:
             warn_before_new_shard(session, view)
-        member = connect_new(session, view, new)
-        try:
+        member = connect_new(session, new)
+        with member.connection, stop_on(Refused, Unreachable):
             if not is_empty(member) and journaled.get("id") != member.node_id:
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
             session.document["node"] = {"id": member.node_id, "address": str(member)}
@@ -77,10 +78,6 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
             journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})
             admit_node(session, others, member, primary)
             report_membership(session, view, member, primary)
-        except (Refused, Unreachable) as error:
-            raise Stop(f"[ERR] {error}") from None
-        finally:
-            member.connection.close()
         journal.end()
         session.print_line("[OK] New node added correctly.")
         return 0
@@ -99,14 +96,8 @@ def chosen_primary(session: Session, view: ClusterView, others: list[Member], pr
     return chosen
 
 
-def connect_new(session: Session, view: ClusterView, new: Address) -> Member:
-    try:
-        return join_member(new, view.access, view.connect)
-    except Unreachable as error:
-        session.print_error_for(error)
-        raise Stop(f"[ERR] Sorry, can't connect to node {format_address(new)}") from None
-    except NoCluster:
-        raise Stop(f"[ERR] Node {format_address(new)} is not configured as a cluster node.") from None
+def connect_new(session: Session, new: Address) -> Member:
+    return join_named(session, [new], f"[ERR] Sorry, can't connect to node {format_address(new)}")
 
 
 def admit_node(session: Session, others: list[Member], new: Member, primary: Member | None) -> None:
@@ -194,15 +185,13 @@ def run_del_node(session: Session, node_id: str) -> int:
         )
         journal.write({"id": full_id, "address": address})
         session.print_line(">>> Sending CLUSTER FORGET messages to the cluster...")
-        try:
+        with stop_on(Refused, Unreachable):
             member_id = quorum_of(member).member_id if member is not None else ""
             move_replicas(session, view, full_id)
             forget_everywhere(view, full_id)
             reset_removed(session, view, full_id, member, address)
             confirm_forgotten(session, view, [full_id])
             wait_for_removal(session, view, member_id)
-        except (Refused, Unreachable) as error:
-            raise Stop(f"[ERR] {error}") from None
         journal.end()
         return 0
 
@@ -219,13 +208,8 @@ def move_replicas(session: Session, view: ClusterView, node_id: str) -> None:
 
 def forget_everywhere(view: ClusterView, node_id: str) -> None:
     for member in view.members:
-        if member.node_id == node_id:
-            continue
-        try:
-            member.cluster("FORGET", node_id)
-        except Refused as error:
-            if "nknown node" not in refusal(error):
-                raise
+        if member.node_id != node_id:
+            member.cluster_each([("FORGET", node_id)], but="nknown node")
 
 
 def reset_removed(
@@ -240,7 +224,7 @@ def reset_removed(
     opened = None
     if member is None and address:
         try:
-            member = opened = join_member(address_at(address), view.access, view.connect)
+            member = opened = join_member(session, address_at(address))
         except (Unreachable, NoCluster):
             return
     if member is not None and member.node_id == node_id:
@@ -280,15 +264,13 @@ def run_forget(session: Session, names: list[str], dead: bool, watch_s: float | 
             return 0
         if dead and not session.agreed("Forget these nodes? (type 'yes' to accept): "):
             return 1
-        try:
+        with stop_on(Refused, Unreachable):
             for node in to_forget:
                 forget_everywhere(view, node.node_id)
                 member = view.find(node.node_id)
                 if member is not None:
                     reset_removed(session, view, node.node_id, member, "")
             is_gone = confirm_forgotten(session, view, list(by_id), watch_s)
-        except (Refused, Unreachable) as error:
-            raise Stop(f"[ERR] {error}") from None
         session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
         return 0 if is_gone else 1
 

@@ -8,10 +8,10 @@ from typing import Final
 from gossamer.base.info import number_in, subfields
 from gossamer.ops.cluster.key_mover import call_on_local_key
 from gossamer.ops.cluster.plan import MigrationOptions, Move, cost_of
-from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, ranges_text
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import size_text
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.data.dataset import library_name
 from gossamer.ops.data.server_info import libraries_of
 
@@ -79,12 +79,10 @@ def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
     product, _, writes = product_of(source)
     target_product, version, reads = product_of(target)
     reads_all = reads == READS_ALL or (product == target_product and writes <= reads)
-    for database, found in counts_by_database(source, slots).items():
-        try:
+    for database, found in source.counts_by_database(slots).items():
+        with stop_on(Refused, prefix=f"\n[ERR] The slots have keys in database {database}, but "):
             with target.selected(database):
                 pass
-        except Refused as error:
-            raise Stop(f"\n[ERR] The slots have keys in database {database}, but {error}") from None
         if reads_all:
             continue
         with source.selected(database):
@@ -112,8 +110,8 @@ class KeyCountsBefore:
         self.source = source
         self.target = target
         self.before = self.removals()
-        self.keys = sum(counts(source, slots).values())
-        self.expected = self.keys + (sum(counts(target, slots).values()) if merges else 0)
+        self.keys = sum(source.counts(slots).values())
+        self.expected = self.keys + (sum(target.counts(slots).values()) if merges else 0)
 
     def removals(self) -> tuple[int, int, int]:
         """Three counters from INFO that can explain missing keys.
@@ -132,7 +130,7 @@ class KeyCountsBefore:
 
     def check(self, session: Session, migration: MigrationOptions, duplicates: int) -> None:
         """Raise Stop if the target evicted keys, or lacks some that neither expired nor were deleted by clients."""
-        found = sum(counts(self.target, self.slots).values())
+        found = sum(self.target.counts(self.slots).values())
         expired, evicted, calls = (
             now - earlier for now, earlier in zip(self.removals(), self.before, strict=True)
         )

@@ -18,8 +18,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database, ranges_text
-from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
+from gossamer.ops.common.client import text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import duration_text, size_text
@@ -30,6 +30,7 @@ SAMPLE_AT_ONCE: Final = 500
 KEYS_PER_S: Final = 50000.0  # roughly what one primary sends, for small keys
 BYTES_PER_S: Final = 60e6
 SLOTS_PER_S: Final = 1500.0
+RESUME: Final = "; run the same command again to resume"
 HUGE_BYTES: Final = 10 << 20  # a key of this size blocks its server while it moves
 
 
@@ -76,7 +77,7 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
     sampled = sampled_bytes = 0
     for source in view.primaries():
         slots = [move.slot for move in moves if move.source == source.node_id]
-        found = counts_by_database(source, slots)
+        found = source.counts_by_database(slots)
         total = sum(sum(by_slot.values()) for by_slot in found.values())
         cost.keys += total
         share = SAMPLE_KEYS / total if total > SAMPLE_KEYS else 1.0
@@ -190,8 +191,3 @@ def moves_from_journal(content: object) -> list[Move]:
         return [Move(int(m["slot"]), str(m["source"]), str(m["target"])) for m in content]  # type: ignore[attr-defined]
     except (TypeError, KeyError, ValueError):
         return []
-
-
-def refusal(error: Refused) -> str:
-    """The server's error text, without its address."""
-    return error.error.message.decode("utf-8", "replace")

@@ -23,7 +23,7 @@ from gossamer.ops.cluster.plan import (
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_cost
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database, settled_view
+from gossamer.ops.cluster.view import ClusterView, Member, settled_view
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop
@@ -204,7 +204,7 @@ def measure(session: Session, view: ClusterView, by: str) -> dict[int, float]:
         if by == "cpu":
             loads.update(cpu_of(member, slots))
             continue
-        for database, found in counts_by_database(member, slots).items():
+        for database, found in member.counts_by_database(slots).items():
             with member.selected(database):
                 for slot, count in found.items():
                     sizes = (
@@ -225,7 +225,7 @@ def cpu_of(member: Member, slots: Sequence[int]) -> dict[int, float]:
     try:
         reply = member.cluster("SLOT-STATS", "SLOTSRANGE", slots[0], slots[-1])
     except Refused as error:
-        raise Stop(f"*** {member} has no per-slot CPU statistics: {error.error.message.decode()}") from None
+        raise Stop(f"*** {member} has no per-slot CPU statistics: {error.text}") from None
     assert not isinstance(reply, ErrorReply) and isinstance(reply, list)
     loads = {int(slot): pairs(fields).get("cpu-usec") for slot, fields in reply}
     if any(value is None for value in loads.values()):

@@ -29,7 +29,7 @@ from gossamer.ops.cluster.create import (
 )
 from gossamer.ops.cluster.members import confirm_forgotten, connect_new, forget_everywhere, reset_removed
 from gossamer.ops.cluster.move_checks import product_of
-from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
 from gossamer.ops.cluster.view import (
@@ -76,7 +76,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
         if not journaled:  # on a later run, nodes that are still joining look absent
             view.refuse_absent()
         known = {member.address: member for member in view.members}
-        new = [known.get(address) or connect_new(session, view, address) for address in addresses]
+        new = [known.get(address) or connect_new(session, address) for address in addresses]
         try:
             shards = shards_from(journaled)
             if not shards:
@@ -90,7 +90,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
                 session.print_line(">>> Resuming the interrupted move")
             carry_out(session, view, new, shards, journaled)
         except (Refused, Unreachable) as error:
-            raise Stop(f"[ERR] {error}; run the same command again to resume") from None
+            raise Stop(f"[ERR] {error}{RESUME}") from None
         finally:
             for member in new:
                 member.connection.close()
@@ -104,7 +104,7 @@ def live_seed(session: Session, seeds: Sequence[Address]) -> Address:
     """An address whose node belongs to the cluster: old nodes may have left, and new ones not yet joined."""
     for seed in seeds:
         try:
-            member = join_member(seed, session.options.access, session.connect)
+            member = join_member(session, seed)
         except (Unreachable, Refused, NoCluster):
             continue
         member.connection.close()

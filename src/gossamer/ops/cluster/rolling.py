@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import shlex
 import subprocess
-from collections.abc import Callable
 
 from gossamer.base.copies import has_collapsed
 from gossamer.base.info import key_count
 from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import (
     describe_quorum,
     primary_of,
@@ -29,7 +28,7 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import best_replica, status_of
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 
 
@@ -56,7 +55,7 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
         if options.dry_run or not session.agreed("Restart these nodes? (type 'yes' to accept): "):
             return 0 if options.dry_run else 1
         for member in order:
-            try:
+            with stop_on(Refused, Unreachable, suffix=RESUME):
                 view.reread()
                 wait_for_spare_member(session, view, member)
                 step_down(session, view, member)
@@ -67,8 +66,6 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
                 if was_member:
                     wait_to_rejoin(session, view, member)
                 after = key_count(member.info("keyspace"))
-            except (Refused, Unreachable) as error:
-                raise Stop(f"[ERR] {error}; run the same command again to resume") from None
             done.append(member.node_id)
             journal.write({"done": done})
             if member.is_primary and has_collapsed(before, after) and not allows_loss:
@@ -141,29 +138,25 @@ def restart(session: Session, view: ClusterView, member: Member, command: str) -
     status = subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, check=False).returncode
     if status != 0:
         raise Stop(f"[ERR] The command ended with status {status}.")
-    if not wait_for(is_back(view, member, before), session.options.wait_s):
+    if not wait_for(lambda: is_back(session, view, member, before), session.options.wait_s):
         raise Stop(f"[ERR] {member} did not come back within {session.options.wait_s:.0f} s.")
 
 
-def is_back(view: ClusterView, member: Member, before: str | None) -> Callable[[], bool]:
-    """A condition: a new process answers there and has loaded its data, and all nodes agree again."""
-
-    def condition() -> bool:
-        try:
-            again = join_member(member.address, view.access, view.connect)
-            member.connection.close()
-            member.connection, member.me, member.known = again.connection, again.me, again.known
-            if member.info("server").get("run_id") == before:
-                return False
-            status = status_of(member)
-            if status.is_loading or not (member.is_primary or status.is_linked):
-                return False
-            return (
-                view.serves()
-                and view.settled()
-                and not any(n.is_failing() for m in view.members for n in m.known)
-            )
-        except (Unreachable, Refused, NoCluster):
+def is_back(session: Session, view: ClusterView, member: Member, before: str | None) -> bool:
+    """Whether a new process answers there and has loaded its data, and all nodes agree again."""
+    try:
+        again = join_member(session, member.address)
+        member.connection.close()
+        member.connection, member.me, member.known = again.connection, again.me, again.known
+        if member.info("server").get("run_id") == before:
             return False
-
-    return condition
+        status = status_of(member)
+        if status.is_loading or not (member.is_primary or status.is_linked):
+            return False
+        return (
+            view.serves()
+            and view.settled()
+            and not any(n.is_failing() for m in view.members for n in m.known)
+        )
+    except (Unreachable, Refused, NoCluster):
+        return False

@@ -19,7 +19,7 @@ def indexes_of(member: Member) -> str:
     """Describes the indexes of a Gossamer node; empty if it has none, or is another product."""
     try:
         count = number_in(member.info("modules"), "search_number_of_indexes")
-        if not count or "gossamer_version" not in member.info("server"):
+        if not count or not member.is_gossamer():
             return ""
     except Refused:  # the user may lack permission for INFO
         return ""

@@ -20,16 +20,15 @@ from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically,
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_epoch_known
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import KeyCountsBefore, check_memory, check_target, copy_functions
-from gossamer.ops.cluster.plan import MigrationOptions, Move
+from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
 from gossamer.ops.cluster.search_warnings import warn_before_moves
-from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database
-from gossamer.ops.common.client import Refused, Unreachable, Word
+from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.replication import status_of
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.dataset import DataError
-from gossamer.resp.reply_reader import ErrorReply
 
 SLOTS_AT_ONCE: Final = 32
 THROTTLED_SLOTS_AT_ONCE: Final = 512  # with a latency limit: each batch makes the nodes fsync nodes.conf
@@ -55,7 +54,7 @@ class Mover:
         """Make all moves, and finish those that an earlier run began. Raises Stop if one fails."""
         self.started_s = self.reported_s = time.monotonic()
         self.done, self.total = 0, len(moves)
-        try:
+        with stop_on(Refused, Unreachable, DataError, prefix="\n[ERR] ", suffix=RESUME):
             warn_before_moves(self.session, self.view, moves)
             for _, group in groupby(moves, key=lambda move: (move.source, move.target)):
                 batch = list(group)
@@ -63,8 +62,6 @@ class Mover:
                 check_memory(self.migration, self.view, batch, target)
                 self.move_between([move.slot for move in batch], source, target)
             wait_for(self.view.settled, AGREE_TIMEOUT_S)
-        except (Refused, Unreachable, DataError) as error:
-            raise Stop(f"\n[ERR] {error}; run the same command again to resume") from None
         self.session.document["keys_moved"] = self.keys
 
     def wait_for_earlier_run(self, members: Sequence[Member]) -> None:
@@ -119,7 +116,7 @@ class Mover:
         if elsewhere:
             raise Stop(f"\n[ERR] Slot {min(elsewhere)} is no longer at {source}; run the same command again.")
         if source.is_primary:
-            for slot in counts(source, slots):
+            for slot in source.counts(slots):
                 keys.return_to_owner(slot)
         self.assign_owner(slots, source, target)
 
@@ -129,15 +126,12 @@ class Mover:
         taken = target.slots()  # an interrupted run may have updated only the target
         check_target([slot for slot in slots if slot not in source.me.migrating], source, target)
         balance = KeyCountsBefore(slots, source, target, merges=True)
-        demand(
-            target, [("SETSLOT", slot, "IMPORTING", source.node_id) for slot in slots if slot not in taken]
-        )
-        demand(
-            source, [("SETSLOT", slot, "MIGRATING", target.node_id) for slot in slots if slot not in taken]
-        )
+        opening = [slot for slot in slots if slot not in taken]
+        target.cluster_each(("SETSLOT", slot, "IMPORTING", source.node_id) for slot in opening)
+        source.cluster_each(("SETSLOT", slot, "MIGRATING", target.node_id) for slot in opening)
         keys.duplicates = 0
         refused: dict[int, DataError] = {}
-        left = counts_by_database(source, slots)
+        left = source.counts_by_database(slots)
         done = {database: keys.move_small(database, found) for database, found in left.items()}
         for slot in slots:
             self.report(slot, source, target)
@@ -155,12 +149,12 @@ class Mover:
                 KeyMover(self.session, self.migration, target, source).return_to_owner(slot)
             self.report_end()
         moved = [slot for slot in slots if slot not in refused]
-        while left := counts_by_database(source, moved):  # a client may have moved a key to another database
+        while left := source.counts_by_database(moved):  # a client may have moved a key to another database
             for database, found in left.items():
                 for slot in found:
                     keys.drain(slot, database, lambda: None)
         if not taken.issuperset(moved) and not status_of(source).is_primary:
-            raise Stop(f"\n[ERR] {source} has failed over meanwhile; run the same command again to resume")
+            raise Stop(f"\n[ERR] {source} has failed over meanwhile{RESUME}")
         self.assign_owner(moved, source, target)
         if refused:
             raise Stop(
@@ -177,12 +171,11 @@ class Mover:
         is_guarded = bool(slots) and could_undo_failover(self.view, target)
         if is_guarded:
             require_contact(self.view, target)
-        demand(target, setslots)
+        target.cluster_each(setslots)
         others = [member for member in self.view.primaries() if member is not source and member is not target]
         for member in [source, *others]:
-            demand(
-                member, setslots, but="only with"
-            )  # a node that loses its last slot becomes a replica at once, and answers "only with masters"
+            # A node that loses its last slot becomes a replica at once, and answers "only with masters".
+            member.cluster_each(setslots, but="only with")
         if is_guarded:
             require_epoch_known(self.view, target)
 
@@ -210,11 +203,3 @@ class Mover:
             self.reported_s = now_s
             left_s = (now_s - self.started_s) / done * (total - done)
             self.session.print_error(f"{done} of {total} slots, {duration_text(left_s)} left")
-
-
-def demand(member: Member, requests: Sequence[Sequence[Word]], but: str = "") -> None:
-    """Send several CLUSTER commands together. Raises the first refusal that does not contain `but`."""
-    replies = member.connection.call_each([["CLUSTER", *words] for words in requests])
-    for reply in replies:
-        if isinstance(reply, ErrorReply) and not (but and but.encode() in reply.message):
-            raise Refused(member.address, reply)

@@ -13,11 +13,9 @@ from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.cluster.move_checks import product_of
-from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, text_of
-from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.replication import ServerInfo, status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
@@ -129,9 +127,8 @@ def election_delay_s(successor: Member) -> float:
     with suppress(Refused):  # the user may lack permission for these commands
         if not successor.figure("cluster_stats_messages_auth-req_sent"):
             return 0.0
-        match as_list(successor.call("CONFIG", "GET", "cluster-node-timeout")):
-            case [_, bytes(timeout_ms)]:
-                timeout_s = int(timeout_ms) / 1000
+        if timeout_ms := successor.settings("cluster-node-timeout").get("cluster-node-timeout"):
+            timeout_s = int(timeout_ms) / 1000
     return max(RETRY_TIMEOUTS * timeout_s, RETRY_MIN_S)
 
 
@@ -206,7 +203,7 @@ class Takeover:
         try:
             self.successor.cluster("FAILOVER", *(["FORCE"] if self.is_forced else []))
         except Refused as error:  # a replica that has just restarted has no link yet
-            self.problem = refusal(error)
+            self.problem = error.text
             return False
         self.problem = "see its log"
         return True
@@ -215,7 +212,7 @@ class Takeover:
         try:
             self.view.reread()
         except Refused as error:  # a replica that loads a snapshot refuses other requests
-            self.problem = refusal(error)
+            self.problem = error.text
             return False
         successor, member = self.successor, self.member
         return successor.is_primary and (member is successor or not member.is_primary) and self.view.agrees()

@@ -11,25 +11,27 @@ import ipaddress
 import socket
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.base.info import info_fields, number_in
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
-from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, Connect, DiscoveredNode, parse_nodes
-from gossamer.ops.common.session import Session, Stop
-from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, DiscoveredNode, parse_nodes
+from gossamer.ops.common.session import Session, Stop, stop_on
+from gossamer.ops.common.system_nodes import ConnectedServer
+from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.server_info import databases_of
 from gossamer.resp.reply_reader import ErrorReply
 
 SETTLE_S: Final = 3.0
 REPLY_TIMEOUT_S: Final = 30.0  # before it replies about slots, a node writes to its disk, which may be slow
+COUNTED_AT_ONCE: Final = 1000  # slots
 ABSENT_FLAGS: Final = frozenset(("noaddr", "handshake", "fail"))
 
 
-class NoCluster(Exception):
+class NoCluster(Stop):
     """The server is not a cluster node."""
 
 
@@ -76,7 +78,7 @@ def ranges_text(slots: Iterable[int]) -> str:
 
 
 @dataclass
-class Member:
+class Member(ConnectedServer):
     """A cluster node that answers, with its connection. `me` is its own line of CLUSTER NODES."""
 
     address: Address
@@ -84,7 +86,6 @@ class Member:
     me: DiscoveredNode
     # all nodes as this one sees them, itself included
     known: list[DiscoveredNode] = field(default_factory=list)
-    database: int = 0  # the database that the connection has selected
     named_machine: str = ""  # the machine on which its pod runs, if the node announces it
 
     @property
@@ -102,14 +103,16 @@ class Member:
     def __str__(self) -> str:
         return format_address(self.address)
 
-    def call(self, *words: Word) -> Reply:
-        return self.connection.call(*words)
-
     def cluster(self, *words: Word) -> Reply:
-        return self.connection.call("CLUSTER", *words)
+        return self.call("CLUSTER", *words)
 
-    def info(self, section: str) -> dict[str, str]:
-        return info_fields(text_of(self.call("INFO", section)))
+    def cluster_each(self, requests: Iterable[Sequence[Word]], but: str = "") -> list[Reply]:
+        """Send several CLUSTER commands together. Raises the first refusal that does not contain `but`."""
+        replies = self.connection.call_each([["CLUSTER", *words] for words in requests])
+        for reply in replies:
+            if isinstance(reply, ErrorReply) and not (but and but.encode() in reply.message):
+                raise Refused(self.address, reply)
+        return replies
 
     def databases(self) -> dict[int, int]:
         """The number of keys in each database that has any."""
@@ -118,32 +121,43 @@ class Member:
     @contextmanager
     def selected(self, database: int) -> Iterator[None]:
         """Work in a database. SELECT is not sent for number 0, so most clusters need no permission for it."""
-        if not database:
-            yield
-            return
-        self.call("SELECT", database)
-        self.database = database
+        self.select(database)
         try:
             yield
         finally:
-            self.database = 0
             with suppress(Unreachable):  # the next request reports it
-                self.call("SELECT", 0)
+                self.select(0)
 
     def keys_in_slot(self, slot: int, limit: int) -> list[bytes]:
-        keys = self.cluster("GETKEYSINSLOT", slot, limit)
-        assert isinstance(keys, list)
-        return keys
+        return self.keys_in_slots([(slot, limit)])[0]
 
     def keys_in_slots(self, limits: Sequence[tuple[int, int]]) -> list[list[bytes]]:
         """`keys_in_slot` for several slots, each with its limit, in one round trip."""
         found = []
-        for reply in self.connection.call_each([["CLUSTER", "GETKEYSINSLOT", *each] for each in limits]):
-            if isinstance(reply, ErrorReply):
-                raise Refused(self.address, reply)
-            assert isinstance(reply, list)
-            found.append(reply)
+        for keys in self.cluster_each(("GETKEYSINSLOT", *each) for each in limits):
+            assert isinstance(keys, list)
+            found.append(keys)
         return found
+
+    def counts(self, slots: Sequence[int]) -> dict[int, int]:
+        """How many keys the node has in each of the slots, in all databases, even if it does not own them."""
+        total: Counter[int] = Counter()
+        for found in self.counts_by_database(slots).values():
+            total.update(found)
+        return dict(total)
+
+    def counts_by_database(self, slots: Sequence[int]) -> dict[int, dict[int, int]]:
+        """`counts` for each database that has keys in the slots."""
+        databases: dict[int, dict[int, int]] = {}
+        for database in sorted({0, *self.databases()}):
+            with self.selected(database):
+                for begin in range(0, len(slots), COUNTED_AT_ONCE):
+                    part = slots[begin : begin + COUNTED_AT_ONCE]
+                    replies = self.cluster_each(("COUNTKEYSINSLOT", slot) for slot in part)
+                    for slot, count in zip(part, replies, strict=True):
+                        if isinstance(count, int) and count:
+                            databases.setdefault(database, {})[slot] = count
+        return databases
 
     def fenced_slots(self) -> int:
         """How many slots refuse writes until an atomic slot migration has decided their owner."""
@@ -173,19 +187,30 @@ class Member:
         return tuple(sorted((node.node_id, tuple(sorted(node.slots))) for node in self.known if node.slots))
 
 
-def join_member(address: Address, access: Access, connect: Connect) -> Member:
+def join_member(session: Session, address: Address) -> Member:
     """Connect to a node. Raises Unreachable, Refused, and NoCluster."""
-    connection = connect(address, access)
+    connection = session.connect(address, session.options.access)
     try:
         connection.set_timeout(REPLY_TIMEOUT_S)
-        if info_fields(text_of(connection.call("INFO", "cluster"))).get("cluster_enabled") != "1":
-            raise NoCluster(format_address(address))
         member = Member(address, connection, DiscoveredNode(address))
+        if member.info("cluster").get("cluster_enabled") != "1":
+            raise NoCluster(f"[ERR] Node {member} is not configured as a cluster node.")
         member.read()
     except BaseException:
         connection.close()
         raise
     return member
+
+
+def join_named(session: Session, seeds: Sequence[Address], message: str = "") -> Member:
+    """Connect to the first of the user's addresses that answers. If none does, say why and stop with `message`."""
+    for seed in seeds:
+        try:
+            return join_member(session, seed)
+        except Unreachable as error:
+            problem = error
+    session.print_error_for(problem)
+    raise Stop(message)
 
 
 class ClusterView:
@@ -195,24 +220,15 @@ class ClusterView:
     `absent` are the nodes that do not answer.
     """
 
-    def __init__(self, members: Sequence[Member], access: Access, connect: Connect) -> None:
+    def __init__(self, members: Sequence[Member]) -> None:
         self.members = list(members)
-        self.access = access
-        self.connect = connect
         self.absent: list[DiscoveredNode] = []
-        self.problems: list[Unreachable] = []
-
-    def __enter__(self) -> ClusterView:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         for member in self.members:
             member.connection.close()
 
-    def find_others(self) -> None:
+    def find_others(self, session: Session) -> None:
         """Connect to all nodes that the first member knows. Does not wait for those it sees as failed."""
         first = self.members[0]
         for node in first.known:
@@ -222,12 +238,12 @@ class ClusterView:
                 self.absent.append(node)
                 continue
             try:
-                member = join_member(node.address, self.access, self.connect)
+                member = join_member(session, node.address)
                 if member.signature() and all(each.node_id != node.node_id for each in member.known):
                     raise member.connection.lost(OTHER_SERVER)  # it belongs to another cluster
                 self.members.append(member)
             except Unreachable as error:
-                self.problems.append(error)
+                session.print_error_for(error)
                 self.absent.append(node)
 
     def refuse_absent(self) -> None:
@@ -287,74 +303,19 @@ class ClusterView:
         return self.agrees()
 
 
-def view_cluster(seeds: Sequence[Address], access: Access, connect: Connect = Connection) -> ClusterView:
-    """The cluster of the first seed that answers. Raises Unreachable, Refused, NoCluster."""
-    problem: Unreachable | None = None
-    for seed in seeds:
-        try:
-            view = ClusterView([join_member(seed, access, connect)], access, connect)
-        except Unreachable as error:
-            problem = error
-            continue
-        try:
-            view.find_others()
-        except BaseException:
-            view.close()
-            raise
-        return view
-    assert problem is not None
-    raise problem
-
-
-def open_view(session: Session) -> ClusterView:
+@contextmanager
+def open_view(session: Session) -> Iterator[ClusterView]:
     """The cluster that the options name. Reports nodes that do not answer."""
-    try:
-        view = view_cluster(session.options.seeds, session.options.access, session.connect)
-    except Unreachable as error:
-        session.print_error_for(error)
-        raise Stop() from None
-    except NoCluster as error:
-        raise Stop(f"[ERR] Node {error} is not configured as a cluster node.") from None
-    except Refused as error:
-        raise Stop(f"[ERR] {error}") from None
-    for problem in view.problems:
-        session.print_error_for(problem)
-    return view
+    with closing(ClusterView([])) as view:
+        with stop_on(Refused):
+            view.members.append(join_named(session, session.options.seeds))
+            view.find_others(session)
+        yield view
 
 
-def settled_view(session: Session) -> ClusterView:
+@contextmanager
+def settled_view(session: Session) -> Iterator[ClusterView]:
     """`open_view` for verbs that change the cluster: gives gossip of earlier changes a moment to arrive."""
-    view = open_view(session)
-    wait_for(view.settled, SETTLE_S)
-    return view
-
-
-def counts(member: Member, slots: Sequence[int]) -> dict[int, int]:
-    """How many keys a node has in each of the slots, in all databases, even if it does not own them."""
-    total: Counter[int] = Counter()
-    for found in counts_by_database(member, slots).values():
-        total.update(found)
-    return dict(total)
-
-
-def counts_by_database(member: Member, slots: Sequence[int]) -> dict[int, dict[int, int]]:
-    """`counts` for each database that has keys in the slots."""
-    databases = {}
-    for database in sorted({0, *member.databases()}):
-        with member.selected(database):
-            if found := counts_in_selected(member, slots):
-                databases[database] = found
-    return databases
-
-
-def counts_in_selected(member: Member, slots: Sequence[int]) -> dict[int, int]:
-    found: dict[int, int] = {}
-    for begin in range(0, len(slots), 1000):
-        part = slots[begin : begin + 1000]
-        replies = member.connection.call_each([["CLUSTER", "COUNTKEYSINSLOT", slot] for slot in part])
-        for slot, reply in zip(part, replies, strict=True):
-            if isinstance(reply, ErrorReply):
-                raise Refused(member.address, reply)
-            if isinstance(reply, int) and reply:
-                found[slot] = reply
-    return found
+    with open_view(session) as view:
+        wait_for(view.settled, SETTLE_S)
+        yield view

@@ -14,7 +14,6 @@ import shlex
 import socket
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
 from gossamer.base.errors import ProtocolError
@@ -64,7 +63,8 @@ class Refused(Exception):
     """The server answered with an error instead of a value."""
 
     def __init__(self, address: Address, error: ErrorReply) -> None:
-        super().__init__(f"{address}: {error.message.decode('utf-8', 'replace')}")
+        self.text = error.message.decode("utf-8", "replace")  # without the address
+        super().__init__(f"{address}: {self.text}")
         self.address = address
         self.error = error
 
@@ -422,7 +422,7 @@ class Connection:
     def lost(self, reason: str) -> Unreachable:
         self.close()
         if self.tunnel is not None:
-            reason = self.tunnel.last_error() or reason
+            reason = self.tunnel.last_error or reason
         return Unreachable(self.address, reason, self.access)
 
     def close(self) -> None:
@@ -433,9 +433,7 @@ class Connection:
     def __enter__(self) -> Connection:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
 

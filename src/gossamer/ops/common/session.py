@@ -9,7 +9,8 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final, TextIO
 
@@ -28,6 +29,15 @@ class Stop(Exception):
         super().__init__(text)
         self.status = status
         self.to_stderr = to_stderr
+
+
+@contextmanager
+def stop_on(*kinds: type[Exception], prefix: str = "[ERR] ", suffix: str = "") -> Iterator[None]:
+    """Within this block, these errors end the subcommand with their text as its error message."""
+    try:
+        yield
+    except kinds as error:
+        raise Stop(f"{prefix}{error}{suffix}") from None
 
 
 @dataclass

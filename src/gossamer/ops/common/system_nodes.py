@@ -7,12 +7,21 @@ finds the servers. Must not know what the tools do with them.
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
-from types import TracebackType
 
 from gossamer.base.info import info_fields
-from gossamer.ops.common.client import Connection, LoginRefused, Refused, Reply, Unreachable, Word, text_of
+from gossamer.ops.common.client import (
+    Connection,
+    LoginRefused,
+    Refused,
+    Reply,
+    Unreachable,
+    Word,
+    pairs,
+    text_of,
+)
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     Connect,
@@ -24,60 +33,77 @@ from gossamer.ops.common.discovery import (
     is_unrelated,
     read_cluster,
 )
-from gossamer.ops.common.session import Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address, Target
 
 
-@dataclass
-class InspectedServer:
-    """A server that answers, with its connection."""
+class ConnectedServer:
+    """The requests that tools send to any server with an open connection. They raise Refused and Unreachable."""
 
-    node: DiscoveredNode
     connection: Connection
-    database: int = 0
-
-    @property
-    def is_primary(self) -> bool:
-        return self.node.role == "primary"
-
-    def __str__(self) -> str:
-        return str(self.node.address)
+    database = 0  # the one that the connection has selected
 
     def call(self, *words: Word) -> Reply:
         return self.connection.call(*words)
 
     def select(self, database: int) -> None:
-        if database != self.database:  # some proxies refuse even SELECT 0
+        if database != self.database:  # some proxies refuse even SELECT 0, and a user may lack the permission
             self.call("SELECT", database)
             self.database = database
 
     def info(self, section: str) -> dict[str, str]:
         return info_fields(text_of(self.call("INFO", section)))
 
+    def is_gossamer(self) -> bool:
+        return "gossamer_version" in self.info("server")
+
+    def settings(self, pattern: str = "*") -> dict[str, str]:
+        """The reply to CONFIG GET, by name."""
+        return {name: text_of(value) for name, value in pairs(self.call("CONFIG", "GET", pattern)).items()}
+
+    def save_settings(self, session: Session, loss: str) -> bool:
+        """Send CONFIG REWRITE. If that is refused, warn that the server "will lose ..." and return False."""
+        try:
+            self.call("CONFIG", "REWRITE")
+        except Refused as error:
+            session.print_line(f"*** {self} will lose {loss}: {error.text}")
+            return False
+        return True
+
+
+@dataclass
+class InspectedServer(ConnectedServer):
+    """A server that answers, with its connection."""
+
+    node: DiscoveredNode
+    connection: Connection
+
+    @property
+    def address(self) -> Address:
+        return self.node.address
+
+    @property
+    def is_primary(self) -> bool:
+        return self.node.role == "primary"
+
+    def __str__(self) -> str:
+        return str(self.address)
+
 
 @dataclass
 class OpenSystem:
-    """A system with open connections. Close it, or use it in a `with`."""
+    """A system with open connections."""
 
     system: System
     servers: list[InspectedServer] = field(default_factory=list)
     absent: list[tuple[DiscoveredNode, str]] = field(default_factory=list)  # with the reason for each
 
-    def __enter__(self) -> OpenSystem:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        for server in self.servers:
-            server.connection.close()
-
     def primaries(self) -> list[InspectedServer]:
         return [server for server in self.servers if server.is_primary]
 
     def find(self, address: Address) -> InspectedServer | None:
-        found = address_named(address, [server.node.address for server in self.servers])
-        return next((server for server in self.servers if server.node.address == found), None)
+        found = address_named(address, [server.address for server in self.servers])
+        return next((server for server in self.servers if server.address == found), None)
 
     def refuse_absent(self) -> None:
         """Raise Stop if a server does not answer: for jobs that need every server."""
@@ -103,13 +129,14 @@ def resolved(host: str) -> set[str]:
 
 def find_system(target: Target, connect: Connect = Connection) -> System:
     """Like `discover`, but raises Stop if the user has to name one of several primaries."""
-    try:
+    with stop_on(SeveralPrimaries):
         return discover(target, connect)
-    except SeveralPrimaries as error:
-        raise Stop(f"[ERR] {error}") from None
 
 
-def open_system(target: Target, connect: Connect = Connection, only_primaries: bool = False) -> OpenSystem:
+@contextmanager
+def open_system(
+    target: Target, connect: Connect = Connection, only_primaries: bool = False
+) -> Iterator[OpenSystem]:
     """Connect to all servers except Sentinels. Raises Unreachable if no seed answers, and Stop."""
     opened = OpenSystem(find_system(target, connect))
     primary: dict[str, str] = {}  # the primary's INFO; outside a cluster there is one primary, the first node
@@ -132,7 +159,7 @@ def open_system(target: Target, connect: Connect = Connection, only_primaries: b
                 opened.servers = [each for each in opened.servers if each.node is not node]
                 reason = error.reason if isinstance(error, Unreachable | LoginRefused) else str(error)
                 opened.absent.append((node, reason))
-    except BaseException:
-        opened.__exit__(None, None, None)
-        raise
-    return opened
+        yield opened
+    finally:
+        for server in opened.servers:
+            server.connection.close()

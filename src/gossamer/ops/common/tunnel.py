@@ -21,10 +21,6 @@ PERSIST_S: Final = 10
 DIRECTORY_MAX: Final = 40  # characters: the system limits the path of a socket
 
 
-def options(*given: str) -> list[str]:
-    return [word for option in given for word in ("-o", option)]
-
-
 def sharing() -> list[str]:
     """The ssh options by which all connections to a machine share one login; none if its socket cannot be stored."""
     directory = os.environ.get("XDG_RUNTIME_DIR") or os.path.expanduser("~/.ssh")
@@ -39,12 +35,11 @@ class Tunnel:
     def __init__(self, via: str, address: Address) -> None:
         if via.startswith("-") or ("://" in via and not via.startswith("ssh://")):
             raise OSError(errno.EINVAL, f"not a jump host: {via}; write ssh://user@host")
-        self.words = ""  # the last error message of ssh
+        self.last_error = ""  # the last error message of ssh; empty while it works
         self.socket, theirs = socket.socketpair()
         command = shlex.split(os.environ.get("GOSSAMER_SSH") or "ssh")
-        command += options(
-            f"ConnectTimeout={CONNECT_TIMEOUT_S}", "BatchMode=yes", "LogLevel=ERROR", *sharing()
-        )
+        for option in (f"ConnectTimeout={CONNECT_TIMEOUT_S}", "BatchMode=yes", "LogLevel=ERROR", *sharing()):
+            command += ["-o", option]
         command += ["-W", str(address), "--", via]
         ends = theirs.fileno()
         try:
@@ -54,10 +49,6 @@ class Tunnel:
             raise
         finally:
             theirs.close()
-
-    def last_error(self) -> str:
-        """The last error message of ssh; empty while it works."""
-        return self.words
 
     def close(self) -> None:
         """End the ssh process. It ends by itself with the connection, unless other connections share it."""
@@ -70,4 +61,4 @@ class Tunnel:
             self.process.terminate()
             _, errors = self.process.communicate()
         lines = errors.decode("utf-8", "replace").strip().splitlines()
-        self.words = f"ssh tunnel: {lines[-1]}" if lines else ""
+        self.last_error = f"ssh tunnel: {lines[-1]}" if lines else ""

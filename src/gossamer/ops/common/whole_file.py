@@ -10,8 +10,8 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+from contextlib import suppress
 from pathlib import Path
-from types import TracebackType
 from typing import BinaryIO, Final
 
 from gossamer.ops.common.guard import check_change
@@ -52,17 +52,13 @@ class WholeFile:
             return
         if not self.is_special:
             Path(self.part).unlink(missing_ok=True)
-        try:
+        with suppress(OSError):  # the rest of the buffer cannot be written either
             self.file.close()
-        except OSError:
-            pass  # the rest of the buffer cannot be written either
 
     def __enter__(self) -> WholeFile:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is None:
             self.finish()
         else:
