@@ -7,11 +7,12 @@ Owns the queries to the servers, and the rules for settings and hosts. Current p
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import Final
 
-from gossamer.base.info import is_numbered
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.finding import Finding
 from gossamer.ops.admin.powerful_users import powerful_users
@@ -19,9 +20,17 @@ from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
-from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, as_list, parse_nodes
+from gossamer.ops.common.discovery import (
+    Connect,
+    DiscoveredNode,
+    SeveralPrimaries,
+    System,
+    as_list,
+    parse_nodes,
+)
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.session import Session, stop_on
+from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
@@ -82,12 +91,11 @@ class Evidence:
 
 
 def run_doctor(
-    session: Session, targets: list[Target], ignored: Iterable[str] = (), quiet: bool = False
+    session: Session, targets: list[Target], ignored: Collection[str] = (), quiet: bool = False
 ) -> int:
     with stop_on(SeveralPrimaries):
         evidence = gather(targets, session.connect)
-    skipped = set(ignored)
-    findings = [finding for finding in examine(evidence) if finding.kind not in skipped]
+    findings = [finding for finding in examine(evidence) if finding.kind not in ignored]
     session.document["findings"] = [vars(finding) for finding in findings]
     serious = [finding for finding in findings if finding.severity != NOTICE]
     for finding in serious if quiet else findings:
@@ -110,8 +118,7 @@ def run_doctor(
 
 
 def gather(targets: list[Target], connect: Connect) -> Evidence:
-    monitor = Monitor(targets, connect=connect_leniently)
-    try:
+    with closing(Monitor(targets, connect=connect_leniently)) as monitor:
         readings = Readings()
         first = monitor.poll()
         readings.add_sample(first)
@@ -132,25 +139,18 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
                 continue
             if any(system.kind == "cluster" and address in system.addresses() for system in monitor.systems):
                 evidence.open_slots[str(address)] = open_slots_of(link.connection)
-            try:
-                known = pairs(link.connection.call("CONFIG", "GET", "*"))
-                evidence.settings[str(address)] = {name: text_of(value) for name, value in known.items()}
-            except (Refused, Unreachable):
-                pass  # managed services refuse this; `unchecked` reports it
-            try:
-                evidence.users[str(address)] = list(
-                    map(text_of, as_list(link.connection.call("ACL", "LIST")))
-                )
-            except (Refused, Unreachable):
-                evidence.users[str(address)] = []  # `differing_users` reports it
+            server = InspectedServer(DiscoveredNode(address), link.connection)
+            with suppress(Refused, Unreachable):  # managed services refuse this; `unchecked` reports it
+                evidence.settings[str(address)] = server.settings()
+            evidence.users[str(address)] = []
+            with suppress(Refused, Unreachable):  # `differing_users` reports it
+                evidence.users[str(address)] += map(text_of, as_list(server.call("ACL", "LIST")))
             if is_open(address, link.access, connect):
                 evidence.passwordless.append(str(address))
         for system in monitor.systems:
             members = System(system.kind, system.shards)
             evidence.stale_logins += stale_logins(members, evidence.settings, system.access(), connect)
         return evidence
-    finally:
-        monitor.close()
 
 
 def open_slots_of(connection: Connection) -> list[int]:
@@ -234,274 +234,224 @@ def host_of(node: NodeSample) -> str:
     return parse_address(node.address).host
 
 
-def unchecked(node: NodeSample, evidence: Evidence) -> list[Finding]:
-    if node.address in evidence.settings:
-        return []
-    return [
-        Finding(
+def unchecked(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
+    if node.address not in evidence.settings:
+        yield Finding(
             NOTICE, "no-config", node.address, "The configuration was not checked",
             "CONFIG GET is disabled or denied, so persistence and network settings are unknown.",
             "Use the user that `gossamer acl doctor` prints, or check the settings with your provider.",
-        )
-    ]  # fmt: skip
+        )  # fmt: skip
 
 
-def open_slots(node: NodeSample, evidence: Evidence) -> list[Finding]:
-    slots = evidence.open_slots.get(node.address)
-    if not slots:
-        return []
-    return [
-        Finding(
+def open_slots(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
+    if slots := evidence.open_slots.get(node.address):
+        yield Finding(
             WARNING, "open-slots", node.address, f"Open slots: {ranges_text(slots)}",
             "A slot migration is running or was interrupted; multi-key commands on these slots may fail.",
             "Wait for the reshard to finish, or run `gossamer cluster fix`.",
-        )
-    ]  # fmt: skip
+        )  # fmt: skip
 
 
-def limits(node: NodeSample) -> list[Finding]:
-    if node.number("maxmemory"):
-        return []
-    return [
-        Finding(
+def limits(node: NodeSample) -> Iterator[Finding]:
+    if not node.number("maxmemory"):
+        yield Finding(
             WARNING, "no-maxmemory", node.address, "Memory has no limit",
             "When the host runs out of memory, the server is killed or stalls in swap.",
             "`gossamer config set TARGET maxmemory ...`, with room left for a fork and for clients.",
-        )
-    ]  # fmt: skip
+        )  # fmt: skip
 
 
 def saves(settings: dict[str, str]) -> bool:
     return bool(settings.get("save")) or settings.get("appendonly") == "yes"
 
 
-def persistence(node: NodeSample, evidence: Evidence) -> list[Finding]:
+def persistence(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     settings = evidence.settings.get(node.address)
     if settings is None or saves(settings):
-        return []
-    readers = sum(",port=0," in value for name, value in node.fields.items() if is_numbered(name, "slave"))
-    has_replicas = node.number("connected_slaves") > readers  # such as `backup follow`
+        return
+    has_replicas = node.status.connected_replicas > node.status.stream_readers
     if node.role == PRIMARY and has_replicas and not node.status.guard:
-        return [
-            Finding(
-                CRITICAL, "persistence-off", node.address, "A restart of this primary empties its replicas too",
-                "Persistence is off: it restarts without data, and its replicas copy that.",
-                "`gossamer config set TARGET appendonly yes`, or disable automatic restarts.",
-            )
-        ]  # fmt: skip
-    return [
-        Finding(
+        yield Finding(
+            CRITICAL, "persistence-off", node.address, "A restart of this primary empties its replicas too",
+            "Persistence is off: it restarts without data, and its replicas copy that.",
+            "`gossamer config set TARGET appendonly yes`, or disable automatic restarts.",
+        )  # fmt: skip
+    else:
+        yield Finding(
             WARNING, "persistence-off", node.address, "Persistence is off",
             "A restart loses all keys that no other server has.",
             "`gossamer config set TARGET appendonly yes`; for a cache --ignore persistence-off.",
-        )
-    ]  # fmt: skip
+        )  # fmt: skip
 
 
-def exposure(node: NodeSample, evidence: Evidence) -> list[Finding]:
+def exposure(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     if node.address not in evidence.passwordless:
-        return []
+        return
     settings = evidence.settings.get(node.address, {})
     if "bind" not in settings:
-        return [
-            Finding(
-                WARNING, "no-password", node.address, "No password is required",
-                "Without CONFIG GET, doctor cannot tell whether other hosts can connect.",
-                "Check `bind` and `protected-mode`, or set `requirepass`.",
-            )
-        ]  # fmt: skip
+        yield Finding(
+            WARNING, "no-password", node.address, "No password is required",
+            "Without CONFIG GET, doctor cannot tell whether other hosts can connect.",
+            "Check `bind` and `protected-mode`, or set `requirepass`.",
+        )  # fmt: skip
+        return
     bound = set(settings.get("bind", "").replace("-", " ").split())
     is_local = bool(bound) and bound <= {"127.0.0.1", "::1", "localhost"}
     if is_local or settings.get("protected-mode") == "yes":
-        return [
-            Finding(
-                NOTICE, "no-password", node.address, "Every local user has full access",
-                "No password is required. Other hosts cannot connect.",
-                "Set `requirepass`, or create ACL users: `gossamer acl SUBCOMMAND`.",
-            )
-        ]  # fmt: skip
-    return [
-        Finding(
+        yield Finding(
+            NOTICE, "no-password", node.address, "Every local user has full access",
+            "No password is required. Other hosts cannot connect.",
+            "Set `requirepass`, or create ACL users: `gossamer acl SUBCOMMAND`.",
+        )  # fmt: skip
+    else:
+        yield Finding(
             CRITICAL, "no-password", node.address, "Anyone who can reach the server has full access",
             "No password is required, and other hosts can connect. Attackers scan for such servers.",
             "`gossamer config set TARGET masterauth ... requirepass ...`, and a firewall.",
-        )
-    ]  # fmt: skip
+        )  # fmt: skip
 
 
-def backlog(node: NodeSample, evidence: Evidence) -> list[Finding]:
+def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     """Check how long a replica may be absent before it needs a full synchronisation."""
     uptime_s = max(1.0, node.number("uptime_in_seconds"))
     average = node.status.offset / uptime_s
     rate = max(average, evidence.written_bytes.get(node.address, 0.0))
-    kept = node.number("repl_backlog_size")
-    if not node.number("connected_slaves") or not kept or rate * BACKLOG_MIN_S <= kept:
-        return []
-    return [
-        Finding(
-            WARNING, "short-backlog", node.address, f"The backlog lasts {kept / rate:.0f} s",
-            f"It keeps {size(kept)}, and {size(rate)} are written a second: a replica that is away for longer copies "
-            "everything again.",
-            f"`gossamer config set TARGET repl-backlog-size {int(rate * BACKLOG_MIN_S * 5) >> 20 or 1}mb` lasts 5 min.",
-        )
-    ]  # fmt: skip
+    kept = node.status.backlog_bytes
+    if not node.status.connected_replicas or not kept or rate * BACKLOG_MIN_S <= kept:
+        return
+    yield Finding(
+        WARNING, "short-backlog", node.address, f"The backlog lasts {kept / rate:.0f} s",
+        f"It keeps {size(kept)}, and {size(rate)} are written a second: a replica that is away for longer copies "
+        "everything again.",
+        f"`gossamer config set TARGET repl-backlog-size {int(rate * BACKLOG_MIN_S * 5) >> 20 or 1}mb` lasts 5 min.",
+    )  # fmt: skip
 
 
-def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
+def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
     kind = next((s.kind for s in evidence.reading.systems if s.name == node.system), "single")
     mine = [n for n in nodes if (n.system, n.shard, n.role) == (node.system, node.shard, REPLICA)]
     if not mine:
         if (kind == "cluster" and not node.slots) or node.status.guard_refuses_replicas:
-            return []
+            return
         serious = kind == "cluster"
-        return [
-            Finding(
-                WARNING if serious else NOTICE, "no-replica", node.address, "No replica could take over",
-                "If this server fails, you lose its keys" + (" and its slots." if serious else "."),
-                "`gossamer cluster add-node --replica`" if serious else "Start a second server with `replicaof`.",
-            )
-        ]  # fmt: skip
-    findings = [
-        Finding(
-            WARNING, "encodings", replica.address, "Some values of its primary can crash this replica",
-            mixed_releases.REASON, mixed_releases.REMEDY,
-        )
-        for replica in mine
-        if mixed_releases.are_incompatible(node.fields, replica.fields)
-    ]  # fmt: skip
+        yield Finding(
+            WARNING if serious else NOTICE, "no-replica", node.address, "No replica could take over",
+            "If this server fails, you lose its keys" + (" and its slots." if serious else "."),
+            "`gossamer cluster add-node --replica`" if serious else "Start a second server with `replicaof`.",
+        )  # fmt: skip
+        return
+    for replica in mine:
+        if mixed_releases.are_incompatible(node.fields, replica.fields):
+            yield Finding(
+                WARNING, "encodings", replica.address, "Some values of its primary can crash this replica",
+                mixed_releases.REASON, mixed_releases.REMEDY,
+            )  # fmt: skip
     if all(host_of(replica) == host_of(node) for replica in mine):
-        findings.append(
-            Finding(
-                WARNING, "same-host", node.address, "All replicas are on their primary's host",
-                "If the host fails, all copies of these keys are lost.",
-                "Move a replica to another host.",
-            )
+        yield Finding(
+            WARNING, "same-host", node.address, "All replicas are on their primary's host",
+            "If the host fails, all copies of these keys are lost.",
+            "Move a replica to another host.",
         )  # fmt: skip
     if kind == "replication":
         command = "gossamer failover" if node.status.quorum.group else "gossamer failover --force"
-        findings.append(
-            Finding(
-                NOTICE, "no-sentinel", node.address, "There is no automatic failover",
-                f"Without Sentinel or Cluster, an operator has to run `{command}`.",
-                "Start three Sentinels: `gossamer sentinel`. If there are some: `gossamer doctor sentinel://HOST/NAME`.",
-            )
+        yield Finding(
+            NOTICE, "no-sentinel", node.address, "There is no automatic failover",
+            f"Without Sentinel or Cluster, an operator has to run `{command}`.",
+            "Start three Sentinels: `gossamer sentinel`. If there are some: `gossamer doctor sentinel://HOST/NAME`.",
         )  # fmt: skip
-    return findings
 
 
-def room_to_fork(nodes: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
+def room_to_fork(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
     """Check whether a host has enough memory for its servers while their child processes save."""
-    findings = []
     hosts: dict[str, list[NodeSample]] = {}
     for node in nodes:
         hosts.setdefault(host_of(node), []).append(node)
         if node.number("latest_fork_usec") > SLOW_FORK_US:
-            findings.append(
-                Finding(
-                    WARNING, "slow-fork", node.address, "The server stalls whenever it saves",
-                    f"The last fork took {node.number('latest_fork_usec') / 1000:.0f} ms.",
-                    "Use more, smaller servers, and turn huge pages off (transparent_hugepage=madvise).",
-                )
+            yield Finding(
+                WARNING, "slow-fork", node.address, "The server stalls whenever it saves",
+                f"The last fork took {node.number('latest_fork_usec') / 1000:.0f} ms.",
+                "Use more, smaller servers, and turn huge pages off (transparent_hugepage=madvise).",
             )  # fmt: skip
     for host, members in hosts.items():
         whole = max(node.number("total_system_memory") for node in members)
         used = sum(max(node.number("used_memory_rss"), node.number("maxmemory")) for node in members)
         largest = max(max(node.number("used_memory"), node.number("maxmemory")) for node in members)
         if whole and used + largest > whole:
-            findings.append(
-                Finding(
-                    WARNING, "no-room-to-fork", host, "There is no room for a fork",
-                    f"The servers may take {size(used)} of {size(whole)}; while one saves, each page that is written "
-                    f"is copied: up to {size(largest)} more.",
-                    "Lower maxmemory, or add memory.",
-                )
+            yield Finding(
+                WARNING, "no-room-to-fork", host, "There is no room for a fork",
+                f"The servers may take {size(used)} of {size(whole)}; while one saves, each page that is written "
+                f"is copied: up to {size(largest)} more.",
+                "Lower maxmemory, or add memory.",
             )  # fmt: skip
-    return findings
 
 
-def sentinels(evidence: Evidence) -> list[Finding]:
-    findings = []
+def sentinels(evidence: Evidence) -> Iterator[Finding]:
     for address, answer in evidence.quorums.items():
         if not answer.startswith("OK"):
-            findings.append(
-                Finding(
-                    CRITICAL, "no-quorum", address, "The Sentinels cannot agree on a failover", answer,
-                    "Start those that are missing; SENTINEL RESET removes those that are gone for good.",
-                )
+            yield Finding(
+                CRITICAL, "no-quorum", address, "The Sentinels cannot agree on a failover", answer,
+                "Start those that are missing; SENTINEL RESET removes those that are gone for good.",
             )  # fmt: skip
     count = len([node for node in sample_of(evidence).nodes if node.role == SENTINEL])
     if 0 < count < SENTINELS_MIN:
-        findings.append(
-            Finding(
-                WARNING, "few-sentinels", ", ".join(evidence.quorums), f"There are only {count} Sentinels",
-                "If one fails, the rest have no majority for a failover.",
-                "Run three, on separate hosts.",
-            )
+        yield Finding(
+            WARNING, "few-sentinels", ", ".join(evidence.quorums), f"There are only {count} Sentinels",
+            "If one fails, the rest have no majority for a failover.",
+            "Run three, on separate hosts.",
         )  # fmt: skip
-    return findings
 
 
-def unlike(nodes: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
+def unlike(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
     """Find differences between the servers of one system."""
-    findings = []
     systems: dict[str, list[NodeSample]] = {}
     for node in nodes:
         systems.setdefault(node.system, []).append(node)
     for name, members in systems.items():
-        findings += [*clock_skew(members), *differing_users(members, evidence), *voters(name, evidence)]
+        yield from chain(clock_skew(members), differing_users(members, evidence), voters(name, evidence))
         versions = sorted({version_of(node) for node in members})
         if len(versions) > 1:
-            findings.append(
-                Finding(
-                    NOTICE, "versions", name, "The servers have different versions", ", ".join(versions),
-                    "Update the older ones, replicas first: `gossamer cluster rolling`.",
-                )
+            yield Finding(
+                NOTICE, "versions", name, "The servers have different versions", ", ".join(versions),
+                "Update the older ones, replicas first: `gossamer cluster rolling`.",
             )  # fmt: skip
             continue
         settings = {
             n.address: evidence.settings[n.address] for n in members if n.address in evidence.settings
         }
-        differing = differences(settings)
-        if differing:
-            findings.append(
-                Finding(
-                    NOTICE, "config-differs", name, "The servers are configured differently",
-                    ", ".join(differing), "`gossamer config diff TARGET` shows the differences.",
-                )
+        if differing := differences(settings):
+            yield Finding(
+                NOTICE, "config-differs", name, "The servers are configured differently",
+                ", ".join(differing), "`gossamer config diff TARGET` shows the differences.",
             )  # fmt: skip
-    return findings
 
 
-def clock_skew(members: Sequence[NodeSample]) -> list[Finding]:
+def clock_skew(members: Sequence[NodeSample]) -> Iterator[Finding]:
     def lead_s(node: NodeSample) -> float:
         """How far a clock is ahead of ours at least. It may be further ahead by the time that the reply took."""
         return node.number("server_time_usec") / 1e6 - node.at
 
     timed = [node for node in members if node.number("server_time_usec")]
     if not timed:
-        return []
+        return
     fast, slow = max(timed, key=lead_s), min(timed, key=lambda node: lead_s(node) + node.answer_ms / 1000)
     skew_s = lead_s(fast) - lead_s(slow) - slow.answer_ms / 1000
     if skew_s < CLOCK_SKEW_S:
-        return []
-    return [
-        Finding(
-            WARNING, "clock-skew", fast.address, f"Its clock is {skew_s:.0f} s ahead of that of {slow.address}",
-            "After a failover or a slot move, keys expire that much early or late, so a lock can be granted twice.",
-            "Synchronize the hosts' clocks with NTP.",
-        )
-    ]  # fmt: skip
+        return
+    yield Finding(
+        WARNING, "clock-skew", fast.address, f"Its clock is {skew_s:.0f} s ahead of that of {slow.address}",
+        "After a failover or a slot move, keys expire that much early or late, so a lock can be granted twice.",
+        "Synchronize the hosts' clocks with NTP.",
+    )  # fmt: skip
 
 
-def differing_users(members: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
+def differing_users(members: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
     """Compare the ACL users. Releases print the same rules differently, so between them only logins are compared."""
     if len(members) > 1 and (refusing := [n.address for n in members if evidence.users.get(n.address) == []]):
-        return [
-            Finding(
-                NOTICE, "no-config", ", ".join(refusing), "The ACL users were not compared",
-                "ACL LIST is disabled or denied.", "Use the user that `gossamer acl doctor` prints.",
-            )
-        ]  # fmt: skip
+        yield Finding(
+            NOTICE, "no-config", ", ".join(refusing), "The ACL users were not compared",
+            "ACL LIST is disabled or denied.", "Use the user that `gossamer acl doctor` prints.",
+        )  # fmt: skip
+        return
     is_one_release = len({(version_of(node), node.fields.get("redis_version")) for node in members}) == 1
     holders: dict[tuple[str, frozenset[str]], list[NodeSample]] = {}
     for node in members:
@@ -513,31 +463,27 @@ def differing_users(members: Sequence[NodeSample], evidence: Evidence) -> list[F
         (name, node) for (name, _), nodes in holders.items() if len(nodes) < len(members) for node in nodes
     ]
     if not differing:
-        return []
+        return
     names = ", ".join(sorted({name for name, _ in differing}))
     severity = WARNING if any(node.role == PRIMARY for _, node in differing) else NOTICE
-    return [
-        Finding(
-            severity, "users-differ", members[0].system, f"These ACL users differ between the servers: {names}",
-            "Users are not replicated: after a failover, a client may be refused or have other rights.",
-            "Run the same ACL SETUSER on every server, then ACL SAVE or CONFIG REWRITE.",
-        )
-    ]  # fmt: skip
+    yield Finding(
+        severity, "users-differ", members[0].system, f"These ACL users differ between the servers: {names}",
+        "Users are not replicated: after a failover, a client may be refused or have other rights.",
+        "Run the same ACL SETUSER on every server, then ACL SAVE or CONFIG REWRITE.",
+    )  # fmt: skip
 
 
-def voters(system: str, evidence: Evidence) -> list[Finding]:
+def voters(system: str, evidence: Evidence) -> Iterator[Finding]:
     """Check that a cluster with replicas keeps a majority when one primary fails."""
     nodes = [node for node in sample_of(evidence).nodes if node.system == system]
     if sum(bool(node.slots) for node in nodes) not in (1, 2) or all(node.role != REPLICA for node in nodes):
-        return []
+        return
     settings = [evidence.settings[node.address] for node in nodes if node.address in evidence.settings]
     lists = {frozenset(each.get("cluster-voters", "").replace(",", " ").split()) for each in settings}
     if len(lists) <= 1 and all(lists):
-        return []
-    return [
-        Finding(
-            WARNING, "no-failover", system, "The cluster cannot replace a dead primary",
-            "A failover needs the votes of most primaries, and one or two shards have no majority left.",
-            "Use three shards, or on Gossamer `gossamer config set TARGET cluster-voters ID,ID,ID`.",
-        )
-    ]  # fmt: skip
+        return
+    yield Finding(
+        WARNING, "no-failover", system, "The cluster cannot replace a dead primary",
+        "A failover needs the votes of most primaries, and one or two shards have no majority left.",
+        "Use three shards, or on Gossamer `gossamer config set TARGET cluster-voters ID,ID,ID`.",
+    )  # fmt: skip

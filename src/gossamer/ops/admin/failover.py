@@ -217,11 +217,7 @@ def direct_failover(
             reason = "that needs Redis 6.2 or later, and the right to send FAILOVER"
             raise Stop(f"[ERR] {primary} cannot hand over: {reason} ({error})") from None
         raise
-
-    def has_ended() -> bool:
-        return primary.info("replication").get("master_failover_state", "no-failover") == "no-failover"
-
-    wait_for(has_ended, session.options.wait_s + RETRY_S)
+    wait_for(lambda: not status_of(primary).is_handing_over, session.options.wait_s + RETRY_S)
     if not status_of(successor).is_primary:
         raise Stop(
             f"[ERR] {successor} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."

@@ -22,7 +22,7 @@ def powerful_users(
         has_list = bool(settings.get(node.address, {}).get("allowed-peers"))
         # Unless the target names the Sentinels, only a subscription hints at them.
         may_be_monitored = node.system in monitored or (
-            node.number("connected_slaves")
+            node.status.connected_replicas
             and node.number("pubsub_channels")
             and not node.number("cluster_enabled")
         )

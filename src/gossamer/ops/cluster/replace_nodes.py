@@ -10,6 +10,7 @@ If the new nodes could not load the data, this is reported before anything chang
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
@@ -43,10 +44,10 @@ from gossamer.ops.cluster.view import (
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.quorum import MEMBERS_MIN
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Address
-from gossamer.ops.common.waiting import POLL_S
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.server_info import expiring_hashes
 
 COMMON_RDB_VERSION: Final = 11  # the RDB version that Valkey sends to older replicas and to Redis
@@ -244,26 +245,22 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
     primary.read()
     syncs = number_in(primary.info("stats"), "sync_full")
     max_syncs = syncs + SYNC_ATTEMPTS * max(1, sum(node.primary == primary.node_id for node in primary.known))
-    before: tuple[int, int] | None = None
-    changed_s = reported_s = time.monotonic()
-    while not status_in(fields := replica.info("default")).is_linked:
-        now_s = time.monotonic()
-        progress = (number_in(fields, "master_sync_read_bytes"), number_in(fields, "loading_loaded_bytes"))
-        if progress != before:
-            before, changed_s = progress, now_s
-        if (
-            now_s - changed_s > session.options.wait_s
-            or number_in(primary.info("stats"), "sync_full") > max_syncs
-        ):
+    progress, changed_s, reported_s = (0, 0), 0.0, 0.0
+    for elapsed_s in attempts(math.inf):
+        status = status_of(replica)
+        if status.is_linked:
+            break
+        if status.sync_progress != progress:
+            progress, changed_s = status.sync_progress, elapsed_s
+        is_stalled = elapsed_s - changed_s > session.options.wait_s
+        if is_stalled or number_in(primary.info("stats"), "sync_full") > max_syncs:
             raise Stop(
                 f"[ERR] {replica} cannot synchronize with {primary}: "
-                f"{status_in(fields).sync_error or status_in(fields).refusal or 'see its log'}. "
-                "Run the same command again to resume."
+                f"{status.sync_error or status.refusal or 'see its log'}. Run the same command again to resume."
             )
-        if now_s - reported_s > REPORT_S:
-            reported_s = now_s
+        if elapsed_s - reported_s > REPORT_S:
+            reported_s = elapsed_s
             session.print_line(f"*** Waiting for {replica} to synchronize: {size_text(max(progress))} so far")
-        time.sleep(POLL_S)
     refuse_diverged(replica)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from gossamer.base.copies import Copy, has_collapsed, objection
-from gossamer.base.info import copy_in, info_fields, number_in
+from gossamer.base.info import copy_in, info_fields, is_numbered, number_in
 from gossamer.ops.common.client import Reply, Word, text_of
 from gossamer.ops.common.discovery import divergence_in, primary_in
 from gossamer.ops.common.quorum import QuorumStatus, quorum_in
@@ -29,11 +29,16 @@ class ReplicationStatus:
     quorum: QuorumStatus
     guard: str  # a primary's state under `safe-start-guard`: waiting, outdated, conflict or serving
     is_loading: bool
+    is_handing_over: bool  # a FAILOVER that it was sent has not ended
+    connected_replicas: int
+    stream_readers: int  # those of them that listen on no port, such as `backup follow`
+    backlog_bytes: int  # the configured size
     # The rest describes a replica.
     primary: Address | None
     priority: int  # 0: it must not be promoted
     is_linked: bool
     is_syncing: bool
+    sync_progress: tuple[int, int]  # bytes of the snapshot that it has received, and that it has loaded
     unlinked_s: int
     refusal: str  # why its `safe-start-guard` refuses the primary's data set
     sync_error: str  # why it could not load the primary's snapshot
@@ -74,10 +79,18 @@ def status_in(fields: dict[str, str]) -> ReplicationStatus:
         quorum=quorum_in(fields),
         guard=fields.get("safe_start_state", ""),
         is_loading=fields.get("loading") == "1",
+        is_handing_over=fields.get("master_failover_state", "no-failover") != "no-failover",
+        connected_replicas=number_in(fields, "connected_slaves"),
+        stream_readers=sum(",port=0," in text for name, text in fields.items() if is_numbered(name, "slave")),
+        backlog_bytes=number_in(fields, "repl_backlog_size"),
         primary=primary_in(fields),
         priority=number_in(fields, "slave_priority", 100),
         is_linked=fields.get("master_link_status") == "up",
         is_syncing=fields.get("master_sync_in_progress") == "1",
+        sync_progress=(
+            number_in(fields, "master_sync_read_bytes"),
+            number_in(fields, "loading_loaded_bytes"),
+        ),
         unlinked_s=number_in(fields, "master_link_down_since_seconds"),
         refusal=fields.get("master_sync_refused", ""),
         sync_error=fields.get("master_sync_last_error", ""),
