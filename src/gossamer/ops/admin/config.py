@@ -140,9 +140,9 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
             server for server in opened.servers if report_change(session, server, before, plan[str(server)])
         ]
         session.document["changes"] = [str(server) for server in changed]
+        if session.options.dry_run:
+            return 0
         if changed:
-            if session.options.dry_run:
-                return 0
             if not session.agreed("Change it? (type 'yes' to accept): "):
                 return 1
             steps = [(server, rest) for server in changed if rest]
@@ -150,8 +150,6 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
                 switches = [(server, {"durability": wanted["durability"]}) for server in switch.servers]
                 steps = steps + switches if switch.is_on else switches + steps  # a quorum needs the AOF
             change_all(session, steps, before)
-        elif session.options.dry_run:
-            return 0
         # Rewrite the files even if nothing changed: an earlier run may have been killed at this point.
         unsaved = sum(
             not write_file(session, server, wanted) for server in opened.servers if plan[str(server)]
@@ -255,18 +253,13 @@ def write_file(session: Session, server: InspectedServer, wanted: Settings) -> b
 
 def wait_for_append_only_file(session: Session, server: InspectedServer) -> None:
     """Wait until the AOF holds all keys. Raises Stop if it is not written, because the server would restart empty."""
-    fields = server.info("persistence")
+    fields: dict[str, str] = {}
 
     def is_written() -> bool:
-        nonlocal fields
-        fields = server.info("persistence")
-        is_busy = "1" in (fields.get("aof_rewrite_in_progress"), fields.get("aof_rewrite_scheduled"))
-        return not is_busy
+        fields.update(server.info("persistence"))
+        return "1" not in (fields.get("aof_rewrite_in_progress"), fields.get("aof_rewrite_scheduled"))
 
-    def report() -> None:
-        session.put(".")
-
-    is_done = wait_for(is_written, session.options.wait_s, report)
+    is_done = wait_for(is_written, session.options.wait_s, lambda: session.put("."))
     if not is_done or fields.get("aof_last_bgrewrite_status") != "ok":
         reason = "failed" if is_done else f"is not written after {session.options.wait_s:.0f} s (--wait)"
         raise Stop(

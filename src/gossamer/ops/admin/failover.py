@@ -47,7 +47,7 @@ from gossamer.ops.common.system_nodes import (
     open_system,
 )
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.common.waiting import attempts, wait_for
+from gossamer.ops.common.waiting import retry_refused, wait_for
 
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
@@ -238,11 +238,7 @@ def follow(session: Session, successor: InspectedServer, others: list[InspectedS
     address = successor.address
     for other in others:
         other.call("REPLICAOF", address.host, address.port)
-
-    def all_linked() -> bool:
-        return all(status_of(other).is_linked for other in others)
-
-    if not wait_for(all_linked, session.options.wait_s):
+    if not wait_for(lambda: all(status_of(other).is_linked for other in others), session.options.wait_s):
         raise Stop(f"[ERR] {successor} is the primary, but not all others have reached it: see their logs.")
     for server in [successor, *others]:
         save_role(session, server)
@@ -513,27 +509,17 @@ def switch(session: Session, target: Target, sentinel: Connection, before: Addre
     """Let the Sentinels do the failover while writes are paused. Returns the new primary."""
     name = target.sentinel_name
 
-    def has_moved() -> bool:
-        return primary_by(sentinel, name) != before
-
-    for _ in attempts(session.options.wait_s, RETRY_S):
+    def attempt() -> Address:
         with writes_held(session, target, before):
-            try:
-                sentinel.call("SENTINEL", "FAILOVER", name)
-            except Refused as error:
-                if error.code() not in NOT_YET:
-                    raise
-                refusal = error
-            else:
-                if not wait_for(has_moved, session.options.wait_s):
-                    raise Stop(
-                        f"[ERR] {before} is still the primary: the log of {sentinel.address} says why."
-                    )
-                after = primary_by(sentinel, name)
-                # Otherwise the old primary would accept the paused writes.
-                send_with_retry(session, target, before, "REPLICAOF", after.host, after.port)
-                return after
-    raise refusal
+            sentinel.call("SENTINEL", "FAILOVER", name)
+            if not wait_for(lambda: primary_by(sentinel, name) != before, session.options.wait_s):
+                raise Stop(f"[ERR] {before} is still the primary: the log of {sentinel.address} says why.")
+            after = primary_by(sentinel, name)
+            # Otherwise the old primary would accept the paused writes.
+            send_with_retry(session, target, before, "REPLICAOF", after.host, after.port)
+            return after
+
+    return retry_refused(attempt, lambda error: error.code() in NOT_YET, session.options.wait_s, RETRY_S)
 
 
 @contextmanager

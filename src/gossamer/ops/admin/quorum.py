@@ -11,13 +11,13 @@ from typing import Final
 
 from gossamer.ops.admin.failover import agreed, declined, save_role
 from gossamer.ops.admin.quorum_group import Participant, QuorumGroup, groups_in
-from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_status
+from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, require_status, wait_for_status
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumMember, QuorumStatus
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named, open_system
 from gossamer.ops.common.targets import Target, TargetError, parse_address
-from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.waiting import attempts
 
 UNHEALTHY: Final = 3
 
@@ -70,7 +70,7 @@ def report_group(session: Session, group: QuorumGroup) -> dict[str, object]:
         log = ", log at term {}, offset {}".format(*own.position) if own else ""
         session.print_line(f"    {member.member_id} {member.address} {state}{log}")
         members.append(asdict(member) | {"state": state, "position": own.position if own else None})
-    ids = [member.member_id for member in status.members]
+    ids = status.member_ids()
     others = [each for each in group.participants if each.status.member_id not in ids and each is not best]
     for each in others:
         reason = each.status.problem or (
@@ -131,11 +131,9 @@ def run_remove(session: Session, target: Target, name: str) -> int:
         offset = quorum_of(primary.server).position[1]
 
         def is_committed(status: QuorumStatus) -> bool:
-            is_listed = any(each.member_id == member.member_id for each in status.members)
-            return status.commit_offset >= offset and not is_listed
+            return status.commit_offset >= offset and member.member_id not in status.member_ids()
 
-        if not wait_for_status(session, primary.server, is_committed):
-            raise Stop(f"[ERR] No majority has confirmed the removal: {describe_quorum(primary.server)}.")
+        require_status(session, primary.server, is_committed, "No majority has confirmed the removal")
         session.document["removed"] = member.member_id
         session.print_line(f"[OK] {primary.server}: {describe_quorum(primary.server)}")
         return 0
@@ -197,12 +195,11 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
     for server in [] if is_cluster else [survivor, *others]:
         save_role(session, server)
     count = sum(bool(each.status.state) for each in group.participants)
-    if not wait_for_status(
-        session, survivor, lambda s: s.online >= count and (s.is_serving or count < MEMBERS_MIN)
-    ):
-        raise Stop(
-            f"[ERR] The group is founded, but not all survivors have joined: {describe_quorum(survivor)}."
-        )
+
+    def have_joined(status: QuorumStatus) -> bool:
+        return status.online >= count and (status.is_serving or count < MEMBERS_MIN)
+
+    require_status(session, survivor, have_joined, "The group is founded, but not all survivors have joined")
     if count >= MEMBERS_MIN:
         session.print_line(f"[OK] {survivor}: {describe_quorum(survivor)}")
     else:
@@ -215,16 +212,10 @@ def force_group(session: Session, group: QuorumGroup, is_cluster: bool) -> int:
 
 def send_force(session: Session, survivor: InspectedServer) -> str:
     """Send REPLCONF QUORUM FORCE. It is repeated only after an error reply, which means that it did not run."""
-    replies: list[str] = []
-
-    def is_accepted() -> bool:
+    for _ in attempts(session.options.wait_s):
         try:
-            replies.append(text_of(survivor.call("REPLCONF", "QUORUM", "FORCE")))
+            return text_of(survivor.call("REPLCONF", "QUORUM", "FORCE"))
         except Refused as error:
             if error.is_denial():
                 raise
-        return bool(replies)
-
-    if not wait_for(is_accepted, session.options.wait_s):
-        raise Stop(f"[ERR] {survivor} is still fetching writes, and nothing was forced.")
-    return replies[0]
+    raise Stop(f"[ERR] {survivor} is still fetching writes, and nothing was forced.")

@@ -46,7 +46,7 @@ class QuorumGroup:
 
     def members(self) -> list[Participant]:
         """The members that answer."""
-        ids = [member.member_id for member in self.best().status.members]
+        ids = self.best().status.member_ids()
         return [each for each in self.participants if each.status.member_id in ids]
 
     def missing(self) -> list[QuorumMember]:

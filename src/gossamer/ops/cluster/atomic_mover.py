@@ -5,7 +5,7 @@ The handover is the last phase of such a migration, in which the slots change th
 
 from __future__ import annotations
 
-import time
+import math
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,6 +14,7 @@ from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.waiting import attempts
 
 POLL_S: Final = 0.02
 REPORT_S: Final = 5.0
@@ -104,17 +105,17 @@ def wait_until_idle(session: Session, migration: MigrationOptions, *members: Mem
     The servers end a stalled transfer after repl-timeout. A handover has no timeout, so --timeout limits the wait.
     """
     for member in members:
-        reported_s = transferred_s = time.monotonic()
-        while doing := activity(member):
-            now_s = time.monotonic()
+        reported_s = transferred_s = 0.0
+        for elapsed_s in attempts(math.inf, POLL_S):
+            if not (doing := activity(member)):
+                break
             if doing != HANDOVER:
-                transferred_s = now_s
-            elif now_s - transferred_s > migration.timeout_ms / 1000:
+                transferred_s = elapsed_s
+            elif elapsed_s - transferred_s > migration.timeout_ms / 1000:
                 raise Stop(
                     f"[ERR] The slot handover at {member} waits for a node on the cluster bus. The slots refuse "
                     "writes until it answers or is marked as failed. Then run the same command again."
                 )
-            if now_s - reported_s > REPORT_S:
-                reported_s = now_s
+            if elapsed_s - reported_s > REPORT_S:
+                reported_s = elapsed_s
                 session.print_error(f"*** Waiting for {member}: {doing}")
-            time.sleep(POLL_S)

@@ -7,9 +7,10 @@ a killed run, the same command finishes the work from its journal, a file with t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from gossamer.ops.cluster.check import check
@@ -20,10 +21,9 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.session import Session, Stop, stop_on
-from gossamer.ops.common.waiting import wait_for
+from gossamer.ops.common.waiting import retry_refused, wait_for
 
 PRIMARIES_MIN: Final = 3
-MEET_AGAIN_S: Final = 1
 MEETS_AT_ONCE: Final = 100
 SAME_HOST: Final = 1000  # the cost of a replica on the same host as its primary
 SAME_ZONE: Final = 100  # ... in the same zone as its primary
@@ -276,7 +276,10 @@ def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
             except Refused:
                 if member.me.config_epoch == 0 and len(member.known) == 1:
                     raise
-        introduce(session, view.members[0], view.members[1:], view.members)
+        session.print_line(">>> Sending CLUSTER MEET messages to join the cluster")
+        for member in view.members[1:]:
+            member.cluster("MEET", *view.members[0].bus())
+        wait_to_join(session, view.members[1:], view.members, is_shown=True)
         for replica_id, primary_id in role_plan.primary_of.items():
             replica = view.find(replica_id)
             assert replica is not None
@@ -293,45 +296,30 @@ def replicas_known(member: Member) -> int:
     return sum(node.role == "replica" for node in member.known)
 
 
-def introduce(
-    session: Session, first: Member, others: Sequence[Member], all_members: Sequence[Member]
-) -> None:
-    """Introduce the other nodes to the first one, and wait. Raises Stop with the pairs that cannot meet."""
-    session.print_line(">>> Sending CLUSTER MEET messages to join the cluster")
-    for member in others:
-        member.cluster("MEET", *first.bus())
-    session.print_line("Waiting for the cluster to join")
-    wait_to_join(session, others, all_members, session.put)
-    session.print_line()
-
-
 def wait_to_join(
-    session: Session,
-    newcomers: Sequence[Member],
-    all_nodes: Sequence[Member],
-    put: Callable[[str], None] | None = None,
+    session: Session, newcomers: Sequence[Member], all_nodes: Sequence[Member], is_shown: bool = False
 ) -> None:
-    """Wait until all nodes know each other; `put` prints a dot each second. Raises Stop on timeout."""
-    seconds = 0
+    """Wait until all nodes know each other; if `is_shown`, with a dot each second. Raises Stop on timeout."""
 
     def each_second() -> None:
-        nonlocal seconds
-        seconds += 1
-        if put is not None:
-            put(".")
-        if seconds % MEET_AGAIN_S == 0:
-            meet_all(newcomers, all_nodes)
+        if is_shown:
+            session.put(".")
+        meet_all(newcomers, all_nodes)
 
     def all_know_all() -> bool:
         for member in all_nodes:
             member.read()
         return all(knows_all(member, all_nodes) for member in all_nodes)
 
+    if is_shown:
+        session.print_line("Waiting for the cluster to join")
     if not wait_for(all_know_all, session.options.wait_s, each_second):
         lines = "\n".join(f"[ERR] {line}" for line in unreachable_pairs(all_nodes))
         raise Stop(
             f"\n{lines}\n[ERR] The nodes cannot connect. Open their bus ports and run the same command again."
         )
+    if is_shown:
+        session.print_line()
 
 
 def meet_all(newcomers: Sequence[Member], all_nodes: Sequence[Member]) -> None:
@@ -371,17 +359,5 @@ def unreachable_pairs(members: Sequence[Member]) -> list[str]:
 
 def replicate(session: Session, replica: Member, primary_id: str) -> None:
     """Make a node the replica of another one, as soon as it knows that one."""
-    problem: list[Refused] = []
-
-    def attached() -> bool:
-        try:
-            replica.cluster("REPLICATE", primary_id)
-        except Refused as error:
-            if "nknown node" not in error.text:
-                raise
-            problem[:] = [error]
-            return False
-        return True
-
-    if not wait_for(attached, session.options.wait_s):
-        raise problem[0]
+    request = partial(replica.cluster, "REPLICATE", primary_id)
+    retry_refused(request, lambda error: "nknown node" in error.text, session.options.wait_s)

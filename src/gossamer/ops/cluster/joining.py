@@ -18,15 +18,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.create import interleave_hosts, knows_all
-from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
+from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, staying
 from gossamer.ops.cluster.plan import Move
-from gossamer.ops.cluster.quorum_steps import (
-    former_member,
-    found_groups,
-    guarded,
-    incomplete_quorum,
-    replicas_of,
-)
+from gossamer.ops.cluster.quorum_steps import former_member, found_groups, guarded, incomplete_quorum
 from gossamer.ops.cluster.rebalance import Share, by_slots
 from gossamer.ops.cluster.steps import (
     Assign,
@@ -39,7 +33,7 @@ from gossamer.ops.cluster.steps import (
     Step,
     Wait,
 )
-from gossamer.ops.cluster.view import Member, ranges_text
+from gossamer.ops.cluster.view import Member, ranges_text, replicas_of, serving
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
 from gossamer.ops.common.replication import best_replica
 
@@ -79,7 +73,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
         or new_shards(state, members, wanted)
         or roles_step(state, members, wanted, not absent_nodes(members))
         or long_dead(state, members, wanted)
-        or incomplete_quorum(state, members)
+        or incomplete_quorum(state, members, serving(members))
     )
     safe = guarded(state, members, step)
     if isinstance(safe, Wait) and state.quorums:  # the wait may be for a quorum member that is gone
@@ -245,7 +239,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -
         ordered = interleave_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
         recipients = [member for member in ordered if member in empty]
         if state.quorums:  # prefer the nodes that already have replicas for their quorum group
-            recipients.sort(key=lambda member: -len(replicas_of(member, members)))
+            recipients.sort(key=lambda member: -len(replicas_of(member.node_id, members)))
         recipients = recipients[:missing]
         if step := found_groups(state, members, recipients, wanted):
             return step

@@ -22,7 +22,7 @@ from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.passwords import current, renewed
 from gossamer.ops.common.refusals import is_login_error
 from gossamer.ops.common.session import Session, Stop
-from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.waiting import retry_refused
 from gossamer.ops.data.dataset import DataError
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -94,15 +94,14 @@ class KeyMover:
         small = [(slot, count) for slot, count in counts.items() if count <= self.pace.keys]
         if len(small) < 2 or self.forms_differ:
             return moved
-        source, options = self.source, self.session.options
+        source = self.source
         with source.selected(database):
             while small:
                 group = next(slot_groups(small, self.pace.keys))
                 del small[: len(group)]
                 found = zip(group, source.keys_in_slots(group), strict=True)
                 batches = {slot: keys for (slot, _), keys in found if keys}
-                words = migrate_words(self.target_address(), database, self.timeout_ms, options.access, False)
-                source.connection.set_timeout(self.timeout_ms / 1000 * 2 + 5)
+                words = self.prepare_migrate(replaces=False)
                 started_s = time.monotonic()
                 replies = source.connection.call_each([[*words, "KEYS", *keys] for keys in batches.values()])
                 self.pace.record(sum(map(len, batches.values())), time.monotonic() - started_s)
@@ -113,10 +112,20 @@ class KeyMover:
                         raise Refused(source.address, reply)
         return moved
 
-    def target_address(self) -> Address:
-        """The target's address as the source knows it."""
-        known = self.source.known
-        return next((n.address for n in known if n.node_id == self.target.node_id), self.target.address)
+    def prepare_migrate(self, replaces: bool) -> list[Word]:
+        """Give the source time for a MIGRATE from its selected database. Returns the arguments, without the keys."""
+        source, target, access = self.source, self.target, self.session.options.access
+        source.connection.set_timeout(self.timeout_ms / 1000 * 2 + 5)
+        # The source may know the target by another address than we do.
+        address = next((n.address for n in source.known if n.node_id == target.node_id), target.address)
+        words: list[Word] = ["MIGRATE", address.host, address.port, "", source.database, self.timeout_ms]
+        if replaces:
+            words.append("REPLACE")
+        if access.user:
+            words += ["AUTH2", access.user, current(access.password)]
+        elif access.password:
+            words += ["AUTH", current(access.password)]
+        return words
 
     def move(self, slot: int, keys: Sequence[bytes]) -> None:
         if self.migrate(keys, replaces=False):
@@ -128,32 +137,24 @@ class KeyMover:
 
     def migrate(self, keys: Sequence[bytes], replaces: bool) -> bool:
         """MIGRATE. False if some keys stay because the target has them, or cannot read their format."""
-        source, options = self.source, self.session.options
-        target_address = self.target_address()
-        source.connection.set_timeout(self.timeout_ms / 1000 * 2 + 5)
-        deadline_s = time.monotonic() + min(self.timeout_ms / 1000, RETRY_FOR_S)
-        may_renew = True
-        while True:
-            sent = current(options.access.password)
-            words = migrate_words(target_address, source.database, self.timeout_ms, options.access, replaces)
-            try:
-                if self.forms_differ:
-                    return self.migrate_unambiguous(words, keys)
-                source.call(*words, "KEYS", *keys)
-                return True
-            except Refused as error:
-                if any(part in error.text for part in ("BUSYKEY", *NOT_LOADED)):
-                    return False
-                if (
-                    may_renew
-                    and is_login_error(error.error.message)
-                    and renewed(options.access.password, sent)
-                ):
-                    may_renew = False
-                    continue
-                if time.monotonic() > deadline_s or not any(part in error.text for part in TRANSIENT):
-                    raise
-            time.sleep(RETRY_S)
+        timeout_s = min(self.timeout_ms / 1000, RETRY_FOR_S)
+        return retry_refused(lambda: self.try_migrate(keys, replaces), is_transient, timeout_s, RETRY_S)
+
+    def try_migrate(self, keys: Sequence[bytes], replaces: bool, may_renew: bool = True) -> bool:
+        password = self.session.options.access.password
+        sent = current(password)
+        words = self.prepare_migrate(replaces)
+        try:
+            if self.forms_differ:
+                return self.migrate_unambiguous(words, keys)
+            self.source.call(*words, "KEYS", *keys)
+            return True
+        except Refused as error:
+            if any(part in error.text for part in ("BUSYKEY", *NOT_LOADED)):
+                return False
+            if may_renew and is_login_error(error.error.message) and renewed(password, sent):
+                return self.try_migrate(keys, replaces, may_renew=False)
+            raise
 
     @cached_property
     def forms_differ(self) -> bool:
@@ -272,6 +273,10 @@ class KeyMover:
         call_on_local_key(stray.connection, "DEL", key)
 
 
+def is_transient(error: Refused) -> bool:
+    return any(part in error.text for part in TRANSIENT)
+
+
 def call_on_local_key(connection: Connection, command: str, key: bytes) -> object:
     """Run a command on this node's own copy of a key of an open slot. None if the key has left the node."""
     reply = connection.call_each([["ASKING"], [command, key]])[1]
@@ -280,20 +285,6 @@ def call_on_local_key(connection: Connection, command: str, key: bytes) -> objec
     if reply.code() != b"ASK":
         raise Refused(connection.address, reply)
     return None
-
-
-def migrate_words(
-    target_address: Address, database: int, timeout_ms: int, access: Access, replaces: bool
-) -> list[Word]:
-    """The arguments of a MIGRATE, without the keys."""
-    words: list[Word] = ["MIGRATE", target_address.host, target_address.port, "", database, timeout_ms]
-    if replaces:
-        words.append("REPLACE")
-    if access.user:
-        words += ["AUTH2", access.user, current(access.password)]
-    elif access.password:
-        words += ["AUTH", current(access.password)]
-    return words
 
 
 def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes) -> None:

@@ -107,14 +107,10 @@ def admit_node(session: Session, others: list[Member], new: Member, primary: Mem
     session.print_line(f">>> Send CLUSTER MEET to node {new} to make it join the cluster.")
     if not knows_all(new, others):
         new.cluster("MEET", *others[0].bus())
-    if primary is None:
-        wait_to_join(session, [new], [*others, new])
-        return
-    session.print_line("Waiting for the cluster to join")
-    wait_to_join(session, [new], [*others, new], session.put)
-    session.print_line()
-    session.print_line(f">>> Configure node as replica of {primary}.")
-    replicate(session, new, primary.node_id)
+    wait_to_join(session, [new], [*others, new], is_shown=primary is not None)
+    if primary is not None:
+        session.print_line(f">>> Configure node as replica of {primary}.")
+        replicate(session, new, primary.node_id)
 
 
 def report_membership(session: Session, view: ClusterView, new: Member, primary: Member | None) -> None:
@@ -129,9 +125,7 @@ def report_membership(session: Session, view: ClusterView, new: Member, primary:
         session.print_line(f"*** {new} has durability quorum: give it two replicas before it gets slots.")
     elif quorum_of(primary).group:
         member_id = quorum_of(new).member_id
-        if wait_for_status(
-            session, primary, lambda status: member_id in [m.member_id for m in status.members]
-        ):
+        if wait_for_status(session, primary, lambda status: member_id in status.member_ids()):
             session.print_line(f">>> {primary}: {describe_quorum(primary)}")
         else:
             session.print_line(f"*** {new} is no member yet: it joins once it has caught up with {primary}.")

@@ -14,13 +14,9 @@ from collections.abc import Sequence
 
 from gossamer.ops.cluster.create import spread
 from gossamer.ops.cluster.steps import Attach, DesiredLayout, Promote, Release, State, Step, Wait
-from gossamer.ops.cluster.view import Member
+from gossamer.ops.cluster.view import Member, replicas_of, serving
 
 Shards = list[tuple[Member, list[Member]]]  # each primary with slots, and its replicas that stay
-
-
-def serving(members: Sequence[Member]) -> list[Member]:
-    return [member for member in members if member.is_primary and member.me.slots]
 
 
 def ordinal(member: Member) -> int:
@@ -47,10 +43,7 @@ def are_numbered(members: Sequence[Member]) -> bool:
 
 
 def shards_of(members: Sequence[Member], kept: Sequence[Member]) -> Shards:
-    return [
-        (primary, [m for m in kept if not m.is_primary and m.me.primary == primary.node_id])
-        for primary in serving(members)
-    ]
+    return [(primary, replicas_of(primary.node_id, kept)) for primary in serving(members)]
 
 
 def release(members: Sequence[Member], wanted: DesiredLayout) -> Step | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumStatus, quorum_in
 from gossamer.ops.common.replication import ServerInfo
@@ -17,12 +17,14 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.data.server_info import info_of
 
+Condition = Callable[[QuorumStatus], bool]
+
 
 def quorum_of(server: ServerInfo) -> QuorumStatus:
     return quorum_in(info_of(server, "replication"))
 
 
-def wait_for_status(session: Session, server: ServerInfo, condition: Callable[[QuorumStatus], bool]) -> bool:
+def wait_for_status(session: Session, server: ServerInfo, condition: Condition) -> bool:
     return wait_for(
         lambda: condition(quorum_of(server)), 0 if session.options.dry_run else session.options.wait_s
     )
@@ -38,18 +40,21 @@ def describe_quorum(primary: ServerInfo) -> str:
     return "; ".join(filter(None, parts))
 
 
+def require_status(session: Session, primary: ServerInfo, condition: Condition, problem: str) -> None:
+    """Wait for a status. After --wait, raises Stop with the problem and the quorum's state."""
+    if not wait_for_status(session, primary, condition):
+        raise Stop(f"[ERR] {problem}: {describe_quorum(primary)}.")
+
+
 def wait_until_serving(session: Session, primary: ServerInfo) -> None:
-    if not wait_for_status(session, primary, lambda status: not status.is_unavailable):
-        raise Stop(f"[ERR] {primary} is the primary, but has no quorum: {describe_quorum(primary)}.")
+    problem = f"{primary} is the primary, but has no quorum"
+    require_status(session, primary, lambda status: not status.is_unavailable, problem)
 
 
 def wait_for_members(session: Session, primary: ServerInfo, count: int) -> None:
     """Wait until the primary serves, and this many members confirm its writes."""
-    if not wait_for_status(session, primary, lambda status: status.is_serving and status.online >= count):
-        raise Stop(
-            f"[ERR] The quorum of {primary} is not complete after {session.options.wait_s:.0f} s (--wait): "
-            f"{describe_quorum(primary)}."
-        )
+    problem = f"The quorum of {primary} is not complete after {session.options.wait_s:.0f} s (--wait)"
+    require_status(session, primary, lambda status: status.is_serving and status.online >= count, problem)
 
 
 def refuse_non_member(successor: ServerInfo, others: Iterable[ServerInfo]) -> None:
@@ -64,31 +69,32 @@ def refuse_non_member(successor: ServerInfo, others: Iterable[ServerInfo]) -> No
         )
 
 
-def primary_of(view: ClusterView, member: Member) -> Member | None:
-    return member if member.is_primary else view.find(member.me.primary)
+def serving_primary_of(view: ClusterView, member: Member) -> Member | None:
+    """The primary of a node's shard, if it answers and has slots."""
+    primary = member if member.is_primary else view.find(member.me.primary)
+    return primary if primary is not None and primary.me.slots else None
 
 
 def wait_for_spare_member(session: Session, view: ClusterView, member: Member) -> None:
     """Wait until the shard can serve without this node. Raises Stop."""
-    primary = primary_of(view, member)
+    primary = serving_primary_of(view, member)
     own = quorum_of(member)
-    if primary is None or not primary.me.slots or not own.is_member:
+    if primary is None or not own.is_member:
         return
 
     def can_spare(status: QuorumStatus) -> bool:
         is_offline = any(each.member_id == own.member_id for each in status.offline())
         return not status.group or (status.is_serving and (is_offline or status.failures_tolerated > 0))
 
-    if not wait_for_status(session, primary, can_spare):
-        raise Stop(
-            f"[ERR] Without {member}, the shard of {primary} would have no quorum: {describe_quorum(primary)}."
-        )
+    require_status(
+        session, primary, can_spare, f"Without {member}, the shard of {primary} would have no quorum"
+    )
 
 
 def refuse_needed_member(session: Session, view: ClusterView, member: Member) -> None:
     """Raise Stop unless this running node can be removed from the shard's quorum permanently."""
-    primary = primary_of(view, member)
-    if primary is None or not primary.me.slots or not quorum_of(member).is_member:
+    primary = serving_primary_of(view, member)
+    if primary is None or not quorum_of(member).is_member:
         return
     if len(quorum_of(primary).members) == MEMBERS_MIN:
         raise Stop(
@@ -101,13 +107,10 @@ def wait_for_removal(session: Session, view: ClusterView, member_id: str) -> Non
     """Wait until no primary counts the member with this ID, which the cluster has forgotten."""
 
     def is_removed(status: QuorumStatus) -> bool:
-        return len(status.members) <= MEMBERS_MIN or all(
-            each.member_id != member_id for each in status.members
-        )
+        return len(status.members) <= MEMBERS_MIN or member_id not in status.member_ids()
 
-    for primary in view.primaries() if member_id else ():
+    for primary in serving(view.members) if member_id else ():
         with suppress(Refused):  # it has become a replica and is loading a snapshot
-            if primary.me.slots and not wait_for_status(session, primary, is_removed):
-                raise Stop(
-                    f"[ERR] {primary} still counts the removed node as a member: {describe_quorum(primary)}."
-                )
+            require_status(
+                session, primary, is_removed, f"{primary} still counts the removed node as a member"
+            )

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gossamer.ops.cluster.placement import attach_across_machines, serving, shards_of, staying
+from gossamer.ops.cluster.placement import attach_across_machines, shards_of, staying
 from gossamer.ops.cluster.steps import (
     Attach,
     DesiredLayout,
@@ -22,17 +22,13 @@ from gossamer.ops.cluster.steps import (
     Step,
     Wait,
 )
-from gossamer.ops.cluster.view import Member
+from gossamer.ops.cluster.view import Member, replicas_of, serving
 from gossamer.ops.common.quorum import MEMBERS_MIN
-
-
-def replicas_of(primary: Member, members: Sequence[Member]) -> list[Member]:
-    return [member for member in members if not member.is_primary and member.me.primary == primary.node_id]
 
 
 def member_ids(state: State, members: Sequence[Member], primary: Member) -> set[str]:
     """The member IDs of the nodes in this primary's shard."""
-    nodes = [primary, *replicas_of(primary, members)]
+    nodes = [primary, *replicas_of(primary.node_id, members)]
     return {state.quorums[node.node_id].member_id for node in nodes if node.node_id in state.quorums}
 
 
@@ -54,13 +50,13 @@ def quorum_problem(state: State, members: Sequence[Member], primary: Member) -> 
     if status is None:
         return ""
     wanted = member_ids(state, members, primary)
-    if status.is_serving and not status.offline() and wanted == {each.member_id for each in status.members}:
+    if status.is_serving and not status.offline() and wanted == status.member_ids():
         return ""
     return f"the quorum of {primary} is not complete: {status.summary()}"
 
 
-def incomplete_quorum(state: State, members: Sequence[Member]) -> Step | None:
-    problems = (quorum_problem(state, members, primary) for primary in serving(members))
+def incomplete_quorum(state: State, members: Sequence[Member], primaries: Sequence[Member]) -> Step | None:
+    problems = (quorum_problem(state, members, primary) for primary in primaries)
     return next((Wait(problem) for problem in problems if problem), None)
 
 
@@ -74,15 +70,14 @@ def found_groups(
     free = [m for m in kept if m.node_id not in primaries and m.me.primary not in primaries]
     surplus = [m for _, replicas in shards if len(replicas) > wanted.replicas for m in replicas]
     for recipient in recipients:
-        status, replicas = state.quorums.get(recipient.node_id), replicas_of(recipient, members)
+        status, replicas = state.quorums.get(recipient.node_id), replicas_of(recipient.node_id, members)
         if status is None:
             continue
         if status.group and not replicas:
             return Release(f"{recipient}, whose former shard is gone", recipient.node_id)
         if len(replicas) < max(wanted.replicas, MEMBERS_MIN - 1) and (free or surplus):
             return attach_across_machines(free or surplus, [recipient])
-    problems = (quorum_problem(state, members, recipient) for recipient in recipients)
-    return next((Wait(problem) for problem in problems if problem), None)
+    return incomplete_quorum(state, members, recipients)
 
 
 def guarded(state: State, members: Sequence[Member], step: Step | None) -> Step | None:
@@ -90,7 +85,9 @@ def guarded(state: State, members: Sequence[Member], step: Step | None) -> Step 
     if not isinstance(step, Attach | Release | Promote):
         return step
     for primary in serving(members):
-        is_in_shard = any(replica.node_id == step.replica for replica in replicas_of(primary, members))
+        is_in_shard = any(
+            replica.node_id == step.replica for replica in replicas_of(primary.node_id, members)
+        )
         is_staying = isinstance(step, Attach) and step.primary == primary.node_id
         if is_in_shard and not is_staying and (problem := quorum_problem(state, members, primary)):
             return Wait(problem)

@@ -39,6 +39,7 @@ from gossamer.ops.cluster.view import (
     NoCluster,
     format_address,
     join_member,
+    serving,
     settled_view,
 )
 from gossamer.ops.common.client import Refused, Unreachable
@@ -124,7 +125,7 @@ def shards_from(journaled: dict[str, object]) -> list[Shard]:
 
 def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
     """Decide which new node replaces which old one. Raises Stop if that is impossible."""
-    primaries = [member for member in view.primaries() if member.me.slots]
+    primaries = serving(view.members)
     for member in new:
         if member in view.members or not is_empty(member):
             raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")

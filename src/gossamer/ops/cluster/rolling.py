@@ -16,11 +16,10 @@ from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import (
-    describe_quorum,
-    primary_of,
     quorum_of,
+    require_status,
+    serving_primary_of,
     wait_for_spare_member,
-    wait_for_status,
 )
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, open_view
@@ -85,7 +84,7 @@ def refuse_unsaved(member: Member) -> None:
 
 def wait_to_rejoin(session: Session, view: ClusterView, member: Member) -> None:
     """Wait until a restarted member of a shard with `durability quorum` confirms writes again."""
-    primary = primary_of(view, member)
+    primary = serving_primary_of(view, member)
     if not quorum_of(member).state:
         raise Stop(f"[ERR] {member} came back without durability quorum, so no other node is restarted.")
 
@@ -94,8 +93,8 @@ def wait_to_rejoin(session: Session, view: ClusterView, member: Member) -> None:
         online = [each.member_id for each in status.members if each not in status.offline()]
         return status.is_serving and member_id in online
 
-    if primary is not None and primary.me.slots and not wait_for_status(session, primary, is_counted):
-        raise Stop(f"[ERR] {member} is back, but confirms no writes: {describe_quorum(primary)}.")
+    if primary is not None:
+        require_status(session, primary, is_counted, f"{member} is back, but confirms no writes")
 
 
 def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:

@@ -14,7 +14,7 @@ from typing import Final
 
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.replication import ServerInfo, status_of
 from gossamer.ops.common.session import Session, Stop
@@ -58,7 +58,7 @@ def voters_of(view: ClusterView) -> list[Member]:
     for member in view.members:
         with suppress(Refused):  # a replica that loads a snapshot, and has no vote
             member.read()
-    return [member for member in view.primaries() if member.me.slots]
+    return serving(view.members)
 
 
 def knows_role(voter: Member, successor: Member) -> bool:

@@ -187,6 +187,15 @@ class Member(ConnectedServer):
         return tuple(sorted((node.node_id, tuple(sorted(node.slots))) for node in self.known if node.slots))
 
 
+def serving(members: Iterable[Member]) -> list[Member]:
+    """The primaries with slots."""
+    return [member for member in members if member.is_primary and member.me.slots]
+
+
+def replicas_of(node_id: str, members: Iterable[Member]) -> list[Member]:
+    return [member for member in members if not member.is_primary and member.me.primary == node_id]
+
+
 def join_member(session: Session, address: Address) -> Member:
     """Connect to a node. Raises Unreachable, Refused, and NoCluster."""
     connection = session.connect(address, session.options.access)
@@ -261,7 +270,7 @@ class ClusterView:
         return [member for member in self.members if member.is_primary]
 
     def replicas_of(self, node_id: str) -> list[Member]:
-        return [member for member in self.members if not member.is_primary and member.me.primary == node_id]
+        return replicas_of(node_id, self.members)
 
     def find(self, name: str) -> Member | None:
         """A member by its id, the beginning of its id (if no other begins so), or HOST:PORT."""

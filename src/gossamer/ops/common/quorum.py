@@ -79,6 +79,9 @@ class QuorumStatus:
         """Whether this is a primary that refuses data commands."""
         return self.state in ("electing", "stalled", "conflict")
 
+    def member_ids(self) -> set[str]:
+        return {member.member_id for member in self.members}
+
     def majority(self) -> int:
         return len(self.members) // 2 + 1
 

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, TypeVar
+
+from gossamer.ops.common.client import Refused
 
 POLL_S: Final = 0.05
+T = TypeVar("T")
 
 
 def attempts(timeout_s: float, pause_s: float = POLL_S) -> Iterator[float]:
@@ -28,3 +31,20 @@ def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[],
             reported_s = elapsed_s
             each()
     return False
+
+
+def retry_refused(
+    request: Callable[[], T],
+    is_temporary: Callable[[Refused], bool],
+    timeout_s: float,
+    pause_s: float = POLL_S,
+) -> T:
+    """Repeat a request while it is refused for a temporary reason. Raises the last refusal after the timeout."""
+    for _ in attempts(timeout_s, pause_s):
+        try:
+            return request()
+        except Refused as error:
+            if not is_temporary(error):
+                raise
+            refusal = error
+    raise refusal
