@@ -143,7 +143,7 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
         if session.options.dry_run:
             return 0
         if changed:
-            if not session.agreed("Change it? (type 'yes' to accept): "):
+            if not session.accepts("Change it?"):
                 return 1
             steps = [(server, rest) for server in changed if rest]
             if switch is not None:

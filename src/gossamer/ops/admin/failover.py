@@ -125,7 +125,7 @@ def agreed(session: Session, plan: str) -> bool:
     """Show the plan. Returns whether the user agrees; always False in a dry run."""
     session.print_line(f">>> {plan}")
     session.document["plan"] = plan
-    return not session.options.dry_run and session.agreed("Proceed? (type 'yes' to accept): ")
+    return not session.options.dry_run and session.accepts("Proceed?")
 
 
 def declined(session: Session) -> int:

@@ -100,7 +100,7 @@ def run_keys(session: Session, target: Target, job: KeysJob) -> int:
         if not writes or not (found.keys or found.problem):
             return 0
         what = "Delete them" if job.verb == "delete" else f"Expire them in {job.ttl_ms / 1000:g} s"
-        if not session.agreed(f"{what}? (type 'yes' to accept): "):
+        if not session.accepts(f"{what}?"):
             return 1
         with stop_on(SlotsKeepMoving, prefix="[ERR] Only the keys that were found are changed. "):
             return change(session, each_pass(), job, databases, failover)

@@ -191,8 +191,7 @@ class Agent:
                 self.state.absent_s[node_id] = max(
                     self.state.absent_s[node_id], time.time() - last_received_ms / 1000
                 )
-        open_slots = {slot for m in self.state.members for slot in [*m.me.migrating, *m.me.importing]}
-        self.state.open_s = self.lasting("open", open_slots)
+        self.state.open_s = self.lasting("open", ClusterView(self.state.members).open_slots())
 
     def lasting(self, what: str, now: Iterable[T]) -> dict[T, float]:
         """For each item of `now`, how many seconds `what` has been true of it without a break."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of
 from gossamer.ops.cluster.search_warnings import warn_of_unusable_indexes
-from gossamer.ops.cluster.view import ClusterView, Member, open_view, ranges_of, ranges_text, slots_of
+from gossamer.ops.cluster.view import ClusterView, Member, open_view, ranges_text, slots_of
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
 from gossamer.ops.common.session import Session
@@ -24,11 +24,20 @@ SKEW_S: Final = 1.0  # a larger difference between clocks is reported
 class Findings:
     """What a check found. As with redis-cli, only `errors` make the exit status 1, not other differences."""
 
+    session: Session
     errors: list[str] = field(default_factory=list)
     differences: list[str] = field(default_factory=list)
 
     def is_healthy(self) -> bool:
         return not self.errors
+
+    def error(self, text: str, mark: str = "[ERR]") -> None:
+        self.errors.append(text)
+        self.session.print_line(f"{mark} {text}")
+
+    def warn(self, text: str) -> None:
+        self.differences.append(text)
+        self.session.print_line(f"[WARNING] {text}")
 
 
 def run_check(session: Session, search_multiple_owners: bool) -> int:
@@ -79,7 +88,7 @@ def describe(view: ClusterView, member: Member) -> list[str]:
     """The lines about a node, as redis-cli prints them."""
     node = member.me
     kind = "master" if member.is_primary else "slave"
-    ranges = ",".join(f"[{a}]" if a == b else f"[{a}-{b}]" for a, b in ranges_of(slots_of(node)))
+    ranges = ranges_text(slots_of(node), "[{}]")
     lines = [
         f"{'M' if member.is_primary else 'S'}: {node.node_id} {member}",
         f"   slots:{ranges} ({node.slot_count()} slots) {kind}",
@@ -107,7 +116,7 @@ def node_json(view: ClusterView, member: Member) -> dict[str, object]:
 
 def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
     """Run the whole check. `quiet` omits the list of nodes."""
-    findings = Findings()
+    findings = Findings(session)
     session.print_line(f">>> Performing Cluster Check (using node {view.members[0]})")
     if not quiet:
         for member in view.members:
@@ -116,7 +125,7 @@ def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
     if view.agrees():
         session.print_line("[OK] All nodes agree about slots configuration.")
     else:
-        error(session, findings, "Nodes don't agree about configuration!")
+        findings.error("Nodes don't agree about configuration!")
     findings.differences = [*slot_differences(view), *member_differences(view), *clock_differences(view)]
     for line in findings.differences:
         session.print_line(f"    {line}")
@@ -124,17 +133,12 @@ def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
     report_open_slots(session, view, findings)
     session.print_line(">>> Check slots coverage...")
     if view.uncovered():
-        error(session, findings, f"Not all {SLOTS} slots are covered by nodes.")
+        findings.error(f"Not all {SLOTS} slots are covered by nodes.")
         session.print_line()
     else:
         session.print_line(f"[OK] All {SLOTS} slots covered.")
     warn_of_unusable_indexes(session, view)
     return findings
-
-
-def error(session: Session, findings: Findings, text: str) -> None:
-    findings.errors.append(text)
-    session.print_line(f"[ERR] {text}")
 
 
 def report_open_slots(session: Session, view: ClusterView, findings: Findings) -> None:
@@ -145,13 +149,9 @@ def report_open_slots(session: Session, view: ClusterView, findings: Findings) -
                 session.print_line(f"[WARNING] Node {member} has slots in {state} state {listed}.")
     for member in view.primaries():
         if fenced := member.fenced_slots():
-            findings.errors.append(f"Node {member} has {fenced} slots in an unfinished handover.")
-            session.print_line(f"[WARNING] {findings.errors[-1]}")
-    open_slots = view.open_slots()
-    if open_slots:
-        text = f"The following slots are open: {','.join(map(str, open_slots))}."
-        findings.errors.append(text)
-        session.print_line(f"[WARNING] {text}")
+            findings.error(f"Node {member} has {fenced} slots in an unfinished handover.", "[WARNING]")
+    if open_slots := view.open_slots():
+        findings.error(f"The following slots are open: {','.join(map(str, open_slots))}.", "[WARNING]")
 
 
 def report_quorums(session: Session, view: ClusterView, findings: Findings) -> None:
@@ -166,42 +166,36 @@ def report_quorums(session: Session, view: ClusterView, findings: Findings) -> N
     for member in view.members:
         status = statuses[member.node_id]
         if not status.state:
-            warning = f"{member} lacks durability quorum."
+            findings.warn(f"{member} lacks durability quorum.")
         elif status.is_follower:
-            warning = (
-                ""
-                if status.is_member
-                else f"{member} is no member: {status.problem or 'it has not joined yet'}."
-            )
+            if not status.is_member:
+                findings.warn(f"{member} is no member: {status.problem or 'it has not joined yet'}.")
         elif status.is_unavailable and member.me.slots:
-            error(session, findings, f"{member} has no quorum: {describe_quorum(member)}.")
-            continue
+            findings.error(f"{member} has no quorum: {describe_quorum(member)}.")
         elif status.is_serving and not status.offline():
             session.print_line(f"[OK] {member}: {status.summary()}.")
-            continue
+        elif status.is_serving and not status.failures_tolerated:
+            findings.warn(f"{member}: {describe_quorum(member)}. One more failure stops writes.")
         else:
-            risk = (
-                " One more failure stops writes."
-                if status.is_serving and not status.failures_tolerated
-                else ""
-            )
-            warning = f"{member}: {describe_quorum(member)}.{risk}"
-        if warning:
-            findings.differences.append(warning)
-            session.print_line(f"[WARNING] {warning}")
+            findings.warn(f"{member}: {describe_quorum(member)}.")
+
+
+def find_multiple_owners(session: Session, view: ClusterView) -> dict[int, list[Member]]:
+    """The slots that several primaries claim. Prints the heading, and the result if there are none."""
+    session.print_line(">>> Check for multiple slot owners...")
+    several = {slot: owners for slot, owners in view.owners().items() if len(owners) > 1}
+    if not several:
+        session.print_line("[OK] No multiple owners found.")
+    return several
 
 
 def report_multiple_owners(session: Session, view: ClusterView, findings: Findings) -> None:
-    session.print_line(">>> Check for multiple slot owners...")
-    several = {slot: owners for slot, owners in view.owners().items() if len(owners) > 1}
-    for slot, owners in several.items():
+    for slot, owners in find_multiple_owners(session, view).items():
         text = f"Slot {slot} has {len(owners)} owners:"
         findings.errors.append(f"{text} {', '.join(map(str, owners))}")
         session.print_line(f"[WARNING] {text}")
         for owner in owners:
             session.print_line(f"    {owner}")
-    if not several:
-        session.print_line("[OK] No multiple owners found.")
 
 
 # -- disagreements ------------------------------------------------------------------------------------------
@@ -219,14 +213,10 @@ def slot_differences(view: ClusterView) -> list[str]:
         if len(set(reported_owners)) > 1:
             groups.setdefault(reported_owners, []).append(slot)
     for reported_owners, slots in groups.items():
-        parts = []
-        for owner in sorted(set(reported_owners)):
-            who = [
-                str(member)
-                for member, word in zip(view.members, reported_owners, strict=True)
-                if word == owner
-            ]
-            parts.append(f"{name_of(view, owner)} according to {listing(who)}")
+        witnesses: dict[str, list[str]] = {}
+        for member, owner in zip(view.members, reported_owners, strict=True):
+            witnesses.setdefault(owner, []).append(str(member))
+        parts = [f"{name_of(view, o)} according to {listing(who)}" for o, who in sorted(witnesses.items())]
         lines.append(f"slots {ranges_text(slots)}: {'; '.join(parts)}")
     return lines
 

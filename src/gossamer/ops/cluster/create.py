@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Final
 
@@ -34,12 +34,12 @@ NOT_EMPTY: Final = (
 )
 
 
+@dataclass
 class RolePlan:
-    """The role of each node in the new cluster."""
+    """The role of each node in the new cluster. Journal files store the fields under these names."""
 
-    def __init__(self) -> None:
-        self.slots: dict[str, tuple[int, int]] = {}  # first and last slot, by the primary's id
-        self.primary_of: dict[str, str] = {}  # the primary's id, by the replica's id
+    slots: dict[str, tuple[int, int]]  # first and last slot, by the primary's id
+    primary_of: dict[str, str]  # the primary's id, by the replica's id
 
 
 @dataclass(frozen=True)
@@ -69,17 +69,10 @@ def run_create(session: Session, layout: CreateOptions) -> int:
         else:
             role_plan = plan_roles(session, view, layout)
             report_role_plan(session, view, role_plan)
-            if options.dry_run or not session.agreed(
-                "Can I set the above configuration? (type 'yes' to accept): "
-            ):
+            if options.dry_run or not session.accepts("Can I set the above configuration?"):
                 return 0
-            journal.write(
-                {
-                    "ids": {str(member): member.node_id for member in view.members},
-                    "slots": role_plan.slots,
-                    "primary_of": role_plan.primary_of,
-                }
-            )
+            ids = {str(member): member.node_id for member in view.members}
+            journal.write({"ids": ids, **asdict(role_plan)})
         for member in view.members if layout.durability else ():
             set_durability(session, member, layout.durability)
         build(session, view, role_plan)
@@ -131,10 +124,9 @@ def role_plan_of(journaled: dict[str, object], view: ClusterView) -> RolePlan | 
         return None
     if {*slots, *primary_of} != {member.node_id for member in view.members}:
         return None
-    role_plan = RolePlan()
-    role_plan.slots = {node_id: (int(first), int(last)) for node_id, (first, last) in slots.items()}
-    role_plan.primary_of = dict(primary_of)
-    return role_plan
+    return RolePlan(
+        {node_id: (int(first), int(last)) for node_id, (first, last) in slots.items()}, primary_of
+    )
 
 
 # -- the role plan ------------------------------------------------------------------------------------------
@@ -154,7 +146,7 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
     session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
     ordered = interleave_hosts(view.members)
     primaries, others = ordered[:count], ordered[count:]
-    role_plan = RolePlan()
+    role_plan = RolePlan({}, {})
     first = 0
     for index, member in enumerate(primaries):
         last = SLOTS - 1 if index == count - 1 else round(SLOTS / count * (index + 1) - 1)
@@ -223,8 +215,6 @@ def spread(
 
 
 def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
-    if not attached:
-        return
     on_same_machine = sum(replica.machine == primary.machine for replica, primary in attached)
     siblings = len(attached) - len({(replica.machine, primary.node_id) for replica, primary in attached})
     if not on_same_machine and not siblings:
@@ -261,10 +251,10 @@ def report_role_plan(session: Session, view: ClusterView, role_plan: RolePlan) -
 
 def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
     """Carry out the role plan. An earlier run may already have taken any of the steps."""
+    by_id = {member.node_id: member for member in view.members}
     with stop_on(Refused, Unreachable):
         for node_id, (first, last) in role_plan.slots.items():
-            member = view.find(node_id)
-            assert member is not None
+            member = by_id[node_id]
             missing = sorted(set(range(first, last + 1)) - member.slots())
             if missing and len(member.known) == 1:
                 member.cluster("ADDSLOTS", *missing)
@@ -281,9 +271,7 @@ def build(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
             member.cluster("MEET", *view.members[0].bus())
         wait_to_join(session, view.members[1:], view.members, is_shown=True)
         for replica_id, primary_id in role_plan.primary_of.items():
-            replica = view.find(replica_id)
-            assert replica is not None
-            replicate(session, replica, primary_id)
+            replicate(session, by_id[replica_id], primary_id)
         roles = len(role_plan.primary_of)
 
         def is_whole() -> bool:

@@ -63,14 +63,10 @@ def raw_text(reply: Reply) -> str:
 def plain(reply: Reply) -> object:
     """A reply as values for JSON."""
     if isinstance(reply, ErrorReply):
-        return {"error": refusal_text(reply)}
+        return {"error": reply.message.decode("utf-8", "replace")}
     if isinstance(reply, list):
         return [plain(item) for item in reply]
     return reply.decode("utf-8", "backslashreplace") if isinstance(reply, bytes) else reply
-
-
-def refusal_text(reply: ErrorReply) -> str:
-    return reply.message.decode("utf-8", "replace")
 
 
 def run_set_timeout(session: Session, timeout_ms: int) -> int:

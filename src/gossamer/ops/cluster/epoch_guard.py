@@ -35,7 +35,7 @@ def is_seen(view: ClusterView, primary: Member, epoch: int) -> bool:
     for member in view.primaries():
         for node in parse_nodes(text_of(member.cluster("NODES")), member.address):
             if node.node_id == primary.node_id:
-                if node.role != "primary" or node.flags & {"fail", "fail?"} or node.config_epoch < epoch:
+                if node.role != "primary" or node.is_failing() or node.config_epoch < epoch:
                     return False
     return True
 

@@ -7,10 +7,11 @@ values for a key, the owner's value stays in the cluster, and the other one is w
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 
-from gossamer.ops.cluster.check import check, report_keys
+from gossamer.ops.cluster.check import check, find_multiple_owners, report_keys
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
@@ -19,7 +20,7 @@ from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.takeover import refuse_diverged
-from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, settled_view, slots_of
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_text, settled_view, slots_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import best_replica, status_of
@@ -80,6 +81,10 @@ class Fixer:
         self.actions.append(f"{text}: {reason}")
         return not self.session.options.dry_run
 
+    def may(self, question: str) -> bool:
+        """Ask the user. A dry run asks nothing, and goes on to print the decisions."""
+        return self.session.options.dry_run or self.session.accepts(question)
+
     def move(self, move: Move) -> None:
         Mover(self.session, self.migration, self.view, "lines").carry_out([move])
 
@@ -133,8 +138,7 @@ class Fixer:
             self.session.print_line(
                 f"*** Slots {ranges_text(strays)} have keys on nodes that do not own them."
             )
-            question = "Move these keys to the owners? (type 'yes' to accept): "
-            if not self.session.options.dry_run and not self.session.agreed(question):
+            if not self.may("Move these keys to the owners?"):
                 return False
             self.close_slots(strays)
         return True
@@ -260,28 +264,20 @@ class Fixer:
             for slot, count in self.count(member, uncovered).items():
                 holders[slot].append((count, member))
         self.check_roles()
-        groups = self.groups(holders)
-        texts = (
+        texts = (  # for no node, one node, and several nodes with keys of a slot
             ("have no keys across the cluster", "covering with a random node"),
             ("have keys in just one node", "covering with those nodes"),
             ("have keys in multiple nodes", "moving keys into a single node"),
         )
-        for slots, (state, remedy) in zip(groups, texts, strict=True):
+        for nodes, (state, remedy) in enumerate(texts):
+            slots = [slot for slot, found in holders.items() if min(len(found), 2) == nodes]
             if not slots:
                 continue
             session.print_line(f"The following uncovered slots {state}:")
-            session.print_line(",".join(f"[{a}]" if a == b else f"[{a}-{b}]" for a, b in ranges_of(slots)))
-            if session.options.dry_run or session.agreed(
-                f"Fix these slots by {remedy}? (type 'yes' to accept): "
-            ):
+            session.print_line(ranges_text(slots, "[{}]"))
+            if self.may(f"Fix these slots by {remedy}?"):
                 for slot in slots:
                     self.cover_slot(slot, holders[slot])
-
-    def groups(self, holders: dict[int, list[tuple[int, Member]]]) -> tuple[list[int], list[int], list[int]]:
-        """Sort the slots into three groups: no node, one node, or several nodes have keys of the slot."""
-        none = [slot for slot, found in holders.items() if not found]
-        one = [slot for slot, found in holders.items() if len(found) == 1]
-        return none, one, [slot for slot, found in holders.items() if len(found) > 1]
 
     def cover_slot(self, slot: int, found: list[tuple[int, Member]]) -> None:
         """Give the slot to the node with most of its keys; without keys, to the node with fewest slots."""
@@ -316,11 +312,7 @@ class Fixer:
         self.session.print_line(
             f"*** {best} replicates {node.address}, which is dead and owns {node.slot_count()} slots."
         )
-        if not self.session.options.dry_run and not self.session.agreed(
-            f"Promote {best}? (type 'yes' to accept): "
-        ):
-            return
-        if self.act(f"Promoting {best}", reason):
+        if self.may(f"Promote {best}?") and self.act(f"Promoting {best}", reason):
             best.cluster("FAILOVER", "TAKEOVER")
 
             def is_promoted() -> bool:
@@ -332,16 +324,10 @@ class Fixer:
     # -- slots with several owners --------------------------------------------------------------------------
 
     def resolve_owners(self) -> None:
-        self.session.print_line(">>> Check for multiple slot owners...")
-        several = {slot: owners for slot, owners in self.view.owners().items() if len(owners) > 1}
-        if not several:
-            self.session.print_line("[OK] No multiple owners found.")
-        for slot, owners in several.items():
+        for slot, owners in find_multiple_owners(self.session, self.view).items():
             self.session.print_line(f">>> Fixing multiple owners for slot {slot}...")
-            keys = {member.node_id: member.counts([slot]).get(slot, 0) for member in owners}
-            owner = self.owner_of(
-                slot, keys | {m.node_id: 0 for m in self.view.primaries() if m not in owners}, [], []
-            )
+            keys = Counter({member.node_id: member.counts([slot]).get(slot, 0) for member in owners})
+            owner = self.owner_of(slot, keys, [], [])
             if not self.session.options.dry_run:
                 strays = [member for member in owners if member is not owner and keys[member.node_id]]
                 self.move_keys_to_owner(slot, owner, strays)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby
 from typing import Final
@@ -98,26 +98,19 @@ def with_transport(session: Session, source: Target) -> Target:
     return replace(source, access=access)
 
 
+@dataclass
 class Import:
-    def __init__(
-        self,
-        session: Session,
-        reading: Router,
-        writing: Router,
-        scope: Scope,
-        copied: KeyTable,
-        copies: bool,
-        replaces: bool,
-    ) -> None:
-        self.session = session
-        self.reading = reading
-        self.writing = writing
-        self.scope = scope
-        self.copies = copies  # the source keeps its keys
-        self.replaces = replaces
-        self.source = reading.link(reading.owners[0])
+    session: Session
+    reading: Router
+    writing: Router
+    scope: Scope
+    copied: KeyTable  # the digest of each key when it was copied
+    copies: bool  # the source keeps its keys
+    replaces: bool
+
+    def __post_init__(self) -> None:
+        self.source = self.reading.link(self.reading.owners[0])
         self.tally = KeyTally()  # counts what happened to each key
-        self.copied = copied  # the digest of each key when it was copied
         self.left_out = ""  # why the other databases were not imported
 
     def run(self, failover: Callable[[], str]) -> None:

@@ -86,8 +86,8 @@ def durability_directives(layout: CreateOptions, directory: Path, is_new: bool, 
 
 def start_node(program: Sequence[str], directory: Path, port: int, directives: Sequence[str] = ()) -> None:
     """Start one node in the background, unless it already runs."""
-    if process_at(Address(HOST, port)):
-        if process_at(Address(HOST, port)) != pid_in(directory):
+    if pid := process_at(Address(HOST, port)):
+        if pid != pid_in(directory):
             raise Stop(f"[ERR] Port {port} is taken by another server; choose others with --port.")
         return
     check_change(f"start a node on port {port} in {directory}")

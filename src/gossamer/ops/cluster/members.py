@@ -7,6 +7,7 @@ back.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.cluster.best_copy import refuse_last_copy
@@ -159,9 +160,7 @@ def run_del_node(session: Session, node_id: str) -> int:
         if member is None and absent is None and not journaled:
             raise Stop(f"[ERR] No such node ID {node_id}")
         if (member is not None and member.me.slots) or (absent is not None and absent.slots):
-            name = (
-                str(member) if member is not None else format_address(absent.address) if absent else node_id
-            )
+            name = member or (format_address(absent.address) if absent else node_id)
             raise Stop(f"[ERR] Node {name} is not empty! Reshard data away and try again.")
         if member is not None and member.is_primary and member.databases():
             raise Stop(
@@ -174,9 +173,7 @@ def run_del_node(session: Session, node_id: str) -> int:
         if options.dry_run:
             return 0
         full_id = member.node_id if member is not None else str(journaled.get("id") or node_id)
-        address = (
-            format_address(member.address) if member is not None else str(journaled.get("address") or "")
-        )
+        address = str(member or journaled.get("address") or "")
         journal.write({"id": full_id, "address": address})
         session.print_line(">>> Sending CLUSTER FORGET messages to the cluster...")
         with stop_on(Refused, Unreachable):
@@ -215,18 +212,16 @@ def reset_removed(
     how: str = "SOFT",
 ) -> None:
     """Make the removed node forget the cluster, so that it does not come back by itself."""
-    opened = None
     if member is None and address:
-        try:
-            member = opened = join_member(session, address_at(address))
-        except (Unreachable, NoCluster):
-            return
-    if member is not None and member.node_id == node_id:
-        session.print_line(f">>> Sending CLUSTER RESET {how} to the deleted node.")
-        member.cluster("RESET", how)
-        view.members = [other for other in view.members if other is not member]
-    if opened is not None:
-        opened.connection.close()
+        with suppress(Unreachable, NoCluster):
+            member = join_member(session, address_at(address))
+    if member is None:
+        return
+    with member.connection:
+        if member.node_id == node_id:
+            session.print_line(f">>> Sending CLUSTER RESET {how} to the deleted node.")
+            member.cluster("RESET", how)
+            view.members = [other for other in view.members if other is not member]
 
 
 # -- forget -------------------------------------------------------------------------------------------------
@@ -256,14 +251,12 @@ def run_forget(session: Session, names: list[str], dead: bool, watch_s: float | 
             return 0
         if options.dry_run:
             return 0
-        if dead and not session.agreed("Forget these nodes? (type 'yes' to accept): "):
+        if dead and not session.accepts("Forget these nodes?"):
             return 1
         with stop_on(Refused, Unreachable):
             for node in to_forget:
                 forget_everywhere(view, node.node_id)
-                member = view.find(node.node_id)
-                if member is not None:
-                    reset_removed(session, view, node.node_id, member, "")
+                reset_removed(session, view, node.node_id, view.find(node.node_id), "")
             is_gone = confirm_forgotten(session, view, list(by_id), watch_s)
         session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
         return 0 if is_gone else 1

@@ -22,7 +22,6 @@ from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common.client import text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
-from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.whole_file import WholeFile
 
 SAMPLE_KEYS: Final = 20000  # at most this many keys of a primary are measured
@@ -64,17 +63,11 @@ class Cost:
     seconds: float = 0.0
     huge: list[tuple[str, int]] = field(default_factory=list)
 
-    def text(self) -> str:
-        return (
-            f"{self.keys} keys, about {size_text(self.size_bytes)}; "
-            f"this takes about {duration_text(max(self.seconds, 1))}"
-        )
-
 
 def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
     """Count the keys in the slots, and measure some of them, or all if there are few."""
     cost = Cost(seconds=len(moves) / SLOTS_PER_S)
-    sampled = sampled_bytes = 0
+    sizes: list[tuple[str, int]] = []
     for source in view.primaries():
         slots = [move.slot for move in moves if move.source == source.node_id]
         found = source.counts_by_database(slots)
@@ -84,19 +77,11 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
         for database, by_slot in found.items():
             with source.selected(database):
                 limits = [(slot, max(1, int(count * share))) for slot, count in by_slot.items()]
-                sizes = [
-                    size
-                    for group in slot_groups(limits, SAMPLE_AT_ONCE)
-                    for size in sizes_of(
-                        source, [key for keys in source.keys_in_slots(group) for key in keys]
-                    )
-                ]
-            sampled += len(sizes)
-            sampled_bytes += sum(size for _, size in sizes)
-            cost.huge += [(name, size) for name, size in sizes if size >= HUGE_BYTES]
-    cost.size_bytes = sampled_bytes * cost.keys // sampled if sampled else 0
+                for group in slot_groups(limits, SAMPLE_AT_ONCE):
+                    sizes += sizes_of(source, [key for keys in source.keys_in_slots(group) for key in keys])
+    cost.size_bytes = sum(size for _, size in sizes) * cost.keys // len(sizes) if sizes else 0
     cost.seconds += cost.keys / KEYS_PER_S + cost.size_bytes / BYTES_PER_S
-    cost.huge.sort(key=lambda entry: -entry[1])
+    cost.huge = sorted((entry for entry in sizes if entry[1] >= HUGE_BYTES), key=lambda entry: -entry[1])
     return cost
 
 
@@ -112,11 +97,6 @@ def slot_groups(counts: Iterable[tuple[int, int]], limit: int) -> Iterator[list[
         total += count
     if group:
         yield group
-
-
-def key_sizes(member: Member, slot: int, limit: int) -> list[tuple[str, int]]:
-    """Names and sizes in bytes of some keys of a slot."""
-    return sizes_of(member, member.keys_in_slot(slot, limit))
 
 
 def sizes_of(member: Member, keys: Sequence[bytes]) -> list[tuple[str, int]]:

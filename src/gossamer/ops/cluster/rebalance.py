@@ -11,23 +11,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import (
-    Journal,
-    MigrationOptions,
-    Move,
-    cost_of,
-    key_sizes,
-    moves_json,
-    moves_to_journal,
-)
-from gossamer.ops.cluster.reshard import carry_out, moves_left, report_cost
-from gossamer.ops.cluster.search_warnings import warn_before_moves
+from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, moves_to_journal, sizes_of
+from gossamer.ops.cluster.reshard import carry_out, moves_left, report_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop
-from gossamer.resp.reply_reader import ErrorReply
 
 SAMPLE_OF_SLOT: Final = 10  # how many keys of a slot are measured to estimate its size
 
@@ -86,9 +76,7 @@ def move_batches(mover: Mover, batches: list[list[Move]], journal: Journal) -> i
     """Print the plan and carry it out, one pair of nodes after the other."""
     session, view = mover.session, mover.view
     moves = [move for batch in batches for move in batch]
-    report_cost(session, cost_of(view, moves))
-    warn_before_moves(session, view, moves)
-    session.document["plan"] = moves_json(moves)
+    report_moves(session, view, moves)
     journal.write({"moves": moves_to_journal(moves)})
     for batch in batches:
         source, target = mover.ends(batch[0])
@@ -173,7 +161,7 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
 
     A slot moves only if that brings both nodes closer to their shares.
     """
-    moves: list[Move] = []
+    batches: dict[tuple[str, str], list[Move]] = {}
     for donor in sorted(shares, key=lambda share: -share.surplus()):
         for slot in sorted(donor.member.slots(), key=lambda slot: (-loads.get(slot, 0.0), slot)):
             load = loads.get(slot, 0.0)
@@ -184,12 +172,10 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
             )
             if donor.weight > 0 and not load <= min(donor.surplus(), -recipient.surplus()) * 1.05:
                 continue
-            moves.append(Move(slot, donor.member.node_id, recipient.member.node_id))
+            pair = donor.member.node_id, recipient.member.node_id
+            batches.setdefault(pair, []).append(Move(slot, *pair))
             donor.has -= load
             recipient.has += load
-    batches: dict[tuple[str, str], list[Move]] = {}
-    for move in moves:
-        batches.setdefault((move.source, move.target), []).append(move)
     return list(batches.values())
 
 
@@ -207,11 +193,11 @@ def measure(session: Session, view: ClusterView, by: str) -> dict[int, float]:
         for database, found in member.counts_by_database(slots).items():
             with member.selected(database):
                 for slot, count in found.items():
-                    sizes = (
-                        [size for _, size in key_sizes(member, slot, SAMPLE_OF_SLOT)]
-                        if by == "bytes"
-                        else [1]
-                    )
+                    sizes = [1]
+                    if by == "bytes":
+                        sizes = [
+                            size for _, size in sizes_of(member, member.keys_in_slot(slot, SAMPLE_OF_SLOT))
+                        ]
                     loads[slot] = loads.get(slot, 0.0) + count * sum(sizes) / max(len(sizes), 1)
     if not any(loads.values()):
         raise Stop(f"*** No slot has any {by} yet: there is nothing to balance.")
@@ -226,7 +212,7 @@ def cpu_of(member: Member, slots: Sequence[int]) -> dict[int, float]:
         reply = member.cluster("SLOT-STATS", "SLOTSRANGE", slots[0], slots[-1])
     except Refused as error:
         raise Stop(f"*** {member} has no per-slot CPU statistics: {error.text}") from None
-    assert not isinstance(reply, ErrorReply) and isinstance(reply, list)
+    assert isinstance(reply, list)
     loads = {int(slot): pairs(fields).get("cpu-usec") for slot, fields in reply}
     if any(value is None for value in loads.values()):
         raise Stop(f"*** {member} has no per-slot CPU statistics: CONFIG SET cluster-slot-stats-enabled yes")

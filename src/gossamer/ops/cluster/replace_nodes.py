@@ -83,7 +83,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
             shards = shards_from(journaled)
             if not shards:
                 shards = plan(session, view, new)
-                if options.dry_run or not session.agreed("Can I do this? (type 'yes' to accept): "):
+                if options.dry_run or not session.accepts("Can I do this?"):
                     return 0 if options.dry_run else 1
                 ids = {member.node_id: format_address(member.address) for member in view.members}
                 journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})

@@ -11,7 +11,6 @@ from typing import Final
 
 from gossamer.ops.cluster.check import check, describe
 from gossamer.ops.cluster.plan import (
-    Cost,
     Journal,
     MigrationOptions,
     Move,
@@ -24,7 +23,7 @@ from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
 from gossamer.ops.common.discovery import SLOTS
-from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.session import Session, Stop
 
 TRIES: Final = 10  # how often a question is repeated after an invalid answer
@@ -147,13 +146,9 @@ def ask_sources(session: Session, view: ClusterView, target: Member, names: list
         session.print_line("Please enter all the source node IDs.")
         session.print_line("  Type 'all' to use all the nodes as source nodes for the hash slots.")
         session.print_line("  Type 'done' once you entered all the source nodes IDs.")
-    given = list(names)
+    given = iter(names)
     while True:
-        answer = (
-            (given.pop(0) if given else "done")
-            if names
-            else session.ask(f"Source node #{len(sources) + 1}: ")
-        )
+        answer = next(given, None) if names else session.ask(f"Source node #{len(sources) + 1}: ")
         if answer is None or answer == "done":
             break
         if answer == "all":
@@ -178,10 +173,8 @@ def choose_slots(sources: Sequence[Member], target: Member, count: int) -> list[
     for index, source in enumerate(ordered):
         share = count * source.me.slot_count()
         share = -(-share // total) if index == 0 else share // total
-        for slot in sorted(source.slots())[:share]:
-            if len(moves) < count:
-                moves.append(Move(slot, source.node_id, target.node_id))
-    return moves
+        moves += [Move(slot, source.node_id, target.node_id) for slot in sorted(source.slots())[:share]]
+    return moves[:count]
 
 
 def report_plan(
@@ -201,14 +194,16 @@ def report_plan(
     session.print_line("  Resharding plan:")
     for move in moves:
         session.print_line(f"    Moving slot {move.slot} from {move.source}")
-    report_cost(session, cost_of(view, moves))
-    warn_before_moves(session, view, moves)
-    session.document["plan"] = moves_json(moves)
+    report_moves(session, view, moves)
 
 
-def report_cost(session: Session, cost: Cost) -> None:
-    """Print how much data has to be moved, and which keys will block their server."""
-    session.print_line(f"  Cost: {cost.text()}")
+def report_moves(session: Session, view: ClusterView, moves: Sequence[Move]) -> None:
+    """Print how much data has to be moved, which keys will block their server, and which indexes stop working."""
+    cost = cost_of(view, moves)
+    duration = duration_text(max(cost.seconds, 1))
+    session.print_line(
+        f"  Cost: {cost.keys} keys, about {size_text(cost.size_bytes)}; this takes about {duration}"
+    )
     for name, size_bytes in cost.huge[:10]:
         session.print_line(f"  Huge key: {name} ({size_text(size_bytes)}): its server blocks while it moves")
     session.document["cost"] = {
@@ -217,3 +212,5 @@ def report_cost(session: Session, cost: Cost) -> None:
         "seconds": round(cost.seconds, 1),
         "huge": [{"key": name, "bytes": size} for name, size in cost.huge],
     }
+    warn_before_moves(session, view, moves)
+    session.document["plan"] = moves_json(moves)

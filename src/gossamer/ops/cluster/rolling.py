@@ -51,7 +51,7 @@ def run_rolling(session: Session, command: str, allows_loss: bool) -> int:
         for member in order:
             refuse_unsaved(member)
             wait_for_spare_member(session, view, member)
-        if options.dry_run or not session.agreed("Restart these nodes? (type 'yes' to accept): "):
+        if options.dry_run or not session.accepts("Restart these nodes?"):
             return 0 if options.dry_run else 1
         for member in order:
             with stop_on(Refused, Unreachable, suffix=RESUME):

@@ -72,9 +72,9 @@ def ranges_of(slots: Iterable[int]) -> list[tuple[int, int]]:
     return ranges
 
 
-def ranges_text(slots: Iterable[int]) -> str:
-    """Slots as text: `0-5,7`."""
-    return ",".join(str(a) if a == b else f"{a}-{b}" for a, b in ranges_of(slots))
+def ranges_text(slots: Iterable[int], form: str = "{}") -> str:
+    """Slots as text: `0-5,7`. Each range is written in the `form`."""
+    return ",".join(form.format(a if a == b else f"{a}-{b}") for a, b in ranges_of(slots))
 
 
 @dataclass

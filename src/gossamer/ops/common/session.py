@@ -116,3 +116,7 @@ class Session:
             return True
         answer = self.ask(question)
         return answer is not None and answer.lower() == "yes"
+
+    def accepts(self, question: str) -> bool:
+        """`agreed`, with the usual hint after the question."""
+        return self.agreed(f"{question} (type 'yes' to accept): ")
