@@ -99,6 +99,11 @@ def slot_groups(counts: Iterable[tuple[int, int]], limit: int) -> Iterator[list[
         yield group
 
 
+def key_sizes(member: Member, slot: int, limit: int) -> list[int]:
+    """The sizes in bytes of some keys of a slot."""
+    return [size for _, size in sizes_of(member, member.keys_in_slot(slot, limit))]
+
+
 def sizes_of(member: Member, keys: Sequence[bytes]) -> list[tuple[str, int]]:
     """The name and MEMORY USAGE of each key. Keys whose size the user may not query are left out."""
     sizes = member.connection.call_each([["MEMORY", "USAGE", key] for key in keys])

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, moves_to_journal, sizes_of
+from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, key_sizes, moves_to_journal
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
@@ -193,11 +193,7 @@ def measure(session: Session, view: ClusterView, by: str) -> dict[int, float]:
         for database, found in member.counts_by_database(slots).items():
             with member.selected(database):
                 for slot, count in found.items():
-                    sizes = [1]
-                    if by == "bytes":
-                        sizes = [
-                            size for _, size in sizes_of(member, member.keys_in_slot(slot, SAMPLE_OF_SLOT))
-                        ]
+                    sizes = key_sizes(member, slot, SAMPLE_OF_SLOT) if by == "bytes" else [1]
                     loads[slot] = loads.get(slot, 0.0) + count * sum(sizes) / max(len(sizes), 1)
     if not any(loads.values()):
         raise Stop(f"*** No slot has any {by} yet: there is nothing to balance.")

@@ -15,7 +15,7 @@ reused. `is_unrelated` and `is_other_cluster` detect that.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -238,48 +238,52 @@ def shards_of(nodes: Iterable[DiscoveredNode]) -> list[Shard]:
 
 def read_replication(connection: Connection, access: Access, connect: Connect) -> System:
     """The primary at the top of the chain, and all replicas below it."""
-    fields = replication_fields(connection)
-    top = connection
-    with ExitStack() as opened:
-        for _ in range(CHAIN_MAX):
-            above = primary_in(fields)
-            if above is None:
-                break
-            try:
-                candidate = opened.enter_context(connect(above, access))
-            except Unreachable:
-                break  # the primary is gone, but the remaining servers still belong together
+    top, fields = connection.address, replication_fields(connection)
+    for _ in range(CHAIN_MAX):
+        above = primary_in(fields)
+        if above is None:
+            break
+        try:
+            candidate = connect(above, access)
+        except Unreachable:
+            break  # the primary is gone, but the remaining servers still belong together
+        with candidate:
             fields_above = replication_fields(candidate)
-            if is_unrelated(fields, fields_above):
-                break
-            top, fields = candidate, fields_above
-        if (elected := elected_primary(fields, access, connect)) is not None:
-            top, fields = opened.enter_context(elected), replication_fields(elected)
-        root = DiscoveredNode(top.address, "primary" if fields.get("role") == "master" else "replica")
-        shard = Shard(root, list(replicas_below(fields, root.address, access, connect, CHAIN_MAX)))
-        if connection.address not in [node.address for node in shard.nodes()] and connection is not top:
-            shard.replicas.append(DiscoveredNode(connection.address, "replica", primary=str(root.address)))
-        members = [address for each in quorum_in(fields).members if (address := each.parsed_address())]
-        return System("replication" if shard.replicas else "single", [shard], quorum_members=members)
+        if is_unrelated(fields, fields_above):
+            break
+        top, fields = candidate.address, fields_above
+    top, fields = elected_primary(fields, access, connect) or (top, fields)
+    root = DiscoveredNode(top, "primary" if fields.get("role") == "master" else "replica")
+    shard = Shard(root, list(replicas_below(fields, top, access, connect, CHAIN_MAX)))
+    if connection.address not in [node.address for node in shard.nodes()]:
+        shard.replicas.append(DiscoveredNode(connection.address, "replica", primary=str(top)))
+    members = [address for each in quorum_in(fields).members if (address := each.parsed_address())]
+    return System("replication" if shard.replicas else "single", [shard], quorum_members=members)
 
 
-def elected_primary(fields: dict[str, str], access: Access, connect: Connect) -> Connection | None:
-    """With `durability quorum`: a connection to the group's serving primary, if that is another node; else None.
+def elected_primary(
+    fields: dict[str, str], access: Access, connect: Connect
+) -> tuple[Address, dict[str, str]] | None:
+    """With `durability quorum`: the group's serving primary and its INFO, if that is another node; else None.
 
     `fields` is the INFO of the node that was asked, which may not have noticed the last election yet.
     """
     own = quorum_in(fields)
     for member in () if own.is_serving else own.members:
         address = member.parsed_address()
-        if address is None or member.state in ("self", "online"):
-            continue
-        with suppress(Unreachable, Refused), ExitStack() as unless_found:
-            connection = unless_found.enter_context(connect(address, access))
-            status = quorum_in(replication_fields(connection))
+        if address is not None and member.state not in ("self", "online"):
+            theirs = replication_fields_at(address, access, connect)
+            status = quorum_in(theirs)
             if status.is_serving and status.group == own.group:
-                unless_found.pop_all()
-                return connection
+                return address, theirs
     return None
+
+
+def replication_fields_at(address: Address, access: Access, connect: Connect) -> dict[str, str]:
+    """INFO replication of the server at an address; empty if it does not answer."""
+    with suppress(Unreachable, Refused), connect(address, access) as connection:
+        return replication_fields(connection)
+    return {}
 
 
 def replication_fields(connection: Connection) -> dict[str, str]:
@@ -340,9 +344,7 @@ def replicas_below(
 ) -> Iterable[DiscoveredNode]:
     """The replicas in the INFO of a server, and the replicas of these."""
     for address, is_online in replicas_in(fields):
-        below: dict[str, str] = {}
-        with suppress(Unreachable, Refused), connect(address, access) as replica:
-            below = replication_fields(replica)
+        below = replication_fields_at(address, access, connect)
         is_related = not is_unrelated(below, fields)
         yield DiscoveredNode(address, "replica", primary=str(above), is_connected=is_online and is_related)
         if is_related and depth > 1:
