@@ -125,8 +125,10 @@ def test_a_batch_has_one_database_and_ends_at_a_limit():
 
 
 def test_duplicates_are_found_in_stored_pages_and_after_the_filter_has_grown():
-    pages = []
-    names = KeyFingerprints(lambda page: pages.append(page) or len(pages) - 1, pages.__getitem__)
+    pages = {}
+    names = KeyFingerprints(
+        lambda bucket, page: pages.setdefault(bucket, []).append(page), lambda bucket: pages.get(bucket, ())
+    )
     crowded = [key for n in range(1_500_000) if hash(b"0 " + (key := b"c%d" % n)) >> 13 & 4095 == 7]
     keys = [b"", *crowded, *(b"%d" % n for n in range(50_000))]
     assert names.unseen_keys(0, keys) == keys and pages

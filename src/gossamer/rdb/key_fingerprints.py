@@ -5,7 +5,7 @@ bucket has filled a page, `write_page` stores it elsewhere. A Bloom filter of 2 
 shows that nearly every new name is new without reading a page. Must not know where the pages are kept.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
@@ -35,13 +35,14 @@ def _mask_of(second: i64) -> i64:
 
 @final
 class KeyFingerprints:
-    """The set of key names seen so far. `write_page(data)` returns a page number, which `read_page` accepts."""
+    """The set of key names seen so far. `read_pages(bucket)` returns what `write_page(bucket, page)` has stored."""
 
-    def __init__(self, write_page: Callable[[bytes], int], read_page: Callable[[int], bytes]) -> None:
-        self.write_page: Callable[[bytes], int] = write_page
-        self.read_page: Callable[[int], bytes] = read_page
+    def __init__(
+        self, write_page: Callable[[int, bytes], object], read_pages: Callable[[int], Iterable[bytes]]
+    ) -> None:
+        self.write_page: Callable[[int, bytes], object] = write_page
+        self.read_pages: Callable[[int], Iterable[bytes]] = read_pages
         self.tails: list[BytesWriter] = [BytesWriter() for _ in range(1 << _BUCKET_BITS)]
-        self.pages: list[list[int]] = [[] for _ in range(1 << _BUCKET_BITS)]
         self.count: i64 = 0
         self.block_bits: i64 = _BUCKET_BITS + 2
         self.capacity: i64 = _KEYS_PER_BLOCK << (_BUCKET_BITS + 2)
@@ -72,7 +73,7 @@ class KeyFingerprints:
         write_i64_le(tail, first)
         write_i64_le(tail, second)
         if len(tail) >= PAGE_BYTES:
-            self.pages[bucket].append(self.write_page(tail.getvalue()))
+            self.write_page(int(bucket), tail.getvalue())
             tail.truncate(0)
         self.count += 1
         if self.count > self.capacity and self.block_bits < _BLOCK_BITS_MAX:
@@ -90,8 +91,8 @@ class KeyFingerprints:
     def _holds(self, bucket: i64, first: i64, second: i64) -> bool:
         if _has_hash(self.tails[bucket].getvalue(), first, second):
             return True
-        for number in self.pages[bucket]:
-            if _has_hash(self.read_page(number), first, second):
+        for page in self.read_pages(int(bucket)):
+            if _has_hash(page, first, second):
                 return True
         return False
 
@@ -103,8 +104,8 @@ class KeyFingerprints:
         self.filter = bytearray(size)
         for bucket, tail in enumerate(self.tails):
             self._mark_page(tail.getvalue())
-            for number in self.pages[bucket]:
-                self._mark_page(self.read_page(number))
+            for page in self.read_pages(bucket):
+                self._mark_page(page)
 
     def _mark_page(self, page: bytes) -> None:
         at: i64 = 0

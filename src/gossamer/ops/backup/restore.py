@@ -46,8 +46,8 @@ from gossamer.ops.data.digest import WITH_FIELD_EXPIRY
 from gossamer.ops.data.expiry import by_clock, translated, unexpired
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
-from gossamer.ops.data.key_set import KeyLog
 from gossamer.ops.data.live_source import identifiers_in, is_forbidden
+from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.server_clock import ServerClock, warn_of_clocks

@@ -9,12 +9,12 @@ of large folders are kept up to date in memory; those of small ones are summed w
 from __future__ import annotations
 
 import heapq
-import sqlite3
 import threading
-import weakref
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
+
+from gossamer.ops.data.key_table import TemporaryDatabase
 
 CACHE_KIB: Final = 48 << 10
 DEPTH_MAX: Final = 16  # deeper keys are listed in their folder at this depth
@@ -39,14 +39,6 @@ class Folder(NamedTuple):
     memory_bytes: int
 
 
-def temporary_database(owner: object, schema: str) -> sqlite3.Connection:
-    """A database in a file without a name, which lasts as long as `owner`."""
-    database = sqlite3.connect("", check_same_thread=False)
-    database.executescript(f"PRAGMA journal_mode=OFF; PRAGMA cache_size=-{CACHE_KIB}; {schema}")
-    weakref.finalize(owner, database.close).atexit = False
-    return database
-
-
 def end_of(prefix: bytes) -> bytes | None:
     """The smallest key that sorts after every key with this prefix; None if there is none."""
     head = prefix.rstrip(b"\xff")
@@ -59,8 +51,8 @@ class KeyIndex:
     def __init__(self, separator: bytes) -> None:
         self.separator = separator
         self.lock = threading.RLock()
-        self.database = temporary_database(
-            self, f"CREATE TABLE keys (depth, {COLUMNS}, PRIMARY KEY (depth, key, db)) WITHOUT ROWID"
+        self.database = TemporaryDatabase(
+            f"CREATE TABLE keys (depth, {COLUMNS}, PRIMARY KEY (depth, key, db)) WITHOUT ROWID", CACHE_KIB
         )
         self.depths: set[int] = set()
         # The key count and bytes of each large folder. The parent of a listed folder is listed too.

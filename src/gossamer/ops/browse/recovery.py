@@ -16,7 +16,6 @@ from gossamer.ops.browse.connections import STRING_MAX_BYTES
 from gossamer.ops.browse.differences import NotComparable, differences
 from gossamer.ops.browse.elements import EXACT_MAX_ELEMENTS, LENGTH_COMMANDS
 from gossamer.ops.browse.jobs import Job
-from gossamer.ops.browse.key_index import temporary_database
 from gossamer.ops.browse.key_scan import NAME_MAX_BYTES, PAGE_ROWS
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
@@ -25,6 +24,7 @@ from gossamer.ops.common.client import Refused, Word
 from gossamer.ops.data.dataset import TIME_MAX_MS, KeyTally, Name, loss_lines
 from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_table import TemporaryDatabase
 from gossamer.ops.data.router import NoDatabase, Request
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.entries import Entry
@@ -71,8 +71,7 @@ class Comparison(Job):
         self.pattern, self.db_index = pattern, db_index
         self.walks = [KeyWalk(router, self, pattern, db_index) for router in (self.backup, self.live)]
         self.lock = threading.Lock()
-        self.database = temporary_database(
-            self,
+        self.database = TemporaryDatabase(
             "CREATE TABLE keys (key, db, verdict, type, PRIMARY KEY (key, db)) WITHOUT ROWID;"
             f"CREATE INDEX differing ON keys (verdict, key, db) WHERE verdict != '{SAME}'",
         )

@@ -28,8 +28,8 @@ from gossamer.ops.data.dataset import (
 )
 from gossamer.ops.data.extras import Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
-from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.partitions import seen_keys
 from gossamer.rdb.entries import Entry, EntryReader, ValueJoiner
 from gossamer.rdb.entry_batches import batches_of, of_types, split_by_slots
 from gossamer.rdb.format import (
@@ -39,6 +39,7 @@ from gossamer.rdb.format import (
     VERSION_WITH_FIELD_EXPIRY,
 )
 from gossamer.rdb.input import Input
+from gossamer.rdb.key_fingerprints import KeyFingerprints
 from gossamer.rdb.payload import dump
 from gossamer.rdb.values import Decoder
 
@@ -194,7 +195,7 @@ class DataReader:
         """
         merges = self.scope.into_db >= 0 and self.scope.db < 0
         may_repeat = merges or len(self.parts) > 1 or self.parts[0].has_repeats
-        with KeySet() as seen, KeyTable() as foreign, KeyTable() as importing:
+        with seen_keys() as seen, KeyTable() as foreign, KeyTable() as importing:
             with closing(self.read_parts()) as batches:
                 for reader, batch in batches:
                     batch = self.covered(batch)
@@ -248,12 +249,12 @@ class DataReader:
             if self.width > 1:  # the copy of the first part is used, whichever was read first
                 table.add(name, min(table.pop(name), record, key=lambda each: each[0]))
 
-    def release(self, table: KeyTable, seen: KeySet) -> Iterator[list[Entry]]:
+    def release(self, table: KeyTable, seen: KeyFingerprints) -> Iterator[list[Entry]]:
         batch: list[Entry] = []
         size = 0
         for records in table.batches(1):
             for (db_index, key), record in records.items():
-                if not seen.unseen(db_index, [key]):
+                if not seen.unseen_keys(db_index, [key]):
                     self.tally.duplicates += 1
                     continue
                 if batch and (

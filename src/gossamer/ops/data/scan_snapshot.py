@@ -16,7 +16,7 @@ from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import AUX_OMITTED, MARKER, DataError, Scope, key_text
 from gossamer.ops.data.key_reader import FIRST_BATCH_KEYS, KeyReader
-from gossamer.ops.data.key_set import KeySet
+from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.router import Pipeline, Router
 from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_info import (
@@ -41,6 +41,7 @@ from gossamer.rdb.format import (
     VERSION_VALKEY,
     VERSION_WITH_FIELD_EXPIRY,
 )
+from gossamer.rdb.key_fingerprints import KeyFingerprints
 from gossamer.rdb.templates import is_templated
 from gossamer.rdb.writer import Writer
 from gossamer.resp.pipelines import key_requests
@@ -121,7 +122,7 @@ class ScanSnapshot:
     def run(self) -> Generator[bool]:
         """Write the snapshot step by step. Database 0 is always scanned: some services list no databases in INFO."""
         before = self.before = info_of(self.link)
-        with KeySet() as seen:
+        with seen_keys() as seen:
             for db_index in sorted({0, *databases_of(self.link)}):
                 if self.scope is None or self.scope.covers_db(db_index):
                     yield from self.read_database(db_index, seen)
@@ -133,7 +134,7 @@ class ScanSnapshot:
         self.begin(VERSION_DEFAULT, before)
         self.writer.end()
 
-    def read_database(self, db_index: int, seen: KeySet) -> Iterator[bool]:
+    def read_database(self, db_index: int, seen: KeyFingerprints) -> Iterator[bool]:
         """Write one database. Each round trip pipelines the next SCAN with reads of the keys from earlier ones.
 
         A request that gets no regular reply is sent again through the router, which retries and reports errors.
@@ -172,7 +173,7 @@ class ScanSnapshot:
                 match page if isinstance(page, list) else self.router.call(db_index, b"", *scan):
                     case [bytes(following), list(found)]:
                         cursor = None if following == b"0" else following
-                        waiting += self.in_scope(db_index, seen.unseen(db_index, found))
+                        waiting += self.in_scope(db_index, seen.unseen_keys(db_index, found))
                     case _:
                         raise DataError(f"{self.node.address}: unexpected reply to SCAN")
             if not reader.is_exact():

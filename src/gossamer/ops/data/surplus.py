@@ -11,8 +11,8 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, library_name
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import drop_indexes
-from gossamer.ops.data.key_set import KeyLog, KeySet
 from gossamer.ops.data.live_source import LiveSource
+from gossamer.ops.data.partitions import KeyLog, seen_keys
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Request, Router, RouterLink, SystemRouter
 from gossamer.ops.data.server_info import databases_of, libraries_of, search_data_of, search_indexes_of
@@ -53,11 +53,11 @@ def scanned(node: Router, db_index: int) -> Iterator[list[bytes]]:
 
 def beyond(wanted: KeyLog, candidates: Iterable[Keys]) -> Iterator[Keys]:
     """The candidates that are not wanted, each once."""
-    with KeySet() as seen:
+    with seen_keys() as seen:
         for db_index, keys, _ in wanted.records():
-            seen.unseen(db_index, keys)
+            seen.unseen_keys(db_index, keys)
         for db_index, keys in candidates:
-            if unseen := seen.unseen(db_index, keys):
+            if unseen := seen.unseen_keys(db_index, keys):
                 yield db_index, unseen
 
 

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.data.digest import Digest
 from gossamer.ops.data.digest_table import DigestTable
-from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_reading import Head, Selection, read_source
 from gossamer.ops.files.rdb_report import short, table, time_text
@@ -131,8 +131,8 @@ def compare(
     difference = Difference(separators, largest)
     with closing(DigestTable()) as before, closing(DigestTable()) as after:
         for side, (sources, digests) in enumerate(((old, before), (new, after))):
-            with KeySet() as names:
-                seen = names.fingerprints if len(sources) > 1 else None
+            with seen_keys() as names:
+                seen = names if len(sources) > 1 else None
                 on_key = partial(difference.add_key, side)
                 for source in sources:
                     records = KeyRecords(digests.partitioner, on_key, selection.key_filter(), seen)

@@ -21,8 +21,8 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
 from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, key_text, loss_lines
 from gossamer.ops.data.extras import Extras
-from gossamer.ops.data.key_set import KeySet
 from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, SnapshotFile
 from gossamer.ops.data.sources import Source
@@ -283,8 +283,8 @@ def split(
 
 def repeated_keys(sources: Sequence[Source], progress: Progress) -> dict[tuple[int, bytes], int]:
     """The keys in more than one snapshot, and how often: a server refuses a file that has a key twice."""
-    with KeySet() as names:
-        repeated = RepeatedKeys(names.fingerprints)
+    with seen_keys() as names:
+        repeated = RepeatedKeys(names)
         for source in sources:
             read_source(source, repeated, Head(repeated), progress)
     return repeated.counts
