@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
+import operator
 import time
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, Protocol, TypeVar
 
-from gossamer.ops.common.client import Connection
+from gossamer.ops.common.client import Word
 
 PASSES_MAX: Final = 4
+
+T = TypeVar("T")
+
+
+class Scannable(Protocol):
+    """A connection, or anything else that does one step of SCAN."""
+
+    def scan(self, cursor: bytes, *options: Word) -> tuple[bytes, list[bytes]]: ...
 
 
 class SlotsKeepMoving(Exception):
     """No pass was complete."""
 
 
-def passes(read_layout: Callable[[], object]) -> Iterator[int]:
+def passes(read_layout: Callable[[], T], is_same: Callable[[T, T], bool] = operator.eq) -> Iterator[int]:
     """Yield the number of each pass over all shards, until no key has moved between shards during one.
 
     SCAN can miss a migrating key on both nodes. `read_layout` returns a value that changes when keys move.
@@ -24,7 +33,7 @@ def passes(read_layout: Callable[[], object]) -> Iterator[int]:
     for number in range(PASSES_MAX):
         yield number
         before, layout = layout, read_layout()
-        if before == layout:
+        if is_same(before, layout):
             return
     raise SlotsKeepMoving(
         "Slots keep moving, so keys may be missing. Scan again when resharding has finished."
@@ -32,7 +41,7 @@ def passes(read_layout: Callable[[], object]) -> Iterator[int]:
 
 
 def scan(
-    connection: Connection,
+    connection: Scannable,
     pattern: bytes = b"",
     count: int = 0,
     interval_s: float = 0.0,

@@ -51,6 +51,14 @@ def is_transient(error: ErrorReply) -> bool:
     return error.code() in TRANSIENT or lacks_quorum(error.message)
 
 
+def scan_page(reply: Reply, node: Address) -> tuple[bytes, list[bytes]]:
+    """The cursor and the keys in a reply to SCAN."""
+    match reply:
+        case [bytes(cursor), list(keys)]:
+            return cursor, keys
+    raise DataError(f"{node}: unexpected reply to SCAN")
+
+
 class Interrupted(DataError):
     """A request may or may not have been executed."""
 

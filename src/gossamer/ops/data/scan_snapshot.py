@@ -17,7 +17,7 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import AUX_OMITTED, MARKER, DataError, Scope, key_text
 from gossamer.ops.data.key_reader import FIRST_BATCH_KEYS, KeyReader
 from gossamer.ops.data.partitions import seen_keys
-from gossamer.ops.data.router import Pipeline, Router
+from gossamer.ops.data.router import Pipeline, Router, scan_page
 from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_info import (
     check_count,
@@ -170,12 +170,10 @@ class ScanSnapshot:
                     self.write_entry(entry)
                     yield True
             if scan:
-                match page if isinstance(page, list) else self.router.call(db_index, b"", *scan):
-                    case [bytes(following), list(found)]:
-                        cursor = None if following == b"0" else following
-                        waiting += self.in_scope(db_index, seen.unseen_keys(db_index, found))
-                    case _:
-                        raise DataError(f"{self.node.address}: unexpected reply to SCAN")
+                page = page if isinstance(page, list) else self.router.call(db_index, b"", *scan)
+                following, found = scan_page(page, self.node.address)
+                cursor = None if following == b"0" else following
+                waiting += self.in_scope(db_index, seen.unseen_keys(db_index, found))
             if not reader.is_exact():
                 yield True
 

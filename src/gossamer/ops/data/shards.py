@@ -201,14 +201,21 @@ class Layout:
         counts = Counter(node.config_epoch for node in nodes)
         return {n.node_id: n.config_epoch for n in nodes if n.slots and counts[n.config_epoch] == 1}
 
+    def current(self) -> Layout:
+        """A cluster's layout as it is now. That of another system cannot change."""
+        if self.system.kind != "cluster":
+            return self
+        return Layout(with_nodes(self.target, self.system), self.connect)
+
+    def is_unchanged_in(self, later: Layout) -> bool:
+        epochs, nodes = self.epochs(), [shard.primary for shard in later.shards]
+        return later.fingerprint() == self.fingerprint() and all(
+            epochs.get(node.node_id, node.config_epoch) == node.config_epoch for node in nodes
+        )
+
     def check_unchanged(self) -> None:
-        if self.system.kind == "cluster":
-            now, before = Layout(with_nodes(self.target, self.system), self.connect), self.epochs()
-            nodes = [shard.primary for shard in now.shards]
-            if now.fingerprint() != self.fingerprint() or any(
-                before.get(node.node_id, node.config_epoch) != node.config_epoch for node in nodes
-            ):
-                raise SlotsMoved(self.target)
+        if not self.is_unchanged_in(self.current()):
+            raise SlotsMoved(self.target)
 
 
 def with_nodes(target: Target, system: System) -> Target:

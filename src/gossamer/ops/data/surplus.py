@@ -4,51 +4,54 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
-from gossamer.ops.common.client import Refused
+from gossamer.ops.common.client import Refused, Word
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, library_name
+from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
+from gossamer.ops.data.dataset import KeyTally, PrintLine, Scope, library_name
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import drop_indexes
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.partitions import KeyLog, seen_keys
 from gossamer.ops.data.reader import DataReader
-from gossamer.ops.data.router import Request, Router, RouterLink, SystemRouter
+from gossamer.ops.data.router import Request, Router, RouterLink, SystemRouter, scan_page
 from gossamer.ops.data.server_info import databases_of, libraries_of, search_data_of, search_indexes_of
 from gossamer.ops.data.shards import Layout, SlotsMoved, with_nodes
 
 SCAN_KEYS: Final = 1000
-ATTEMPTS: Final = 3
 
 Keys = tuple[int, list[bytes]]  # a database, and keys in it
 
 
+class NodeDatabase(NamedTuple):
+    """A database of one node. Unlike a plain connection, it can be scanned through lost connections."""
+
+    node: Router
+    db_index: int
+
+    def scan(self, cursor: bytes, *options: Word) -> tuple[bytes, list[bytes]]:
+        return scan_page(self.node.call(self.db_index, b"", "SCAN", cursor, *options), self.node.owners[0])
+
+
 def held_keys(router: SystemRouter, scope: Scope) -> Iterator[Keys]:
     """Every key in the scope, at least once. If slots move meanwhile, the scan is repeated."""
-    for attempt in range(1, ATTEMPTS + 1):
-        layout = Layout(with_nodes(router.target, router.system), router.connect)
-        for shard in layout.shards:
-            with Router(shard.primary.address, router.access, router.connect) as node:
-                for db_index in filter(scope.covers_db, {0, *databases_of(node.link(shard.primary.address))}):
-                    for keys in scanned(node, db_index):
-                        yield db_index, scope.selection.covered_keys(db_index, keys)
-        try:
-            layout.check_unchanged()
-            return
-        except SlotsMoved:
-            if attempt == ATTEMPTS:
-                raise
+    layout = Layout(with_nodes(router.target, router.system), router.connect)
 
+    def read_layout() -> Layout:
+        nonlocal layout
+        layout = layout.current()
+        return layout
 
-def scanned(node: Router, db_index: int) -> Iterator[list[bytes]]:
-    cursor = b""
-    while cursor != b"0":
-        match node.call(db_index, b"", "SCAN", cursor or 0, "COUNT", SCAN_KEYS):
-            case [bytes(cursor), list(keys)]:
-                yield keys
-            case _:
-                raise DataError(f"{node.owners[0]}: unexpected reply to SCAN")
+    try:
+        for _ in passes(read_layout, Layout.is_unchanged_in):
+            for address in [shard.primary.address for shard in layout.shards]:
+                with Router(address, router.access, router.connect) as node:
+                    for db_index in filter(scope.covers_db, {0, *databases_of(node.link(address))}):
+                        for keys in scan(NodeDatabase(node, db_index), count=SCAN_KEYS):
+                            yield db_index, scope.selection.covered_keys(db_index, keys)
+    except SlotsKeepMoving:
+        raise SlotsMoved(layout.target) from None
 
 
 def beyond(wanted: KeyLog, candidates: Iterable[Keys]) -> Iterator[Keys]:
