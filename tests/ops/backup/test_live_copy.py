@@ -273,7 +273,7 @@ def test_resharding_does_not_wait_for_a_follower(kind):
                 wait_until(lambda: (feed.read(0.1), feed.is_live())[1])
                 assert do(primary, "CLUSTER SETSLOT 0 STABLE TIMEOUT 10000") == b"OK"
                 wait_until(lambda: b"SETSLOT" in feed.read(0.1))
-                feed.drop()
+                feed.close()
 
 
 @pytest.mark.peers

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from gossamer.base.copies import Copy, has_collapsed, objection
-from gossamer.base.info import copy_in, info_fields, is_numbered, number_in
+from gossamer.base.info import copy_in, info_fields, is_numbered, number_in, subfields
 from gossamer.ops.common.client import Reply, Word, text_of
-from gossamer.ops.common.discovery import divergence_in, primary_in
+from gossamer.ops.common.discovery import NO_HISTORY, divergence_in, primary_in
 from gossamer.ops.common.quorum import QuorumStatus, quorum_in
 from gossamer.ops.common.targets import Address
 
@@ -26,6 +26,13 @@ class ServerInfo(Protocol):
 class ReplicationStatus:
     role: str  # "master" or "slave"
     copy: Copy
+    stream: Copy  # like `copy`, but with the offset of the stream that it sends, which a failed sync does not reset
+    promoted_from: str  # its replication ID before its last promotion; empty if there was none
+    has_lost_replicas: bool
+    tool_offsets: frozenset[
+        int
+    ]  # acknowledged by its online replicas without a port, such as `backup follow`
+    has_answered: bool  # false for the status of an empty INFO
     quorum: QuorumStatus
     guard: str  # a primary's state under `safe-start-guard`: waiting, outdated, conflict or serving
     is_loading: bool
@@ -37,6 +44,8 @@ class ReplicationStatus:
     primary: Address | None
     priority: int  # 0: it must not be promoted
     is_linked: bool
+    is_link_down: bool  # unlike `not is_linked`, false for a primary
+    is_writable: bool
     is_syncing: bool
     sync_progress: tuple[int, int]  # bytes of the snapshot that it has received, and that it has loaded
     unlinked_s: int
@@ -73,9 +82,19 @@ class ReplicationStatus:
 def status_in(fields: dict[str, str]) -> ReplicationStatus:
     copy = copy_in(fields)
     copy.offset = number_in(fields, "slave_repl_offset", copy.offset)
+    replicas = [subfields(value) for name, value in fields.items() if name.startswith("slave")]
     return ReplicationStatus(
         role=fields.get("role", ""),
         copy=copy,
+        stream=copy_in(fields),
+        promoted_from=fields.get("master_replid2", "").replace(NO_HISTORY, ""),
+        has_lost_replicas=fields.get("connected_slaves") == "0" and fields.get("repl_backlog_active") == "1",
+        tool_offsets=frozenset(
+            number_in(each, "offset")
+            for each in replicas
+            if each.get("port") == "0" and each.get("state") == "online"
+        ),
+        has_answered=bool(fields),
         quorum=quorum_in(fields),
         guard=fields.get("safe_start_state", ""),
         is_loading=fields.get("loading") == "1",
@@ -86,6 +105,8 @@ def status_in(fields: dict[str, str]) -> ReplicationStatus:
         primary=primary_in(fields),
         priority=number_in(fields, "slave_priority", 100),
         is_linked=fields.get("master_link_status") == "up",
+        is_link_down=fields.get("master_link_status") == "down",
+        is_writable=fields.get("slave_read_only") == "0",
         is_syncing=fields.get("master_sync_in_progress") == "1",
         sync_progress=(
             number_in(fields, "master_sync_read_bytes"),

@@ -19,7 +19,7 @@ from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import DataError, KeyTally, Scope, key_text, label, library_name, loss_lines
-from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced, last_promotion
+from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
@@ -50,18 +50,19 @@ class InfoSnapshot:
         return sum((Counter(counts_by_database(fields)) for fields in self.nodes.values()), Counter())
 
     def processes(self) -> set[str]:
-        return set(self.promotions())
+        return set(self.by_process())
 
-    def promotions(self) -> dict[str, str]:
+    def by_process(self) -> dict[str, dict[str, str]]:
+        """The INFO of the nodes that are not replicas by now, by run ID."""
         return {
-            fields.get("run_id", str(address)): last_promotion(fields)
+            fields.get("run_id", str(address)): fields
             for address, fields in self.nodes.items()
             if not status_in(fields).is_replica
         }
 
     def has_failed_over_since(self, before: InfoSnapshot) -> bool:
         """Whether a primary was replaced or restarted, so that it may lack writes."""
-        return is_replaced(before.promotions(), self.promotions())
+        return is_replaced(before.by_process(), self.by_process())
 
     def evictions_since(self, before: InfoSnapshot) -> str:
         """A sentence about the keys that were evicted meanwhile; empty if there are none."""

@@ -22,7 +22,6 @@ from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreac
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
-    NO_HISTORY,
     Connect,
     DiscoveredNode,
     SeveralPrimaries,
@@ -33,7 +32,7 @@ from gossamer.ops.common.discovery import (
     read_sentinel,
     replication_fields,
 )
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.server_info import info_of
@@ -53,18 +52,12 @@ class FailoverInProgress(DataError):
     """The primary may discard what is written to it now."""
 
 
-def last_promotion(fields: Mapping[str, str]) -> str:
-    """The replication ID that a server had before its last promotion, from its INFO; empty if there was none."""
-    return fields.get("master_replid2", "").replace(NO_HISTORY, "")
-
-
-def promotions(primaries: Mapping[Address, Mapping[str, str]]) -> dict[Address, str]:
-    return {address: last_promotion(fields) for address, fields in primaries.items()}
-
-
-def is_replaced(before: Mapping[T, str], after: Mapping[T, str]) -> bool:
-    """Whether a primary is no longer one, or was a replica in between. The values are their `last_promotion`."""
-    return any(name not in after or after[name] not in ("", promotion) for name, promotion in before.items())
+def is_replaced(before: Mapping[T, dict[str, str]], after: Mapping[T, dict[str, str]]) -> bool:
+    """Whether a primary is no longer one, or was a replica in between. The values are the primaries' INFO."""
+    return any(
+        name not in after or status_in(after[name]).promoted_from not in ("", status_in(fields).promoted_from)
+        for name, fields in before.items()
+    )
 
 
 def info_or_hello(connection: Connection) -> dict[str, str]:
@@ -84,10 +77,6 @@ def has_restarted(before: Mapping[str, str], after: Mapping[str, str]) -> bool:
     """Without a run ID, the evidence is a client ID that has not grown."""
     is_counting_anew = 0 < number_in(after, "client_id") <= number_in(before, "client_id")
     return is_counting_anew or after.get("run_id") != before.get("run_id")
-
-
-def has_lost_replicas(fields: Mapping[str, str]) -> bool:
-    return fields.get("connected_slaves") == "0" and fields.get("repl_backlog_active") == "1"
 
 
 def failover_by_sentinels(views: list[System], primary: DiscoveredNode, run_id: str) -> str:
@@ -169,20 +158,20 @@ class FailoverCheck:
                     raise FailoverInProgress(f"a failover is in progress: {reason}")
                 time.sleep(POLL_S)
 
-    def failover_since(self, before: Mapping[Address, Mapping[str, str]]) -> str:
+    def failover_since(self, before: Mapping[Address, dict[str, str]]) -> str:
         """Why writes to these primaries may be lost; empty if they are still the primaries."""
         try:
             after = self.primaries(False)
         except FailoverInProgress as error:
             return str(error)
-        if is_replaced(promotions(before), promotions(after)):
+        if is_replaced(before, after):
             return "a failover has replaced a primary"
         for address, fields in before.items():
             if fields and not after[address]:
                 return f"{address} no longer answers"
             if fields and has_restarted(fields, after[address]):
                 return f"{address} has restarted"
-            if fields and after[address].get("role") != fields.get("role"):
+            if fields and status_in(after[address]).role != status_in(fields).role:
                 return f"{address} has changed its role"
         return ""
 
@@ -191,7 +180,7 @@ class FailoverCheck:
         fields: dict[str, str] = {}
         with suppress(Unreachable, Refused), self.connect(primary, self.target.access) as connection:
             fields = info_or_hello(connection)
-            if not self.sentinels and self.awaits_sentinel and has_lost_replicas(fields):
+            if not self.sentinels and self.awaits_sentinel and status_in(fields).has_lost_replicas:
                 self.awaits_sentinel = False
                 time.sleep(RESUBSCRIBE_S)
                 fields = info_of(connection)
@@ -212,15 +201,16 @@ class FailoverCheck:
 
     def failover_of(self, primary: DiscoveredNode, fields: dict[str, str]) -> str:
         """What is replacing the primary that has this INFO; empty if nothing is."""
-        if primary.role == "primary" and fields.get("role") == "slave":
+        ours = status_in(fields)
+        if primary.role == "primary" and ours.is_replica:
             return f"{primary.address} has become a replica"
         if views := self.sentinel_views():
             return failover_by_sentinels(views, primary, fields.get("run_id", ""))
-        if "master_replid" not in fields or quorum_in(fields).is_serving:
+        if not ours.copy.replication_id or ours.quorum.is_serving:
             return ""
         for address in sorted({*self.replicas, *self.target.seeds} - {primary.address}):
-            theirs = self.ask(address, replication_fields) or {}
-            if theirs.get("role") == "master" and last_promotion(theirs) == fields["master_replid"]:
+            theirs = status_in(self.ask(address, replication_fields) or {})
+            if theirs.is_primary and theirs.promoted_from == ours.copy.replication_id:
                 return f"the replica {address} was promoted, and {primary.address} still accepts writes"
         return ""
 

@@ -8,13 +8,12 @@ from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.info import copy_in, key_count, number_in
+from gossamer.base.info import number_in
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
-from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.refusals import lacks_quorum
-from gossamer.ops.common.replication import would_lose
+from gossamer.ops.common.replication import ReplicationStatus, status_in, would_lose
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope
 from gossamer.ops.data.replica_snapshot import (
@@ -30,9 +29,9 @@ from gossamer.ops.data.shards import (
     Layout,
     best_first,
     candidates,
-    info_if_reachable,
     is_current,
     refuse_unconfirmed,
+    status_if_reachable,
 )
 from gossamer.ops.stores.stores import WriteAgain
 
@@ -64,8 +63,8 @@ def is_without_quorum(error: Exception) -> bool:
 
 
 def identifiers_in(fields: dict[str, str]) -> frozenset[str]:
-    kinds = {"run_id": "process", "master_replid": "replication"}
-    return frozenset(f"{kind} {fields[name]}" for name, kind in kinds.items() if fields.get(name))
+    found = {"process": fields.get("run_id"), "replication": status_in(fields).copy.replication_id}
+    return frozenset(f"{kind} {identifier}" for kind, identifier in found.items() if identifier)
 
 
 def named_replica(target: Target, system: System) -> DiscoveredNode | None:
@@ -76,16 +75,21 @@ def named_replica(target: Target, system: System) -> DiscoveredNode | None:
     return None
 
 
+def loss_in(primary: ReplicationStatus, replica: ReplicationStatus) -> str:
+    """Why a primary has lost most keys of its replica; empty if it has not, or does not answer."""
+    return would_lose(primary.stream, replica.stream) if primary.has_answered else ""
+
+
 def check_followable(target: Target, system: System, connect: Connect, print_line: PrintLine) -> None:
     """For a job that follows a whole system: raise DataError if the named replica has data that its primary lost."""
     if (node := named_replica(target, system)) is None:
         return
     primary = next(shard.primary for shard in system.shards if node in shard.nodes())
-    ours, theirs = (info_if_reachable(each, target.access, connect) for each in (node, primary))
+    ours, theirs = (status_if_reachable(each, target.access, connect) for each in (node, primary))
     text = f"{target} is a replica, so the writes of its primary {primary.address} are followed"
-    if theirs and (reason := would_lose(copy_in(theirs), copy_in(ours))):
+    if reason := loss_in(theirs, ours):
         raise DataError(f"{text}, but {reason}; a plain backup or restore reads the replica itself")
-    if ours.get("master_link_status") == "down":
+    if ours.is_link_down:
         print_line(f"warning: {text}; the two are not in sync")
 
 
@@ -118,12 +122,10 @@ class LiveSource:
         if node is None or node not in shard.nodes():
             return None
         if self.pinned is None:
-            ours, theirs = (info_if_reachable(each, self.access, self.connect) for each in (node, primary))
-            if quorum_in(ours).state or (
-                node.node_id and not (theirs and would_lose(copy_in(theirs), copy_in(ours)))
-            ):
+            ours, theirs = (status_if_reachable(each, self.access, self.connect) for each in (node, primary))
+            if ours.quorum.state or (node.node_id and not loss_in(theirs, ours)):
                 return None
-            if ours.get("master_link_status") == "down" and not key_count(ours):
+            if ours.is_link_down and not ours.copy.keys:
                 raise DataError(
                     f"{node.address} is an empty replica without a link to its primary; name the primary"
                 )
@@ -140,7 +142,7 @@ class LiveSource:
         if shard.primary.migrating or shard.primary.importing:
             return [shard.primary]
         nodes = best_first(candidates(shard), self.access, self.connect)
-        if self.named in nodes and info_if_reachable(shard.primary, self.access, self.connect):
+        if self.named in nodes and status_if_reachable(shard.primary, self.access, self.connect).has_answered:
             nodes.sort(key=lambda node: node != self.named)
         return nodes
 
@@ -150,7 +152,7 @@ class LiveSource:
             return False
         if (theirs := self.describe(primary)) is None or (ours := self.describe(node)) is None:
             return True
-        return ours[0].get("slave_read_only") != "0" and not ours[1].lead_ms(theirs[1])
+        return not status_in(ours[0]).is_writable and not ours[1].lead_ms(theirs[1])
 
     def describe(self, node: DiscoveredNode) -> tuple[dict[str, str], ServerClock] | None:
         """A node's INFO and clock; None if it does not give them. Reading the node then reports why."""
@@ -180,11 +182,10 @@ class LiveSource:
         seeds = self.layout.target.seeds
         if len(seeds) == 1 or self.layout.system.kind not in ("single", "replication"):
             return
-        for seed in seeds if self.info.get("role") == "master" else ():
-            fields = info_if_reachable(DiscoveredNode(seed), self.access, self.connect)
-            if fields.get("master_link_status") == "down" and (
-                reason := would_lose(copy_in(self.info), copy_in(fields))
-            ):
+        primary = status_in(self.info)
+        for seed in seeds if primary.is_primary else ():
+            replica = status_if_reachable(DiscoveredNode(seed), self.access, self.connect)
+            if replica.is_link_down and (reason := loss_in(primary, replica)):
                 self.print_line(
                     f"warning: reading the primary {node.address}, which has less than its replica {seed}: "
                     f"{reason}. To read that replica, name it alone"
@@ -248,7 +249,7 @@ class LiveSource:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect(node.address, self.access))
             self.info = info_of(connection)
-            if quorum_in(self.info).state:
+            if status_in(self.info).quorum.state:
                 refuse_unconfirmed(connection, self.scans)
             snapshot: Readable
             if self.scans:

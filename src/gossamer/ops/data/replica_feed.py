@@ -19,17 +19,22 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from typing import Final
 
-from gossamer.base.info import info_fields
-from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, text_of
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.console import print_error
-from gossamer.ops.common.discovery import Connect, DiscoveredNode, divergence_in
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, replication_fields
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Access
-from gossamer.ops.data.replica_snapshot import LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused, send_options
+from gossamer.ops.data.replica_snapshot import (
+    ReplicaSnapshot,
+    SnapshotRefused,
+    next_line,
+    send_options,
+)
 from gossamer.ops.data.server_info import info_of, may_mix_databases
-from gossamer.ops.data.shards import best_first, has_other_history, info_if_reachable, refuse_unconfirmed
+from gossamer.ops.data.shards import best_first, has_other_history, refuse_unconfirmed, status_if_reachable
 
 ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # between acknowledgements while catching up: the server awaits one to start the stream
@@ -85,35 +90,35 @@ class ReplicaFeed:
         nodes = best_first(self.nodes(), self.access, self.connect)
         for node in nodes:
             try:
-                connection = self.connect(node.address, self.access)
-            except (Unreachable, Refused) as error:
-                problem = error
-                continue
-            try:
-                self.info = info_of(connection)
-                if reason := divergence_in(self.info):
-                    raise SnapshotRefused(f"{node.address} differs from its primary: {reason}")
-                if node is not nodes[-1] and has_other_history(
-                    self.info, info_if_reachable(nodes[-1], self.access, self.connect)
-                ):
-                    raise SnapshotRefused(f"{node.address} does not follow {nodes[-1].address}")
-                if may_mix_databases(self.info):
-                    raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")
-                if quorum_in(self.info).state:
-                    refuse_unconfirmed(connection)
-                snapshot = ReplicaSnapshot(connection, True)
+                return self.begin_at(node, nodes[-1])
             except (Unreachable, Refused, SnapshotRefused) as error:
-                connection.close()
                 problem = error
-                continue
-            self.node, self.connection, self.snapshot = node, connection, snapshot
-            self.replication_id, self.offset = snapshot.replication_id, snapshot.offset
-            self.acknowledgement = acknowledgement_for(self.info, snapshot.has_version)
-            return snapshot
         if isinstance(problem, SnapshotRefused) and problem.is_denial():
             hint = "following writes needs replication; a plain backup or restore reads by SCAN instead"
             raise SnapshotRefused(f"{problem}; {hint}", problem.reply)
         raise problem or SnapshotRefused("no node is left that could give a snapshot")
+
+    def begin_at(self, node: DiscoveredNode, primary: DiscoveredNode) -> ReplicaSnapshot:
+        with ExitStack() as on_failure:
+            connection = on_failure.enter_context(self.connect(node.address, self.access))
+            self.info = info_of(connection)
+            status = status_in(self.info)
+            if status.divergence:
+                raise SnapshotRefused(f"{node.address} differs from its primary: {status.divergence}")
+            if node is not primary and has_other_history(
+                status, status_if_reachable(primary, self.access, self.connect)
+            ):
+                raise SnapshotRefused(f"{node.address} does not follow {primary.address}")
+            if may_mix_databases(self.info):
+                raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")
+            if status.quorum.state:
+                refuse_unconfirmed(connection)
+            snapshot = ReplicaSnapshot(connection, True)
+            on_failure.pop_all()
+        self.node, self.connection, self.snapshot = node, connection, snapshot
+        self.replication_id, self.offset = snapshot.replication_id, snapshot.offset
+        self.acknowledgement = acknowledgement_for(self.info, snapshot.has_version)
+        return snapshot
 
     def read(self, timeout_s: float) -> bytes:
         """The next bytes of the stream; none after the timeout, or while the connection is lost."""
@@ -138,12 +143,12 @@ class ReplicaFeed:
             if not data and self.connection.has_bytes(timeout_s):
                 data = self.connection.receive_bytes(READ_BYTES)
         except Unreachable:
-            self.drop()
+            self.close()
         if data:
             self.offset += len(data)
             self.last_received_s = time.monotonic()
         elif time.monotonic() - self.last_received_s > SILENCE_S:
-            self.drop()
+            self.close()
         if self.connection is None and not data:
             time.sleep(min(timeout_s, PAUSE_S))
         return data
@@ -154,7 +159,7 @@ class ReplicaFeed:
         try:
             self.acknowledge()
         except Unreachable:
-            self.drop()
+            self.close()
         time.sleep(duration_s)
 
     def is_live(self) -> bool:
@@ -170,15 +175,16 @@ class ReplicaFeed:
         assert self.node is not None
         try:
             with self.connect(self.node.address, self.access) as connection:
-                fields = info_fields(text_of(connection.call("INFO", "replication")))
-                if not self.has_started and is_online(fields, self.acknowledged):
+                status = status_in(replication_fields(connection))
+                # A tool has no port, so we recognise ourselves by the offset that we have acknowledged.
+                if not self.has_started and self.acknowledged in status.tool_offsets:
                     self.has_started = True
                     self.acknowledge(True)
-                    fields = info_fields(text_of(connection.call("INFO", "replication")))
+                    status = status_in(replication_fields(connection))
         except Refused as error:
             raise Unreachable(self.node.address, str(error)) from None
         if self.has_started:
-            self.target_offset = int(fields["master_repl_offset"])
+            self.target_offset = status.stream.offset
 
     def acknowledge(self, at_once: bool = False) -> None:
         """Send our offset, as replicas do each second: a server disconnects a silent replica."""
@@ -206,14 +212,16 @@ class ReplicaFeed:
             try:
                 info = info_of(connection)
                 self.acknowledgement = acknowledgement_for(info, send_options(connection, True))
-                words, rest = ask_to_continue(connection, self.replication_id, self.offset + 1)
+                connection.send(["PSYNC", self.replication_id, self.offset + 1])
+                line, rest = next_line(connection)
             except (Unreachable, Refused):
                 connection.close()
                 continue
+            words, status = line.decode("latin-1").split(), status_in(info)
             if words[:1] == ["+CONTINUE"]:
                 self.node, self.connection, self.rest = node, connection, rest
                 self.replication_id = (
-                    words[1] if len(words) > 1 else info.get("master_replid", self.replication_id)
+                    words[1] if len(words) > 1 else status.copy.replication_id or self.replication_id
                 )
                 self.last_received_s = time.monotonic()
                 self.acknowledged_s = 0.0
@@ -221,7 +229,7 @@ class ReplicaFeed:
                 return
             connection.close()
             if words[:1] == ["+FULLRESYNC"]:
-                is_related = self.replication_id in (words[1], info.get("master_replid2"))
+                is_related = self.replication_id in (words[1], status.promoted_from)
                 gap = Gap(str(node.address), int(words[2]) - self.offset if is_related else 0)
         if gap is not None:
             raise gap
@@ -231,14 +239,12 @@ class ReplicaFeed:
             else SnapshotRefused("no node")
         )
 
-    def drop(self) -> None:
+    def close(self) -> None:
+        """End the connection. The next `read` resumes the stream."""
         if self.connection is not None:
             self.connection.close()
         self.connection = None
         self.target_offset = -1
-
-    def close(self) -> None:
-        self.drop()
 
 
 def acknowledgement_for(info: dict[str, str], has_version: bool) -> list[str]:
@@ -250,27 +256,3 @@ def acknowledgement_for(info: dict[str, str], has_version: bool) -> list[str]:
     major = info.get("valkey_version", "0").partition(".")[0]
     waits = info.get("cluster_enabled") == "1" and "gossamer_version" not in info and int(major) >= 8
     return ["REPLCONF", *(["version", UNAWAITED_VERSION] if waits and has_version else []), "ACK"]
-
-
-def is_online(fields: dict[str, str], offset: int) -> bool:
-    """Whether the server lists us as an online replica in INFO.
-
-    A tool has no port, so we recognise ourselves by the offset that we have acknowledged."""
-    lines = (value.split(",") for name, value in fields.items() if name.startswith("slave"))
-    return any({"port=0", "state=online", f"offset={offset}"} <= set(line) for line in lines)
-
-
-def ask_to_continue(connection: Connection, replication_id: str, offset: int) -> tuple[list[str], bytes]:
-    """Send PSYNC. Returns the words of the answer, and the bytes that came after it."""
-    connection.send(["PSYNC", replication_id, offset])
-    data = b""
-    while True:
-        line, end, rest = data.partition(b"\n")
-        if end and line.strip():
-            return line.decode("latin-1").split(), rest
-        if end:
-            data = rest
-        elif len(data) > LINE_MAX_BYTES:
-            raise connection.lost("the answer to PSYNC is no line")
-        else:
-            data += connection.receive_bytes()

@@ -73,6 +73,20 @@ def send_options(connection: Connection, continues: bool) -> bool:
     return connection.call_each([["REPLCONF", *each] for each in options])[1] == b"OK"
 
 
+def next_line(connection: Connection, received: bytes = b"") -> tuple[bytes, bytes]:
+    """The next line of the answer to PSYNC that is not empty, and the bytes that came after it."""
+    while True:
+        line, end, rest = received.partition(b"\n")
+        if end and line.strip():
+            return line.strip(), rest
+        if end:
+            received = rest
+        elif len(received) > LINE_MAX_BYTES:
+            raise connection.lost("the answer to PSYNC is no line")
+        else:
+            received += connection.receive_bytes()
+
+
 class ReplicaSnapshot:
     """A snapshot that is being received. `read(size)` returns up to `size` bytes, none at the end."""
 
@@ -98,17 +112,8 @@ class ReplicaSnapshot:
         self.has_paused = False
 
     def read_line(self) -> bytes:
-        """Read the next line that is not empty."""
-        while True:
-            line, end, rest = self.buffer.partition(b"\n")
-            if end:
-                self.buffer = rest
-                if line.strip():
-                    return line.strip()
-            elif len(self.buffer) > LINE_MAX_BYTES:
-                raise self.connection.lost("the answer to PSYNC is no line")
-            else:
-                self.buffer += self.connection.receive_bytes()
+        line, self.buffer = next_line(self.connection, self.buffer)
+        return line
 
     def read_answer(self) -> tuple[str, int]:
         words = self.read_line().decode("latin-1").split()

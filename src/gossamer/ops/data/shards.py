@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from gossamer.base.info import key_count, number_in, subfields
+from gossamer.base.info import number_in, subfields
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
@@ -17,12 +17,11 @@ from gossamer.ops.common.discovery import (
     Shard,
     System,
     discover,
-    divergence_in,
     is_other_cluster,
     read_cluster,
 )
 from gossamer.ops.common.quorum import quorum_in
-from gossamer.ops.common.replication import copy_rank, status_in, status_of
+from gossamer.ops.common.replication import ReplicationStatus, copy_rank, status_in, status_of
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
@@ -32,7 +31,6 @@ from gossamer.ops.data.server_info import info_of, may_mix_databases
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0
 COMMIT_WAIT_S: Final = 3.0
-POLL_S: Final = 0.05
 
 
 class SlotsMoved(DataError):
@@ -64,19 +62,17 @@ def candidates(shard: Shard) -> list[DiscoveredNode]:
     return [*attached, shard.primary]
 
 
-def info_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> dict[str, str]:
-    try:
-        with connect(node.address, access) as connection:
-            return info_of(connection)
-    except (Unreachable, Refused):
-        return {}
+def status_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> ReplicationStatus:
+    with suppress(Unreachable, Refused), connect(node.address, access) as connection:
+        return status_of(connection)
+    return status_in({})
 
 
 def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect) -> list[DiscoveredNode]:
     """The nodes in the order to try them. The primary is last; if it is down, the most complete replica is first."""
-    if len(nodes) < 3 or info_if_reachable(nodes[-1], access, connect):
+    if len(nodes) < 3 or status_if_reachable(nodes[-1], access, connect).has_answered:
         return list(nodes)
-    copies = {node.address: status_in(info_if_reachable(node, access, connect)).copy for node in nodes[:-1]}
+    copies = {node.address: status_if_reachable(node, access, connect).copy for node in nodes[:-1]}
     ranked = sorted(
         nodes[:-1], key=lambda node: copy_rank(copies[node.address], copies.values()), reverse=True
     )
@@ -92,7 +88,7 @@ def refuse_unconfirmed(connection: Connection, scans: bool = False) -> None:
     first = status = quorum_in(info_of(connection, "replication"))
     if scans and status.is_follower:
         raise SnapshotRefused(f"{connection.address} is a quorum replica, so only its primary can be scanned")
-    for elapsed_s in attempts(COMMIT_WAIT_S, POLL_S):
+    for elapsed_s in attempts(COMMIT_WAIT_S):
         status = status_of(connection).quorum if elapsed_s else first
         if not status.is_unavailable and not (
             status.is_follower and status.commit_offset < first.position[1]
@@ -104,9 +100,9 @@ def refuse_unconfirmed(connection: Connection, scans: bool = False) -> None:
     )
 
 
-def has_other_history(replica: dict[str, str], primary: dict[str, str]) -> bool:
+def has_other_history(replica: ReplicationStatus, primary: ReplicationStatus) -> bool:
     """Whether a listed replica does not follow its primary: Sentinels also list detached and former primaries."""
-    return bool(primary) and replica.get("master_replid") != primary.get("master_replid")
+    return primary.has_answered and replica.copy.replication_id != primary.copy.replication_id
 
 
 def own_view(node: DiscoveredNode, access: Access, connect: Connect) -> list[DiscoveredNode]:
@@ -128,19 +124,17 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, co
     """
     if node is primary:
         return True
-    wanted = info_if_reachable(primary, access, connect)
+    wanted = status_if_reachable(primary, access, connect)
     with connect(node.address, access) as connection:
-        for _ in attempts(CATCH_UP_S, POLL_S):
-            found = info_of(connection)
-            if divergence_in(found) or not wanted:
-                return not divergence_in(found)
-            if has_other_history(found, wanted):
+        for _ in attempts(CATCH_UP_S):
+            fields = info_of(connection)
+            found = status_in(fields)
+            if found.divergence or not wanted.has_answered:
+                return not found.divergence
+            if has_other_history(found, wanted) or found.is_link_down or may_mix_databases(fields):
                 return False
-            lead = status_in(found).offset - status_in(wanted).offset
-            if found.get("master_link_status") == "down" or may_mix_databases(found):
-                return False
-            if lead >= 0:
-                return lead > 0 or key_count(found) == key_count(wanted)
+            if found.offset >= wanted.offset:
+                return found.offset > wanted.offset or found.copy.keys == wanted.copy.keys
     return False
 
 
@@ -154,8 +148,8 @@ def discover_source(target: Target, connect: Connect) -> System:
     except Refused as error:
         if len(target.seeds) == 1 and error.address != target.seeds[0]:
             node = DiscoveredNode(target.seeds[0], "replica")
-            fields = info_if_reachable(node, target.access, connect)
-            if fields.get("master_link_status") == "down" and not quorum_in(fields).state:
+            status = status_if_reachable(node, target.access, connect)
+            if status.is_link_down and not status.quorum.state:
                 return System("single", [Shard(node)])
         raise
 
