@@ -12,12 +12,14 @@ POLL_S: Final = 0.05
 T = TypeVar("T")
 
 
-def attempts(timeout_s: float, pause_s: float = POLL_S) -> Iterator[float]:
+def attempts(timeout_s: float, pause_s: float = POLL_S, at_least: int = 1) -> Iterator[float]:
     """Yield the elapsed seconds at once, and again after each pause, until an attempt ends after the timeout."""
     started_s = time.monotonic()
     yield 0.0
-    while time.monotonic() - started_s < timeout_s:
+    count = 1
+    while count < at_least or time.monotonic() - started_s < timeout_s:
         time.sleep(pause_s)
+        count += 1
         yield time.monotonic() - started_s
 
 

@@ -34,6 +34,7 @@ from gossamer.ops.common.discovery import (
 )
 from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import with_nodes
@@ -145,7 +146,7 @@ class FailoverCheck:
         with self.lock:
             started_s = time.monotonic()
             self.replicas = {address: each for address, each in self.replicas.items() if each > started_s}
-            while True:
+            for _ in attempts(self.wait_limit_s if waits else 0.0, POLL_S):
                 with suppress(Unreachable, Refused):  # the tool's own requests will report the failure
                     self.observe(self.find(with_nodes(self.target, self.system)))
                 if self.system.kind == "cluster":
@@ -154,9 +155,7 @@ class FailoverCheck:
                 fields = self.inspect(primary.address)
                 if not (reason := self.failover_of(primary, fields)):
                     return {primary.address: fields}
-                if not waits or time.monotonic() > started_s + self.wait_limit_s:
-                    raise FailoverInProgress(f"a failover is in progress: {reason}")
-                time.sleep(POLL_S)
+            raise FailoverInProgress(f"a failover is in progress: {reason}")
 
     def failover_since(self, before: Mapping[Address, dict[str, str]]) -> str:
         """Why writes to these primaries may be lost; empty if they are still the primaries."""

@@ -28,6 +28,7 @@ from gossamer.ops.common.discovery import Connect, System, address_in, discover
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError, key_text
 from gossamer.ops.data.failover_check import FAILOVER_WAIT_S, FailoverCheck
 from gossamer.ops.data.server_clock import ServerClock, read_clock
@@ -77,6 +78,16 @@ class Request:
 
     def error(self) -> ErrorReply | None:
         return next((reply for reply in self.replies if isinstance(reply, ErrorReply)), None)
+
+
+def unanswered(requests: Sequence[Request], is_repeatable: bool) -> list[Request]:
+    """The requests to send again. Raises Interrupted if one of them must not be."""
+    requests = [request for request in requests if request.problem]
+    for request in requests:
+        has_started = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
+        if request.drops >= DROPS_MAX or (has_started and not is_repeatable):
+            raise Interrupted(f"key {key_text(request.key)}: {request.problem}")
+    return requests
 
 
 class Pipeline:
@@ -271,17 +282,17 @@ class Router:
 
     def on_primaries(self, action: Callable[[RouterLink], T]) -> dict[Address, T]:
         """Run a repeatable action on every primary; waits for a failover if one is down."""
-        deadline_s = time.monotonic() + self.wait_limit_s
-        while True:
+        for waited_s in attempts(self.wait_limit_s, PAUSE_S):
+            if waited_s:
+                self.refresh()
             try:
                 return {address: action(self.link(address)) for address in self.addresses}
             except (Unreachable, Refused) as error:
-                is_final = isinstance(error, Refused) and not is_transient(error.error)
-                if is_final or time.monotonic() > deadline_s:
+                if isinstance(error, Refused) and not is_transient(error.error):
                     raise
                 self.link(error.address).close()
-            time.sleep(PAUSE_S)
-            self.refresh()
+                failure = error
+        raise failure
 
     def call(self, db_index: int, key: bytes, *words: Word) -> Reply:
         """The reply to one repeatable command. Raises Refused for an error."""
@@ -293,27 +304,21 @@ class Router:
 
     def run(self, requests: Sequence[Request], is_repeatable: bool = True) -> None:
         """Send requests until each has its replies, which may be errors. Raises DataError if one gets none."""
-        deadline_s = 0.0
-        for attempt in itertools.count():
-            if attempt > 1 and any(request.drops > 1 for request in requests):
+        self.attempt(requests)
+        if not (requests := unanswered(requests, is_repeatable)):
+            return
+        # One slow attempt is not enough to give up.
+        for waited_s in attempts(self.wait_limit_s, PAUSE_S, at_least=DROPS_MAX):
+            if waited_s:
+                self.refresh()
+            if waited_s and any(request.drops > 1 for request in requests):
                 for request in requests:  # together they may exceed a buffer limit of the server
                     self.attempt([request])
             else:
                 self.attempt(requests)
-            requests = [request for request in requests if request.problem]
-            if not requests:
+            if not (requests := unanswered(requests, is_repeatable)):
                 return
-            deadline_s = deadline_s or time.monotonic() + self.wait_limit_s
-            for request in requests:
-                has_started = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
-                if request.drops >= DROPS_MAX or (has_started and not is_repeatable):
-                    raise Interrupted(f"key {key_text(request.key)}: {request.problem}")
-            # One slow attempt is not enough to give up.
-            if attempt >= DROPS_MAX and time.monotonic() > deadline_s:
-                raise DataError(f"key {key_text(requests[0].key)}: {requests[0].problem}")
-            if attempt:
-                time.sleep(PAUSE_S)
-                self.refresh()
+        raise DataError(f"key {key_text(requests[0].key)}: {requests[0].problem}")
 
     def attempt(self, requests: Sequence[Request]) -> None:
         """Send each request once. Those for the same node keep their order."""

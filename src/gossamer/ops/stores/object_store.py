@@ -12,13 +12,13 @@ installed. A transfer may take any time as long as it makes progress.
 from __future__ import annotations
 
 import importlib.util
+import math
 import os
 import queue
 import re
 import shutil
 import tempfile
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import timedelta
@@ -26,6 +26,7 @@ from functools import partial
 from typing import IO, Any, Final, TypeVar
 from urllib.parse import urlsplit
 
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.stores.object_errors import translated
 from gossamer.ops.stores.retries import PAUSE_MAX_S, Retries, TemporaryFailure
 
@@ -311,11 +312,12 @@ class UploadAttempt:
 
     def send(self, part: bytes) -> None:
         """Wait until the library takes the part; for an empty part, until the object is complete."""
-        deadline_s = time.monotonic() + ABORT_WAIT_S
         is_queued = False
         with self.retries.watching():
-            while self.thread.is_alive() and not (is_queued and part):
-                if self.retries.stop.is_set() and time.monotonic() > deadline_s:
+            for waited_s in attempts(math.inf, 0.0):  # the thread and the queue do the waiting
+                if not self.thread.is_alive() or (is_queued and part):
+                    break
+                if self.retries.stop.is_set() and waited_s > ABORT_WAIT_S:
                     raise InterruptedError("stopped while waiting for the store")
                 if is_queued:
                     self.thread.join(0.2)
