@@ -24,7 +24,8 @@ import re
 import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -49,6 +50,7 @@ from gossamer.ops.stores.object_store import (
     request,
 )
 from gossamer.ops.stores.retries import Retries
+from gossamer.ops.stores.stores import reason_line
 
 ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
 FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
@@ -65,6 +67,19 @@ class NoSnapshotFound(SourceError):
     """The location is accessible, and has no snapshot."""
 
 
+@contextmanager
+def failures(name: str) -> Iterator[None]:
+    """Turn every failure while reading into a SourceError."""
+    try:
+        yield
+    except (SourceError, AssertionError, MemoryError):
+        raise
+    except (Unreachable, Refused, SnapshotRefused, ExtraMissing, DataError) as error:
+        raise SourceError(str(error)) from None
+    except Exception as error:
+        raise SourceError(f"{name}: {reason_line(error)}") from None
+
+
 class SourceStream:
     """A snapshot that is being read. It is decompressed, and every failure is a SourceError.
 
@@ -74,39 +89,24 @@ class SourceStream:
     def __init__(self, name: str, raw: Readable) -> None:
         self.name = name
         self.raw = raw
-        self.taken_bytes = 0
         self.head = b""
-        with self.failures():
-            while len(self.head) < len(MAGIC_ZSTD):
-                data = self.read_raw(CHUNK_BYTES)
-                if not data:
-                    break
+        with failures(name):
+            while len(self.head) < len(MAGIC_ZSTD) and (data := raw.read(CHUNK_BYTES)):
                 self.head += data
-        self.unpacked: Readable | None = None
-        if self.head.startswith(MAGIC_GZIP):
-            self.unpacked = unpack_gzip(RawFile(self))
-        elif self.head.startswith(MAGIC_ZSTD):
-            self.unpacked = unpack_zstd(RawFile(self))
-
-    def failures(self) -> Failures:
-        return Failures(self.name)
-
-    def read_raw(self, size: int) -> bytes:
-        data = self.raw.read(size)
-        self.taken_bytes += len(data)
-        return data
+        self.taken_bytes = len(self.head)
+        self.unpacked = decompressor(self.head, RawFile(self))
 
     def read_packed(self, size: int) -> bytes:
         """Up to `size` stored bytes, without decompression."""
-        if self.head:
-            data = self.head[:size]
-            self.head = self.head[size:]
-            return data
-        return self.read_raw(size)
+        data, self.head = self.head[:size], self.head[size:]
+        if not data:
+            data = self.raw.read(size)
+            self.taken_bytes += len(data)
+        return data
 
     def read(self, size: int) -> bytes:
         """Up to `size` bytes of the snapshot, none at its end."""
-        with self.failures():
+        with failures(self.name):
             return self.read_packed(size) if self.unpacked is None else self.unpacked.read(size)
 
     def close(self) -> None:
@@ -117,27 +117,6 @@ class SourceStream:
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-class Failures:
-    """Turns every failure while reading into a SourceError."""
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
-        if error is None or isinstance(error, SourceError | KeyboardInterrupt | AssertionError | MemoryError):
-            return
-        if isinstance(error, Unreachable | Refused | SnapshotRefused | ExtraMissing | DataError):
-            raise SourceError(str(error)) from None
-        if isinstance(error, Exception):
-            reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-            raise SourceError(
-                f"{self.name}: {reason.splitlines()[0] if reason else type(error).__name__}"
-            ) from None
 
 
 class RawFile(io.RawIOBase):
@@ -155,13 +134,14 @@ class RawFile(io.RawIOBase):
         return len(data)
 
 
-def unpack_gzip(file: RawFile) -> Readable:
-    import gzip
+def decompressor(head: bytes, file: RawFile) -> Readable | None:
+    """The reader for a file that begins with these bytes; None if it is not compressed."""
+    if head.startswith(MAGIC_GZIP):
+        import gzip
 
-    return gzip.GzipFile(fileobj=io.BufferedReader(file, CHUNK_BYTES))
-
-
-def unpack_zstd(file: RawFile) -> Readable:
+        return gzip.GzipFile(fileobj=io.BufferedReader(file, CHUNK_BYTES))
+    if not head.startswith(MAGIC_ZSTD):
+        return None
     try:
         import zstandard
     except ImportError:
@@ -170,24 +150,22 @@ def unpack_zstd(file: RawFile) -> Readable:
     return reader
 
 
+@dataclass(eq=False)
 class Source:
     """One snapshot that can be read. `size_bytes` is its stored size, -1 if unknown."""
 
-    def __init__(
-        self, name: str, size_bytes: int, opener: Callable[[], Readable], is_live: bool = False
-    ) -> None:
-        self.name = name
-        self.size_bytes = size_bytes
-        self.opener = opener
-        self.is_live = is_live  # each reading gives a new snapshot
-        self.clock = ServerClock.of_host()  # for a live source, its server's
-        self.database = -1  # the database that its URL selects; -1: all
-        self.unread_data = ""  # describes later writes that the snapshot lacks, such as the rest of an AOF
-        self.path = ""  # only for a local file, which other processes can read too
+    name: str
+    size_bytes: int
+    opener: Callable[[], Readable]
+    is_live: bool = False  # each reading gives a new snapshot
+    clock: ServerClock = field(default_factory=ServerClock.of_host)  # for a live source, its server's
+    database: int = -1  # the database that its URL selects; -1: all
+    unread_data: str = ""  # describes later writes that the snapshot lacks, such as the rest of an AOF
+    path: str = ""  # only for a local file, which other processes can read too
 
     def open(self) -> SourceStream:
         """Begin to read the snapshot. Raises SourceError."""
-        with Failures(self.name):
+        with failures(self.name):
             raw = self.opener()
         try:
             return SourceStream(self.name, raw)
@@ -232,7 +210,7 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
     if word == "-":
         yield Source("standard input", -1, lambda: sys.stdin.buffer)
     elif is_object_url(word):
-        with Failures(word):
+        with failures(word):
             yield from objects(word)
     elif is_server(word):
         yield from servers(word, access, connect)
@@ -256,20 +234,20 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
             raise NoSnapshotFound(f"{word}: nothing matches")
         yield from map(file_source, found)
     else:
-        with Failures(without_passwords(word)), suppress(FileNotFoundError):
+        with failures(without_passwords(word)), suppress(FileNotFoundError):
             os.stat(word)  # a directory above it may be unreadable
         raise NoSnapshotFound(f"{word}: no such file (a server is HOST:PORT or redis://HOST)")
 
 
 def file_source(path: str) -> Source:
-    with Failures(path):
+    with failures(path):
         status = os.stat(path)
     if stat.S_ISDIR(status.st_mode):
         raise SourceError(f"{path}: a folder")
     size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else -1
-    source = Source(path, size_bytes, lambda: open(path, "rb", buffering=0))
-    source.path = path if size_bytes >= 0 else ""
-    return source
+    return Source(
+        path, size_bytes, lambda: open(path, "rb", buffering=0), path=path if size_bytes >= 0 else ""
+    )
 
 
 # -- object stores ------------------------------------------------------------------------------------------
@@ -306,11 +284,7 @@ def objects(url: str) -> Iterator[Source]:
                 size = request(retries, partial(store.head, each))["size"]
             except FileNotFoundError:
                 raise NoSnapshotFound(f"{url}: no such object") from None
-
-        def opener(path: str = each) -> Readable:
-            return ObjectReader(store, path, retries)
-
-        yield Source(root + each, size, opener)
+        yield Source(root + each, size, partial(ObjectReader, store, each, retries))
 
 
 # -- live servers -------------------------------------------------------------------------------------------
@@ -322,10 +296,8 @@ def servers(word: str, access: Access | None, connect: Connect) -> Iterator[Sour
         target = parse_target(word, access)
     except TargetError as error:
         raise SourceError(str(error)) from None
-    with Failures(word):
+    with failures(word):
         parts = LiveSource(target, connect, print_error).parts()
+    database = target.database if target.names_database else -1
     for part in parts:
-        source = Source(part.name, -1, part.opener, True)
-        source.clock = part.clock or source.clock
-        source.database = target.database if target.names_database else -1
-        yield source
+        yield Source(part.name, -1, part.opener, True, part.clock or ServerClock.of_host(), database)

@@ -129,30 +129,17 @@ class SealedWriter:
         return self.sum.hexdigest()
 
 
-class StoredBytes:
-    """Reads stored bytes and computes their SHA-256, which must match the one in the backup's manifest."""
-
-    def __init__(self, raw: Readable, name: str, sha256: str) -> None:
-        self.raw = raw
-        self.name = name
-        self.sha256 = sha256
-        self.sum = hashlib.sha256()
-
-    def read(self, size: int) -> bytes:
-        data = self.raw.read(size)
-        self.sum.update(data)
-        if not data and self.sha256 and self.sum.hexdigest() != self.sha256:
-            raise StoreError(f"{self.name}: damaged: its checksum differs from the manifest's")
-        return data
-
-
 class SealedReader:
-    """Returns the original bytes that a SealedWriter stored. Raises StoreError for damage or a wrong key."""
+    """Returns the original bytes that a SealedWriter stored. Raises StoreError for damage or a wrong key.
+
+    The SHA-256 of the stored bytes must match `sha256`, the one in the backup's manifest.
+    """
 
     def __init__(self, raw: Readable, name: str, key: bytes | None, sha256: str = "") -> None:
         self.raw = raw
         self.name = name
-        self.source = StoredBytes(raw, name, sha256)
+        self.sha256 = sha256
+        self.sum = hashlib.sha256()
         self.stored = b""
         self.aead: Any = None
         self.pieces = 0
@@ -165,9 +152,16 @@ class SealedReader:
                 raise StoreError(f"{name}: not encrypted by gossamer")
             self.aead = cipher(key, head[len(MAGIC) :])
 
+    def read_stored(self) -> bytes:
+        data = self.raw.read(READ_BYTES)
+        self.sum.update(data)
+        if not data and self.sha256 and self.sum.hexdigest() != self.sha256:
+            raise StoreError(f"{self.name}: damaged: its checksum differs from the manifest's")
+        return data
+
     def exactly(self, size: int) -> bytes:
         while len(self.stored) < size:
-            data = self.source.read(READ_BYTES)
+            data = self.read_stored()
             if not data:
                 raise StoreError(f"{self.name}: ends too early")
             self.stored += data
@@ -178,14 +172,15 @@ class SealedReader:
     def packed(self) -> bytes:
         """The next bytes, decrypted but still compressed; none at the end."""
         if self.aead is None:
-            return self.source.read(READ_BYTES)
+            return self.read_stored()
         if self.is_over:
             return b""
         size = int.from_bytes(self.exactly(4), "big")
         if not TAG_BYTES <= size <= PIECE_BYTES + TAG_BYTES:
             raise StoreError(f"{self.name}: damaged")
         sealed = self.exactly(size)
-        self.is_over = not self.stored and not self.more()
+        self.stored = self.stored or self.read_stored()
+        self.is_over = not self.stored
         from cryptography.exceptions import InvalidTag
 
         try:
@@ -194,10 +189,6 @@ class SealedReader:
             raise StoreError(f"{self.name}: wrong key, or the file is damaged") from None
         self.pieces += 1
         return data
-
-    def more(self) -> bool:
-        self.stored = self.source.read(READ_BYTES)
-        return bool(self.stored)
 
     def read(self, size: int) -> bytes:
         while not self.plain:

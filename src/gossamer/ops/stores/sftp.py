@@ -61,6 +61,16 @@ class ConnectionLost(TemporaryFailure):
     """The connection ended; the last requests may or may not have been carried out."""
 
 
+@contextmanager
+def ignoring(code: int) -> Iterator[None]:
+    """Leave the block without an error if the server answers with this status."""
+    try:
+        yield
+    except SftpFailure as error:
+        if error.code != code:
+            raise
+
+
 def permissions(mode: int) -> bytes:
     return HAS_MODE.to_bytes(4, "big") + mode.to_bytes(4, "big")
 
@@ -281,21 +291,16 @@ class SftpClient:
 
     def remove(self, path: str, kind: int = REMOVE) -> None:
         """Remove a file or, with RMDIR, an empty folder. It is not an error if it is already gone."""
-        try:
+        with ignoring(ABSENT):
             self.ask(kind, text(path))
-        except SftpFailure as error:
-            if error.code != ABSENT:
-                raise
 
     def make_folders(self, path: str) -> None:
         if path in ("", "/", "."):
             return
-        try:
+        with ignoring(ABSENT):
             self.ask(STAT, text(path))
-        except SftpFailure as error:
-            if error.code != ABSENT:
-                raise
-            self.make_new_folder(path)
+            return
+        self.make_new_folder(path)
 
     def make_new_folder(self, path: str) -> bool:
         """Create a folder. Returns False if it already exists."""
@@ -324,7 +329,7 @@ def list_folder(channel: Channel, path: str) -> list[tuple[str, int, bool]]:
             return []
         raise
     found: list[tuple[str, int, bool]] = []
-    try:
+    with ignoring(END):
         while True:
             answer = channel.ask(READDIR, text(handle))
             for _ in range(answer.number()):
@@ -333,9 +338,6 @@ def list_folder(channel: Channel, path: str) -> list[tuple[str, int, bool]]:
                 size, mode = answer.attributes()
                 if name not in (".", ".."):
                     found.append((name, size, stat.S_ISDIR(mode)))
-    except SftpFailure as error:
-        if error.code != END:
-            raise
     channel.ask(CLOSE, text(handle))
     return found
 
@@ -397,29 +399,20 @@ class SftpFile:
 
     def read_batch(self) -> None:
         count = AHEAD if self.position >= BLOCK_BYTES else 1
-        for answer in self.transfer(READ, [BLOCK_BYTES.to_bytes(4, "big")] * count):
-            try:
+        answers = self.transfer(READ, [BLOCK_BYTES.to_bytes(4, "big")] * count)
+        with ignoring(END):
+            for answer in answers:
                 block = answer.checked().text()
-            except SftpFailure as error:
-                if error.code == END:
-                    return
-                raise
-            self.buffer += block
-            self.position += len(block)
-            if len(block) < BLOCK_BYTES:  # a short read: the next block would not begin where this one ends
-                return
+                self.buffer += block
+                self.position += len(block)
+                if len(block) < BLOCK_BYTES:
+                    return  # a short read: the next block would not begin where this one ends
 
     def sync(self) -> None:
         """Write the rest, and force the file to the remote disk if the server supports that."""
         self.write_batch()
-        try:
-            with self.client.writing(self.name):
-                self.client.retrying(
-                    lambda on: on.ask(EXTENDED, text("fsync@openssh.com") + self.handle_on(on))
-                )
-        except SftpFailure as error:
-            if error.code != UNSUPPORTED:
-                raise
+        with ignoring(UNSUPPORTED), self.client.writing(self.name):
+            self.client.retrying(lambda on: on.ask(EXTENDED, text("fsync@openssh.com") + self.handle_on(on)))
 
     def close(self) -> None:
         if self.channel is not None and self.channel.close.alive:

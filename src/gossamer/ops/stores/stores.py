@@ -13,10 +13,10 @@ from __future__ import annotations
 
 import os
 import re
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from functools import cached_property, partial
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final, Protocol
 from urllib.parse import unquote, urlsplit
 
@@ -65,26 +65,25 @@ def is_absent(error: Exception) -> bool:
     return isinstance(error, FileNotFoundError) or (isinstance(error, SftpFailure) and error.code == ABSENT)
 
 
-class Failures:
-    """Turns every error of a store's library into a StoreError."""
+def reason_line(error: Exception) -> str:
+    """One line that describes any error of a library or the operating system."""
+    reason = (error.strerror if isinstance(error, OSError) and error.strerror else str(error)).strip()
+    return reason.splitlines()[0] if reason else type(error).__name__
 
-    def __init__(self, location: str) -> None:
-        self.location = location
 
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
-    ) -> None:
-        if isinstance(error, UploadLost):
-            raise WriteAgain(f"{self.location}: {error}") from None
-        if isinstance(error, ExtraMissing):
-            raise StoreError(str(error)) from None
-        if isinstance(error, Exception) and not isinstance(error, StoreError | AssertionError | MemoryError):
-            reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-            first = reason.strip().splitlines()[0] if reason.strip() else type(error).__name__
-            raise (Absent if is_absent(error) else StoreError)(f"{self.location}: {first}") from error
+@contextmanager
+def failures(location: str) -> Iterator[None]:
+    """Turn every error of a store's library into a StoreError."""
+    try:
+        yield
+    except (StoreError, AssertionError, MemoryError):
+        raise
+    except UploadLost as error:
+        raise WriteAgain(f"{location}: {error}") from None
+    except ExtraMissing as error:
+        raise StoreError(str(error)) from None
+    except Exception as error:
+        raise (Absent if is_absent(error) else StoreError)(f"{location}: {reason_line(error)}") from error
 
 
 class Upload(Protocol):
@@ -121,15 +120,15 @@ class GuardedUpload:
         self.upload = upload
 
     def write(self, data: bytes) -> None:
-        with Failures(self.location):
+        with failures(self.location):
             self.upload.write(data)
 
     def finish(self) -> None:
-        with Failures(self.location):
+        with failures(self.location):
             self.upload.finish()
 
     def abandon(self) -> None:
-        with Failures(self.location):
+        with failures(self.location):
             self.upload.abandon()
 
 
@@ -141,12 +140,11 @@ class GuardedReader:
         self.raw = raw
 
     def read(self, size: int) -> bytes:
-        with Failures(self.location):
+        with failures(self.location):
             return self.raw.read(size)
-        raise AssertionError
 
     def close(self) -> None:
-        with Failures(self.location):
+        with failures(self.location):
             self.raw.close()
 
 
@@ -164,9 +162,8 @@ class Store:
     def begin(self, name: str) -> GuardedUpload:
         """Begin to write a file."""
         check_change(f"write {self.where(name)}")
-        with Failures(self.where(name)):
+        with failures(self.where(name)):
             return GuardedUpload(self.where(name), self.backend.begin(name))
-        raise AssertionError
 
     def put(self, name: str, data: bytes) -> None:
         """Write a small file. Replaces an existing one."""
@@ -179,41 +176,34 @@ class Store:
             raise
 
     def open(self, name: str) -> GuardedReader:
-        with Failures(self.where(name)):
+        with failures(self.where(name)):
             return GuardedReader(self.where(name), self.backend.open(name))
-        raise AssertionError
 
     def get(self, name: str) -> bytes:
         """Read a small file completely."""
-        reader = self.open(name)
-        try:
+        with closing(self.open(name)) as reader:
             return b"".join(iter(lambda: reader.read(PART_BYTES), b""))
-        finally:
-            reader.close()
 
     def claim(self, folder: str) -> bool:
         """Atomically create a top-level folder. Returns False if it already exists."""
         check_change(f"create {self.where(folder)}")
-        with Failures(self.where(folder)):
+        with failures(self.where(folder)):
             return self.backend.claim(folder)
-        raise AssertionError
 
     def folders(self) -> list[str]:
         """The names of the folders at the top, sorted."""
-        with Failures(self.location):
+        with failures(self.location):
             return sorted(self.backend.folders())
-        raise AssertionError
 
     def files(self, folder: str = "") -> dict[str, int]:
         """All complete files in a folder and below, with their sizes in bytes."""
-        with Failures(self.where(folder)):
+        with failures(self.where(folder)):
             return dict(sorted(self.backend.files(folder).items()))
-        raise AssertionError
 
     def delete(self, names: list[str]) -> None:
         """Delete files in this order. Missing files are ignored."""
         check_change(f"delete {len(names)} files in {self.location}")
-        with Failures(self.location):
+        with failures(self.location):
             self.backend.delete(names)
 
 
@@ -368,10 +358,8 @@ class Objects:
 
     def delete(self, names: list[str]) -> None:
         for name in names:
-            try:
+            with suppress(FileNotFoundError):
                 request(self.retries, partial(self.store.delete, self.root + name))
-            except FileNotFoundError:
-                pass
 
 
 # -- another machine ----------------------------------------------------------------------------------------
@@ -448,7 +436,7 @@ def open_location(text: str) -> Store:
     """Open the store that a text names. Raises StoreError."""
     if not text:
         raise StoreError("the name of the store is empty")
-    with Failures(text):
+    with failures(text):
         retries = Retries(text.rstrip("/"))
         if text.startswith("sftp://"):
             return Store(text.rstrip("/"), Sftp(text, retries), retries)
@@ -465,4 +453,3 @@ def open_location(text: str) -> Store:
                 )
             print_error(f"warning: {without_passwords(text)} is a directory below the current one")
         return Store(text.rstrip("/") or "/", Folder(text.removeprefix("file://")))
-    raise AssertionError
