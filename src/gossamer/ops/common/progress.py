@@ -6,7 +6,8 @@ for each tenth of the work.
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final, TextIO
 
 QUIET_S: Final = 0.7  # shorter work shows no bar
@@ -66,6 +67,15 @@ class Progress:
         self.started_s = self.now_s()
         self.drawn_s = 0.0
         self.drawn_tenth = -1
+
+    @contextmanager
+    def showing(self, title: str, total_bytes: int, unit: str = "") -> Iterator[None]:
+        """`begin` a piece of work, and `end` it with the block."""
+        self.begin(title, total_bytes, unit)
+        try:
+            yield
+        finally:
+            self.end()
 
     def advance(self, more_bytes: int) -> None:
         """Note that `more_bytes` more bytes are done."""

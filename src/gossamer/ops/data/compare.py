@@ -213,16 +213,13 @@ class Comparison:
         estimates = [part.key_estimate for each in live for part in each.reader.parts]
         done = sum(each.reader.tally.read for each in live)
         is_known = self.scope.is_whole() and -1 not in estimates
-        self.progress.begin("comparing", max(sum(estimates) - done, 0) if is_known else -1, "keys")
-        try:
+        with self.progress.showing("comparing", max(sum(estimates) - done, 0) if is_known else -1, "keys"):
             while running := [each for each in live if each.is_alive()]:
                 running[0].join(POLL_S)
                 raise_failure(live)
                 before, done = done, sum(each.reader.tally.read for each in live)
                 self.progress.advance(done - before)
             raise_failure(live)
-        finally:
-            self.progress.end()
 
     def match(self) -> None:
         """Find the suspects, after both sides were read."""
@@ -240,16 +237,13 @@ class Comparison:
         our_leads_ms, their_leads_ms = (
             each.leads_ms if self.ttl == "shift" else [0] * len(each.leads_ms) for each in passes
         )
-        self.progress.begin("matching", ours.count + theirs.count, "keys")
-        try:
+        with self.progress.showing("matching", ours.count + theirs.count, "keys"):
             for join in ours.joins(theirs):
                 found = join.mismatches(
                     our_leads_ms, their_leads_ms, -1 if self.ttl == "ignore" else CLOCK_TOLERANCE_MS
                 )
                 self.suspects.add_all((each[:2], each[2:]) for each in found)
                 self.progress.advance(join.count)
-        finally:
-            self.progress.end()
         ours.close()
         theirs.close()
 
@@ -313,8 +307,9 @@ class Comparison:
         old, self.suspects = self.suspects, KeyTable()
         readers = [KeyReader(side.router) if side.router else None for side in (self.source, self.target)]
         with old:
-            self.progress.begin("rechecking" if reads_again else "checking differences", old.count(), "keys")
-            try:
+            with self.progress.showing(
+                "rechecking" if reads_again else "checking differences", old.count(), "keys"
+            ):
                 for records in old.batches():
                     batch = {name: Suspect.of_record(record) for name, record in records.items()}
                     if reads_again:
@@ -330,8 +325,6 @@ class Comparison:
                     self.suspects.add_all(differing)
                     left += len(differing)
                     self.progress.advance(len(batch))
-            finally:
-                self.progress.end()
         return left
 
     def read_again(

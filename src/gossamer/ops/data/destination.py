@@ -185,11 +185,8 @@ class Destination:
         self.tally.held = after.key_count()
         evictions = after.evictions_since(self.before)
         if evictions or self.tally.identical or after.databases() != +self.expected:
-            self.progress.begin("checking the target", self.stored.count, "keys")
-            try:
+            with self.progress.showing("checking the target", self.stored.count, "keys"):
                 self.find_missing()
-            finally:
-                self.progress.end()
         if evictions and not self.allows_loss:
             raise DataError("; ".join([f"out of memory: {evictions}", *loss_lines(self.tally.losses)]))
         if evictions:

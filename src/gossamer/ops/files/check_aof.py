@@ -193,12 +193,8 @@ def examine(member: Member, now_ms: int, until_s: int, progress: Progress) -> No
     except CheckError as error:
         member.missing = str(error)
         return
-    with file:
-        progress.begin(os.path.basename(member.path), size_bytes)
-        try:
-            member.findings = AofScan(file, member.path, size_bytes, progress).run(now_ms, until_s)
-        finally:
-            progress.end()
+    with file, progress.showing(os.path.basename(member.path), size_bytes):
+        member.findings = AofScan(file, member.path, size_bytes, progress).run(now_ms, until_s)
 
 
 def is_faulty(member: Member) -> bool:

@@ -160,13 +160,10 @@ def check_rdb(
     """Check a file and print the result. Returns whether it is valid. Raises CheckError and OSError."""
     file, size_bytes = open_file(path)
     with file:
-        progress.begin(os.path.basename(path), size_bytes)
-        try:
+        with progress.showing(os.path.basename(path), size_bytes):
             scan = scan_rdb(
                 file, path, size_bytes, int(time.time() * 1000) if now_ms < 0 else now_ms, progress
             )
-        finally:
-            progress.end()
         file.seek(0)
         head = file.read(16)
         trailing = size_bytes - scan.end_offset if scan.findings.complete else 0

@@ -120,8 +120,7 @@ def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progre
     """
     if source.database >= 0:
         raw_handler = OneDatabase(raw_handler, head, source.database)
-    progress.begin(os.path.basename(source.name), source.size_bytes)
-    try:
+    with progress.showing(os.path.basename(source.name), source.size_bytes):
         with source.open() as stream:
             reported_bytes = 0
 
@@ -147,8 +146,6 @@ def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progre
                 raise ToolError(
                     f"{source.name}: damaged at offset {error.offset:,}: {error.reason} (see gossamer check-rdb)"
                 ) from None
-    finally:
-        progress.end()
 
 
 def measure_source(

@@ -36,12 +36,8 @@ def check_rdb(paths: list[str], show_progress: bool | None) -> int:
     for path in paths:
         try:
             file, size_bytes = open_file(path)
-            with file:
-                progress.begin(os.path.basename(path), size_bytes)
-                try:
-                    scan = scan_rdb(file, path, size_bytes, int(time.time() * 1000), progress)
-                finally:
-                    progress.end()
+            with file, progress.showing(os.path.basename(path), size_bytes):
+                scan = scan_rdb(file, path, size_bytes, int(time.time() * 1000), progress)
         except (CheckError, OSError) as error:
             print_line(f"Fatal error: {error}")
             status = 1
