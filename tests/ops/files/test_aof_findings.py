@@ -180,7 +180,7 @@ def test_a_file_may_begin_with_a_snapshot():
     data = snapshot(3) + SET
     findings = findings_of(data)
     assert findings.fault is None and findings.snapshot is not None
-    assert (findings.snapshot.keys, findings.commands) == (3, 1)
+    assert (findings.snapshot.counts.keys, findings.commands) == (3, 1)
     fault = findings_of(data[:-1]).fault
     assert fault is not None
     assert (fault.keep_bytes, fault.keep_commands) == (len(snapshot(3)), 0)

@@ -40,7 +40,7 @@ def small_file() -> tuple[bytes, Collector]:
 
 
 def findings_of(data: bytes) -> RdbFindings:
-    return scan_rdb(io.BytesIO(data), "dump.rdb", len(data), NOW_MS, QUIET).findings
+    return scan_rdb(io.BytesIO(data), "dump.rdb", len(data), NOW_MS, QUIET)
 
 
 def report_of(path: Path, salvage: str = "") -> tuple[bool, str]:
@@ -73,10 +73,10 @@ def test_the_files_of_every_server_are_valid_and_fully_counted(name: str):
     findings = findings_of(data)
     assert findings.damage is None and findings.complete
     collected = collect(data)
-    assert findings.keys == sum(map(len, collected.databases.values())) + len(collected.module_keys)
-    assert findings.expires == len(collected.expires)
-    assert sum(findings.forms.values()) == findings.keys
-    assert set(findings.forms) <= set(FORMS)
+    assert findings.counts.keys == sum(map(len, collected.databases.values())) + len(collected.module_keys)
+    assert findings.counts.expires == len(collected.expires)
+    assert sum(findings.counts.forms) == findings.counts.keys
+    assert {value_type for value_type, keys in enumerate(findings.counts.forms) if keys} <= set(FORMS)
 
 
 def test_every_type_byte_that_is_read_has_a_name():
@@ -92,11 +92,11 @@ def test_a_truncation_is_reported_with_the_keys_that_survive_it():
         findings = findings_of(data[:size])
         assert findings.damage is not None
         assert findings.damage.offset <= size
-        assert survivors <= findings.keys <= survivors + 1
-        survivors = findings.keys
-        assert findings.end_offset <= max(size, 9)
+        assert survivors <= findings.counts.keys <= survivors + 1
+        survivors = findings.counts.keys
+        assert findings.counts.end_offset <= max(size, 9)
         if survivors:
-            assert findings.last_key == keys[survivors - 1][1]
+            assert findings.counts.last_key == keys[survivors - 1][1]
     assert survivors == len(keys)
 
 
@@ -224,7 +224,7 @@ def test_memory_does_not_follow_the_size_of_the_file():
             asked.append(size)
             return super().read(size)
 
-    assert scan_rdb(File(data), "dump.rdb", len(data), NOW_MS, QUIET).findings.keys == 5000
+    assert scan_rdb(File(data), "dump.rdb", len(data), NOW_MS, QUIET).counts.keys == 5000
     assert 0 < max(asked) <= 1 << 18
 
 

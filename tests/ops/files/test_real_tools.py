@@ -95,7 +95,7 @@ def test_no_snapshot_is_valid_that_the_real_tool_refuses(tmp_path: Path):
         data = bytes(damaged) + crc64(bytes(damaged)).to_bytes(8, "little")
         path.write_bytes(data)
         sound, said = ask_tool(program, path)
-        findings = scan_rdb(io.BytesIO(data), "", len(data), 0, QUIET).findings
+        findings = scan_rdb(io.BytesIO(data), "", len(data), 0, QUIET)
         if not sound:
             refused += 1
             assert findings.damage is not None, said

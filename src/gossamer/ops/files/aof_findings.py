@@ -86,7 +86,6 @@ class TimestampCut:
 
     keep_bytes: int
     keep_commands: int
-    timestamp_s: int  # time of the first annotation after the cut
     lost_commands: int = 0
 
 
@@ -97,7 +96,6 @@ class AofFindings:
     name: str
     size_bytes: int
     snapshot: RdbFindings | None = None  # the RDB part at the beginning of the file
-    snapshot_bytes: int = 0
     commands: int = 0
     lines: int = 0  # lines in the complete commands and annotations, an argument counted as one
     units: int = 0  # complete transactions, MULTI ... EXEC
@@ -132,18 +130,16 @@ class AofScan:
         head = self.file.read(len(MAGIC_VALKEY))
         self.file.seek(0)
         if begins_snapshot(head):
-            scan = scan_rdb(self.file, findings.name, findings.size_bytes, now_ms, self.progress)
-            findings.snapshot = scan.findings
-            damage = scan.findings.damage
+            snapshot = scan_rdb(self.file, findings.name, findings.size_bytes, now_ms, self.progress)
+            findings.snapshot, damage = snapshot, snapshot.damage
             if damage is not None:
                 kind = SNAPSHOT_NEWER if damage.is_newer else SNAPSHOT_DAMAGED
                 findings.fault = Fault(kind, damage.reason, damage.offset, damage.doing, 0, 0, 0)
                 return findings
-            findings.snapshot_bytes = scan.end_offset
-            findings.verified_bytes = scan.end_offset
-            self.complete_end = self.verified_end = scan.end_offset
-            self.scanner = AofScanner(scan.end_offset, findings.size_bytes)
-            self.scanner.feed(scan.rest)
+            findings.verified_bytes = snapshot.read_bytes
+            self.complete_end = self.verified_end = snapshot.read_bytes
+            self.scanner = AofScanner(snapshot.read_bytes, findings.size_bytes)
+            self.scanner.feed(snapshot.rest)
         try:
             self.read_commands(until_s)
         except CorruptError as error:
@@ -197,7 +193,7 @@ class AofScan:
         if kind == TIMESTAMP:
             now_s = int(scanner.timestamp_s)
             if 0 <= until_s < now_s and findings.cut is None:
-                findings.cut = TimestampCut(self.complete_end, self.complete_commands, now_s)
+                findings.cut = TimestampCut(self.complete_end, self.complete_commands)
             if findings.first_timestamp_s < 0:
                 findings.first_timestamp_s = now_s
             findings.last_timestamp_s = now_s
@@ -218,26 +214,31 @@ class AofScan:
 
     # -- faults -------------------------------------------------------------------------------------------
 
-    def damage(self, error: CorruptError) -> Fault:
-        findings = self.findings
-        doing = self.doing()
-        keep_bytes, keep_commands = self.complete_end, self.complete_commands
-        if self.is_under_checksum():
-            keep_bytes, keep_commands = self.verified_end, self.verified_commands
-        found = find_commands(self.file, int(self.scanner.offset) + 1, findings.size_bytes)
+    def fault_at(self, kind: str, reason: str, offset: int) -> Fault:
+        """A fault to be cut off after the last complete unit. It counts the commands that follow the damage too."""
+        end, commands = self.complete_end, self.complete_commands
+        found = find_commands(self.file, int(self.scanner.offset) + 1, self.findings.size_bytes)
+        lost = self.findings.commands - commands + found.commands
         return Fault(
-            DAMAGED,
-            error.reason,
-            error.offset,
-            doing,
-            keep_bytes,
-            keep_commands,
-            findings.commands - keep_commands + found.commands,
-            self.complete_end,
-            self.complete_commands,
+            kind,
+            reason,
+            offset,
+            self.doing(),
+            end,
+            commands,
+            lost,
+            end,
+            commands,
             found.commands,
             found.offset,
         )
+
+    def damage(self, error: CorruptError) -> Fault:
+        fault = self.fault_at(DAMAGED, error.reason, error.offset)
+        if self.is_under_checksum():
+            fault.lost_commands += fault.keep_commands - self.verified_commands
+            fault.keep_bytes, fault.keep_commands = self.verified_end, self.verified_commands
+        return fault
 
     def is_under_checksum(self) -> bool:
         """Whether a checksum covers the damage: any byte after the last correct line may then be wrong."""
@@ -253,46 +254,24 @@ class AofScan:
 
     def tear(self) -> Fault:
         """The fault of a file that ends inside an item or a unit."""
-        findings = self.findings
         scanner = self.scanner
         complete_item_end = int(scanner.offset)
-        lost = findings.commands - self.complete_commands
-        keep_bytes, keep_commands = self.complete_end, self.complete_commands
-        fault = Fault(
-            TORN,
-            "",
-            complete_item_end,
-            self.doing(),
-            keep_bytes,
-            keep_commands,
-            lost,
-            keep_bytes,
-            keep_commands,
-        )
-        if complete_item_end == findings.size_bytes:
-            fault.reason = "The file ends inside a transaction: MULTI without EXEC"
-            fault.offset = int(scanner.unit_start)
-            return fault
-        fault.reason = "The file ends inside a command"
+        if complete_item_end == self.findings.size_bytes:
+            reason = "The file ends inside a transaction: MULTI without EXEC"
+            return self.fault_at(TORN, reason, int(scanner.unit_start))
+        fault = self.fault_at(TORN, "The file ends inside a command", complete_item_end)
         if scanner.remaining == 0:
             self.file.seek(complete_item_end)
             head = self.file.read(len(BATCH_MARK))
             if head == BATCH_MARK:
                 fault.reason = "The file ends inside a quorum batch"
-                findings.batches += 1
+                self.findings.batches += 1
                 if not any(matches(self.file, complete_item_end + 1, _BATCH_LINE, _ITEM_BYTES)):
                     # No batch follows, so this one is torn and its commands were never acknowledged.
                     # If another batch followed, the length of this one would be damaged instead.
-                    fault.lost_commands += find_commands(
-                        self.file, complete_item_end + 1, findings.size_bytes
-                    ).commands
-                    return fault
+                    fault.found_commands, fault.found_offset = 0, -1
             elif head.startswith(b"#"):
                 fault.reason = "The file ends inside an annotation"
-        found = find_commands(self.file, complete_item_end + 1, findings.size_bytes)
-        fault.found_commands = found.commands
-        fault.found_offset = found.offset
-        fault.lost_commands += found.commands
         return fault
 
     def doing(self) -> str:

@@ -159,7 +159,6 @@ def check(
     progress: Progress,
     print_line: Callable[[str], None],
     ask: Callable[[str], str],
-    now_ms: int = -1,
 ) -> bool:
     """Check a data set, and cut it if the user wants and confirms that. Returns whether it is valid then.
 
@@ -168,33 +167,40 @@ def check(
     data_set = find_data_set(path)
     if data_set.manifest_path:
         print_line(f"{data_set.manifest_path}: manifest, {number_of(len(data_set.members), 'file')}")
-    now_ms = int(time.time() * 1000) if now_ms < 0 else now_ms
     for member in data_set.members:
-        examine(member, now_ms, options.until_s, progress)
+        examine(member, options.until_s, progress)
         for line in member_lines(member):
             print_line(line)
     for line in directory_lines(data_set):
         print_line(line)
     if options.until_s >= 0:
-        return truncate_to_timestamp(data_set, options, print_line, ask)
+        younger = file_to_truncate(data_set, options.until_s, print_line)
+        return younger is None or agree_and_cut(data_set, younger, options, print_line, ask)
     faulty = [member for member in data_set.members if is_faulty(member)]
     if not faulty:
         print_line("sound: everything can be loaded")
         return True
-    if options.fix:
-        return fix(data_set, faulty, options, print_line, ask)
-    print_line(advice(data_set, faulty))
+    if reason := reason_not_to_fix(data_set, faulty):
+        if options.fix:
+            raise CheckError(f"cannot be repaired: {reason}")
+        print_line(f"cannot be repaired by --fix: {reason}")
+    elif options.fix:
+        return agree_and_cut(data_set, faulty[0], options, print_line, ask)
+    else:
+        print_line("--fix cuts the damaged end off, after asking")
     return False
 
 
-def examine(member: Member, now_ms: int, until_s: int, progress: Progress) -> None:
+def examine(member: Member, until_s: int, progress: Progress) -> None:
     try:
         file, size_bytes = open_file(member.path)
     except CheckError as error:
         member.missing = str(error)
         return
     with file, progress.showing(os.path.basename(member.path), size_bytes):
-        member.findings = AofScan(file, member.path, size_bytes, progress).run(now_ms, until_s)
+        member.findings = AofScan(file, member.path, size_bytes, progress).run(
+            int(time.time() * 1000), until_s
+        )
 
 
 def is_faulty(member: Member) -> bool:
@@ -205,14 +211,6 @@ def is_last(data_set: DataSet, member: Member) -> bool:
     """Whether nothing is loaded after this file: it is the last one, or all later files are empty."""
     behind = data_set.members[data_set.members.index(member) + 1 :]
     return all(other.findings is not None and other.findings.size_bytes == 0 for other in behind)
-
-
-def advice(data_set: DataSet, faulty: list[Member]) -> str:
-    """One line that tells the user what to do."""
-    reason = reason_not_to_fix(data_set, faulty)
-    return (
-        f"cannot be repaired by --fix: {reason}" if reason else "--fix cuts the damaged end off, after asking"
-    )
 
 
 # -- output -------------------------------------------------------------------------------------------------
@@ -243,8 +241,8 @@ def content_lines(findings: AofFindings) -> list[str]:
         return ["empty"]
     if snapshot is not None:
         lines.append(
-            f"snapshot     RDB version {snapshot.version}, {number_of(findings.snapshot_bytes, 'byte')}, "
-            f"{number_of(snapshot.keys, 'key')}; checksum {checksum_text(snapshot)}"
+            f"snapshot     RDB version {snapshot.version}, {number_of(snapshot.read_bytes, 'byte')}, "
+            f"{number_of(snapshot.counts.keys, 'key')}; checksum {checksum_text(snapshot)}"
         )
     if findings.commands or snapshot is None:
         text = f"commands     {findings.commands:,}"
@@ -285,7 +283,7 @@ def fault_lines(findings: AofFindings) -> list[str]:
         lines.append(fault.doing)
     keys = ""
     if findings.snapshot is not None:
-        keys = f"{number_of(findings.snapshot.keys, 'key')} of the snapshot and "
+        keys = f"{number_of(findings.snapshot.counts.keys, 'key')} of the snapshot and "
     lines.append(
         f"survives a cut: {keys}{number_of(fault.keep_commands, 'command')}, up to offset {fault.keep_bytes:,}"
     )
@@ -342,30 +340,22 @@ def reason_not_to_fix(data_set: DataSet, faulty: list[Member]) -> str:
     return ""
 
 
-def fix(
-    data_set: DataSet,
-    faulty: list[Member],
-    options: CheckAofOptions,
-    print_line: Callable[[str], None],
-    ask: Callable[[str], str],
-) -> bool:
-    reason = reason_not_to_fix(data_set, faulty)
-    if reason:
-        raise CheckError(f"cannot be repaired: {reason}")
-    findings = faulty[0].findings
-    assert findings is not None and findings.fault is not None
+def cut_request(member: Member, options: CheckAofOptions) -> CutRequest:
+    """The cut at the requested time if the file has younger writes, or else the one that removes its fault."""
+    findings = member.findings
+    assert findings is not None
+    if findings.cut is not None:
+        return CutRequest(member.path, findings.size_bytes, findings.cut.keep_bytes, options.backup, False)
     fault = findings.fault
+    assert fault is not None
     # No server would load a torn end anyway. To lose more than that, the user must type "yes" in full.
     careful = fault.kind == DAMAGED or fault.found_commands > 0
     keep_bytes = fault.readable_bytes if options.keep_unverified else fault.keep_bytes
-    request = CutRequest(faulty[0].path, findings.size_bytes, keep_bytes, options.backup, careful)
-    return agree_and_cut(data_set, faulty[0], request, options, print_line, ask)
+    return CutRequest(member.path, findings.size_bytes, keep_bytes, options.backup, careful)
 
 
-def truncate_to_timestamp(
-    data_set: DataSet, options: CheckAofOptions, print_line: Callable[[str], None], ask: Callable[[str], str]
-) -> bool:
-    """Cut off what was written after a time: only in the last file, and only if there is no damage before."""
+def file_to_truncate(data_set: DataSet, until_s: int, print_line: Callable[[str], None]) -> Member | None:
+    """The file with writes after a time, if any. It must be the last one, and there must be no damage before."""
     for member in data_set.members:
         findings = member.findings
         name = os.path.basename(member.path)
@@ -374,46 +364,39 @@ def truncate_to_timestamp(
         cut = findings.cut
         if cut is None:
             if findings.fault is not None:
-                raise CheckError(
-                    f"{name} is damaged before anything younger than {options.until_s}: see --fix"
-                )
+                raise CheckError(f"{name} is damaged before anything younger than {until_s}: see --fix")
             continue
         if not is_last(data_set, member):
             raise CheckError(
-                f"cannot truncate to {options.until_s}: {name}, offset {cut.keep_bytes:,}, is younger and is not the "
+                f"cannot truncate to {until_s}: {name}, offset {cut.keep_bytes:,}, is younger and is not the "
                 "last file. If you insist, remove the lines of the files behind it from the manifest (keep a copy)"
             )
         if cut.keep_bytes == 0:
-            raise CheckError(f"{name} has nothing before timestamp {options.until_s}")
+            raise CheckError(f"{name} has nothing before timestamp {until_s}")
         print_line(
-            f"{name}: {number_of(cut.keep_commands, 'command')} up to {options.until_s} "
-            f"({time_text(options.until_s)}) stay, up to offset {cut.keep_bytes:,}; "
+            f"{name}: {number_of(cut.keep_commands, 'command')} up to {until_s} "
+            f"({time_text(until_s)}) stay, up to offset {cut.keep_bytes:,}; "
             f"{number_of(findings.size_bytes - cut.keep_bytes, 'byte')} with "
             f"{number_of(cut.lost_commands, 'complete command')} go"
         )
-        request = CutRequest(member.path, findings.size_bytes, cut.keep_bytes, options.backup, False)
-        return agree_and_cut(data_set, member, request, options, print_line, ask)
+        return member
     stamped = any(m.findings is not None and m.findings.first_timestamp_s >= 0 for m in data_set.members)
     print_line(
-        f"nothing to cut: nothing is younger than {options.until_s}"
+        f"nothing to cut: nothing is younger than {until_s}"
         if stamped
         else "nothing to cut: there are no time stamps (aof-timestamp-enabled was off)"
     )
-    return True
+    return None
 
 
 def state_file_to_retire(
-    data_set: DataSet,
-    member: Member,
-    request: CutRequest,
-    options: CheckAofOptions,
-    print_line: Callable[[str], None],
+    data_set: DataSet, request: CutRequest, options: CheckAofOptions, print_line: Callable[[str], None]
 ) -> str:
     """The quorum state file to remove if the cut may drop acknowledged writes; else empty.
 
     That file holds the member ID of a server with `durability quorum`. A torn end contains no acknowledged writes.
     """
-    name = quorum_state_file(member.path)
+    name = quorum_state_file(request.path)
     if not request.careful and options.until_s < 0:
         return ""
     if os.path.exists(name):
@@ -433,18 +416,18 @@ def state_file_to_retire(
 def agree_and_cut(
     data_set: DataSet,
     member: Member,
-    request: CutRequest,
     options: CheckAofOptions,
     print_line: Callable[[str], None],
     ask: Callable[[str], str],
 ) -> bool:
     """Ask the user, cut, and check the file again. Returns whether the data set is valid then."""
+    request = cut_request(member, options)
     lost_bytes = request.size_bytes - request.keep_bytes
     print_line(
         f"This will shrink {request.path} from {request.size_bytes} bytes, with {lost_bytes} bytes, to "
         f"{request.keep_bytes} bytes. No server may be running on it."
     )
-    state_file = state_file_to_retire(data_set, member, request, options, print_line)
+    state_file = state_file_to_retire(data_set, request, options, print_line)
     with servers_excluded(request.path):
         if not options.yes:
             answer = (
@@ -455,7 +438,7 @@ def agree_and_cut(
                 return False
         kept = cut_file(request, state_file)
     print_line(f"Cut to {request.keep_bytes} bytes" + (f"; the file as it was is {kept}" if kept else ""))
-    examine(member, 0, -1, Progress(sys.stderr, False))
+    examine(member, -1, Progress(sys.stderr, False))
     faulty = [other for other in data_set.members if is_faulty(other)]
     print_line("sound now" if not faulty else f"still not sound: {os.path.basename(faulty[0].path)}")
     return not faulty

@@ -17,7 +17,7 @@ from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.whole_file import sync_directory
-from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, RdbScan, content_from, scan_rdb, shown
+from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, content_from, scan_rdb, shown
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import MAGIC_REDIS, MAGIC_VALKEY, OPCODE_EOF, TYPE_MODULE_2, VERSION_WITH_CHECKSUM
 
@@ -61,6 +61,7 @@ def number_of(count: int, one: str, many: str = "") -> str:
 
 def content_lines(findings: RdbFindings) -> list[str]:
     """What the file holds, or what it holds before the damage."""
+    counts = findings.counts
     magic = MAGIC_VALKEY if findings.is_valkey else MAGIC_REDIS
     lines = [f"format       {magic.decode()} version {findings.version}"]
     if findings.codec:
@@ -68,29 +69,29 @@ def content_lines(findings: RdbFindings) -> list[str]:
     lines += [
         f"aux          {name.decode('latin-1')} = {aux_text(name, value)}" for name, value in findings.aux
     ]
-    keys = f"keys         {findings.keys:,}"
-    if findings.expires:
-        keys += f", {findings.expires:,} of them with an expiry ({findings.expired:,} expired already)"
+    keys = f"keys         {counts.keys:,}"
+    if counts.expires:
+        keys += f", {counts.expires:,} of them with an expiry ({counts.expired:,} expired already)"
     lines.append(keys)
-    for index in sorted(findings.databases):
-        database = findings.databases[index]
+    for index in sorted(counts.databases):
+        database = counts.databases[index]
         expiring = f", {database.expires:,} with an expiry" if database.expires else ""
         lines.append(f"database {index:<4}{number_of(database.keys, 'key')}{expiring}")
-    for value_type in sorted(findings.forms, key=form_order):
+    for value_type in sorted((each for each, keys in enumerate(counts.forms) if keys), key=form_order):
         kind, encoding = FORMS.get(value_type, ("type", str(value_type)))
         name = kind if kind == encoding else f"{kind}, {encoding}"
-        lines.append(f"type {value_type & 0xFF:<8}{name}: {number_of(findings.forms[value_type], 'key')}")
-    if findings.hashes_with_expiring_fields:
-        counted = number_of(findings.hashes_with_expiring_fields, "hash", "hashes")
+        lines.append(f"type {value_type & 0xFF:<8}{name}: {number_of(counts.forms[value_type], 'key')}")
+    if counts.hashes_with_expiring_fields:
+        counted = number_of(counts.hashes_with_expiring_fields, "hash", "hashes")
         lines.append(f"note         {counted} with expiring fields")
-    if findings.protected:
-        lines.append(f"note         {number_of(findings.protected, 'key')} protected from eviction")
+    if counts.protected:
+        lines.append(f"note         {number_of(counts.protected, 'key')} protected from eviction")
     if findings.functions:
         counted = number_of(len(findings.functions), "library", "libraries")
         lines.append(f"functions    {counted}, {sum(map(len, findings.functions)):,} bytes of code")
     if findings.module_types:
         names = ", ".join(sorted({name.decode("latin-1") for name in findings.module_types}))
-        refused = "; a server without them refuses the keys" if TYPE_MODULE_2 in findings.forms else ""
+        refused = "; a server without them refuses the keys" if counts.forms[TYPE_MODULE_2] else ""
         lines.append(f"modules      data of {names}{refused}")
     return lines + [f"warning      {text}" for text in findings.warnings]
 
@@ -123,11 +124,12 @@ def damage_lines(findings: RdbFindings) -> list[str]:
     """What is wrong and where, and what can still be read."""
     damage = findings.damage
     assert damage is not None
+    counts = findings.counts
     lines = [f"{damage.reason}, at offset {damage.offset:,} of {findings.size_bytes:,} bytes", damage.doing]
-    if findings.keys:
+    if counts.keys:
         lines.append(
-            f"{number_of(findings.keys, 'key')} complete before that; the last is {shown(findings.last_key)}, "
-            f"offset {findings.last_offset:,} to {findings.end_offset:,}"
+            f"{number_of(counts.keys, 'key')} complete before that; the last is {shown(counts.last_key)}, "
+            f"offset {counts.last_offset:,} to {counts.end_offset:,}"
         )
     elif findings.version:
         lines.append("no key is complete before that")
@@ -161,24 +163,23 @@ def check_rdb(
     file, size_bytes = open_file(path)
     with file:
         with progress.showing(os.path.basename(path), size_bytes):
-            scan = scan_rdb(
+            findings = scan_rdb(
                 file, path, size_bytes, int(time.time() * 1000) if now_ms < 0 else now_ms, progress
             )
         file.seek(0)
         head = file.read(16)
-        trailing = size_bytes - scan.end_offset if scan.findings.complete else 0
-        is_intact = scan.findings.damage is None and not trailing
-        for line in report_lines(scan, head, trailing):
+        trailing = size_bytes - findings.read_bytes if findings.complete else 0
+        is_intact = findings.damage is None and not trailing
+        for line in report_lines(findings, head, trailing):
             print_line(line)
         if salvage and is_intact:
             print_line(f"{INDENT}nothing to salvage: the file is sound")
         elif salvage:
-            save_rest(file, scan.findings, salvage, print_line)
+            save_rest(file, findings, salvage, print_line)
         return is_intact
 
 
-def report_lines(scan: RdbScan, head: bytes, trailing: int) -> Iterable[str]:
-    findings = scan.findings
+def report_lines(findings: RdbFindings, head: bytes, trailing: int) -> Iterable[str]:
     damage = findings.damage
     if damage is None and not trailing:
         yield f"{findings.name}: sound, {findings.size_bytes:,} bytes"
@@ -192,8 +193,8 @@ def report_lines(scan: RdbScan, head: bytes, trailing: int) -> Iterable[str]:
             if findings.version == 0:
                 yield from (INDENT + line for line in not_rdb_hint(head))
         else:
-            yield f"{INDENT}{number_of(trailing, 'byte')} behind the end of the snapshot, at offset {scan.end_offset:,}"
-            if scan.rest[:1] in (b"*", b"#"):
+            yield f"{INDENT}{number_of(trailing, 'byte')} behind the end of the snapshot, at offset {findings.read_bytes:,}"
+            if findings.rest[:1] in (b"*", b"#"):
                 yield f"{INDENT}commands follow it: it is an append only file; see gossamer check-aof"
         if findings.version:
             yield f"{INDENT}a server refuses the whole file; --salvage FILE writes the complete keys to another one"
@@ -214,9 +215,9 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str, print_line: Ca
         descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
     except OSError as error:
         raise CheckError(f"cannot create {target}: {error.strerror}") from error
-    with open(descriptor, "wb", buffering=0) as output:
+    with open(descriptor, "wb") as output:
         checksum = 0
-        remaining = findings.end_offset
+        remaining = findings.counts.end_offset
         source = None
         while remaining > 0:
             try:
@@ -225,21 +226,16 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str, print_line: Ca
             except CorruptError:
                 raise CheckError(f"{findings.name} became shorter while it was read") from None
             checksum = crc64(data, checksum)
-            write_whole(output, data)
+            output.write(data)
             remaining -= len(data)
         end = bytes([OPCODE_EOF])
-        write_whole(output, end)
+        output.write(end)
         if findings.version >= VERSION_WITH_CHECKSUM:
-            write_whole(output, crc64(end, checksum).to_bytes(8, "little"))
+            output.write(crc64(end, checksum).to_bytes(8, "little"))
+        output.flush()
         os.fsync(output.fileno())
     sync_directory(target)
-    print_line(f"{INDENT}{number_of(findings.keys, 'key')} salvaged to {target}")
-
-
-def write_whole(output: BinaryIO, data: bytes) -> None:
-    rest = memoryview(data)
-    while rest:
-        rest = rest[output.write(rest) :]
+    print_line(f"{INDENT}{number_of(findings.counts.keys, 'key')} salvaged to {target}")
 
 
 def run(paths: list[str], salvage: str = "", show_progress: bool | None = None) -> int:

@@ -16,7 +16,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.rdb.compressed import open_compressed
 from gossamer.rdb.format import HEADER_BYTES, VERSION_WITH_CHECKSUM
 from gossamer.rdb.input import Input
-from gossamer.rdb.key_counts import DatabaseCount, KeyCounts
+from gossamer.rdb.key_counts import KeyCounts
 from gossamer.rdb.reader import Reader, Visitor
 from gossamer.rdb.registry import TYPES
 
@@ -64,27 +64,19 @@ class RdbFindings(Visitor):
 
     name: str
     size_bytes: int
-    now_ms: int
+    counts: KeyCounts = field(init=False)  # of the complete keys
     version: int = 0
     is_valkey: bool = False
     aux: list[tuple[bytes, bytes]] = field(default_factory=list)
     functions: list[bytes] = field(default_factory=list)
     module_types: list[bytes] = field(default_factory=list)
-    databases: dict[int, DatabaseCount] = field(default_factory=dict)
-    forms: dict[int, int] = field(default_factory=dict)  # number of keys by type byte
     warnings: list[str] = field(default_factory=list)
-    keys: int = 0
-    expires: int = 0
-    expired: int = 0
-    hashes_with_expiring_fields: int = 0
-    last_key: bytes = b""
-    last_offset: int = -1  # offset of the type byte of the last complete key
-    end_offset: int = HEADER_BYTES  # end of the last complete key, or of the header
+    read_bytes: int = 0  # of the file; for a complete snapshot, the offset of its end
+    rest: bytes = b""  # what was already read beyond that
     complete: bool = False  # everything is there, with end mark and checksum
     checksum: int = 0  # as stored in the file; 0: none
     codec: str = ""  # of a compressed file; then the offsets of keys count decompressed bytes
     has_frame_checksums: bool = False
-    protected: int = 0  # keys that are never evicted
     damage: RdbDamage | None = None
 
     def on_header(self, version: int, is_valkey: bool) -> None:
@@ -106,28 +98,6 @@ class RdbFindings(Visitor):
     def on_end(self) -> None:
         self.complete = True
 
-    def add_counts(self, counts: KeyCounts) -> None:
-        """Add the counts of the keys."""
-        self.databases = counts.databases
-        self.forms = {value_type: keys for value_type, keys in enumerate(counts.forms) if keys}
-        self.keys = int(counts.keys)
-        self.expires = int(counts.expires)
-        self.expired = int(counts.expired)
-        self.hashes_with_expiring_fields = int(counts.hashes_with_expiring_fields)
-        self.protected = int(counts.protected)
-        self.last_key = counts.last_key
-        self.last_offset = int(counts.last_offset)
-        self.end_offset = int(counts.end_offset)
-
-
-@dataclass
-class RdbScan:
-    """The findings, and the bytes that were already read after the end of the snapshot."""
-
-    findings: RdbFindings
-    end_offset: int
-    rest: bytes
-
 
 def counted(file: BinaryIO, progress: Progress) -> Callable[[int], bytes]:
     """The file's `read` function, extended to report the progress."""
@@ -140,28 +110,26 @@ def counted(file: BinaryIO, progress: Progress) -> Callable[[int], bytes]:
     return read
 
 
-def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: Progress) -> RdbScan:
+def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: Progress) -> RdbFindings:
     """Read an unbuffered file from the beginning to the end of the snapshot or the damage. Raises OSError."""
-    findings = RdbFindings(name, size_bytes, now_ms)
+    findings = RdbFindings(name, size_bytes)
+    findings.counts = KeyCounts(findings, now_ms, HEADER_BYTES)
     source = Input(b"", counted(file, progress), size_bytes)
-    counts = KeyCounts(findings, now_ms, HEADER_BYTES)
-    reader = Reader(source, counts, Limits())
+    reader = Reader(source, findings.counts, Limits())
     try:
         reader.read_all()
-        findings.add_counts(counts)
     except CorruptError as error:
-        findings.add_counts(counts)
         findings.damage = damage_of(file, findings, reader, error)
     if reader.frame is not None:
         findings.codec, findings.has_frame_checksums = reader.frame.codec, reader.frame.has_checksums
-    end_offset = int(source.offset())
-    rest = source.data[source.position : source.end]
+    findings.read_bytes = int(source.offset())
+    findings.rest = source.data[source.position : source.end]
     if findings.complete and findings.version >= VERSION_WITH_CHECKSUM and not findings.codec:
         position = file.tell()
-        file.seek(end_offset - CHECKSUM_BYTES)
+        file.seek(findings.read_bytes - CHECKSUM_BYTES)
         findings.checksum = int.from_bytes(file.read(CHECKSUM_BYTES), "little")
         file.seek(position)
-    return RdbScan(findings, end_offset, rest)
+    return findings
 
 
 def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: CorruptError) -> RdbDamage:
@@ -171,16 +139,16 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
     at_checksum = False
     if findings.version == 0:
         doing = "while reading the header"
-    elif start_offset > findings.last_offset and start_offset > 0:
+    elif start_offset > findings.counts.last_offset and start_offset > 0:
         doing = damaged_key(file, findings.size_bytes, start_offset, int(attributes.value_type))
         doing += f", which begins at offset {start_offset:,}, in database {attributes.db_index}"
     elif reader.source.offset() - error.offset == CHECKSUM_BYTES:
         doing = "while comparing the checksum at the end"
         at_checksum = True
-    elif findings.keys == 0:
+    elif findings.counts.keys == 0:
         doing = "while reading the records before the first key"
     else:
-        doing = f"behind key {shown(findings.last_key)}, while reading what comes next"
+        doing = f"behind key {shown(findings.counts.last_key)}, while reading what comes next"
     return RdbDamage(
         error.reason,
         error.offset,

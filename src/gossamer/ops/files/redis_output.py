@@ -11,12 +11,13 @@ from typing import Final
 
 from gossamer.ops.common.console import ask, print_line
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings
+from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, Fault
 from gossamer.ops.files.aof_repair import CutRequest, cut_file, servers_excluded
 from gossamer.ops.files.check_aof import (
     CheckAofOptions,
     DataSet,
     Member,
+    cut_request,
     examine,
     find_data_set,
     is_last,
@@ -37,17 +38,17 @@ def check_rdb(paths: list[str], show_progress: bool | None) -> int:
         try:
             file, size_bytes = open_file(path)
             with file, progress.showing(os.path.basename(path), size_bytes):
-                scan = scan_rdb(file, path, size_bytes, int(time.time() * 1000), progress)
+                findings = scan_rdb(file, path, size_bytes, int(time.time() * 1000), progress)
         except (CheckError, OSError) as error:
             print_line(f"Fatal error: {error}")
             status = 1
             continue
-        if not print_snapshot(scan.findings, scan.end_offset, size_bytes - scan.end_offset):
+        if not print_snapshot(findings, size_bytes - findings.read_bytes):
             status = 1
     return status
 
 
-def print_snapshot(findings: RdbFindings, end_offset: int, trailing_bytes: int) -> bool:
+def print_snapshot(findings: RdbFindings, trailing_bytes: int) -> bool:
     """Print the findings in the lines of redis-check-rdb. Returns whether the snapshot is valid."""
     print_line(f"[offset 0] Checking RDB file {findings.name}")
     for name, value in findings.aux:
@@ -61,14 +62,14 @@ def print_snapshot(findings: RdbFindings, end_offset: int, trailing_bytes: int) 
             print_line(f"[additional info] {damage.doing}")
     elif trailing_bytes:
         print_line("--- RDB ERROR DETECTED ---")
-        print_line(f"[offset {end_offset}] {trailing_bytes} bytes follow the end of the snapshot")
+        print_line(f"[offset {findings.read_bytes}] {trailing_bytes} bytes follow the end of the snapshot")
     else:
         if findings.checksum:
-            print_line(f"[offset {end_offset}] Checksum OK")
-        print_line(f"[offset {end_offset}] \\o/ RDB looks OK! \\o/")
-    print_line(f"[info] {findings.keys} keys read")
-    print_line(f"[info] {findings.expires} expires")
-    print_line(f"[info] {findings.expired} already expired")
+            print_line(f"[offset {findings.read_bytes}] Checksum OK")
+        print_line(f"[offset {findings.read_bytes}] \\o/ RDB looks OK! \\o/")
+    print_line(f"[info] {findings.counts.keys} keys read")
+    print_line(f"[info] {findings.counts.expires} expires")
+    print_line(f"[info] {findings.counts.expired} already expired")
     return damage is None and not trailing_bytes
 
 
@@ -100,7 +101,7 @@ class AofCheck:
         members = self.data_set.members
         print_line(f"Start checking {'Multi Part' if self.data_set.manifest_path else 'Old-Style'} AOF")
         for member in members:
-            examine(member, int(time.time() * 1000), self.options.until_s, self.progress)
+            examine(member, self.options.until_s, self.progress)
         first_increment = next((member for member in members if member.role == "incr"), None)
         for member in members:
             if member.role == "base":
@@ -125,16 +126,16 @@ class AofCheck:
             return True
         fault = findings.fault
         if findings.snapshot is not None:
-            print_snapshot(findings.snapshot, findings.snapshot_bytes, 0)
+            print_snapshot(findings.snapshot, 0)
             if fault is not None and fault.kind in (SNAPSHOT_DAMAGED, SNAPSHOT_NEWER):
                 print_line("RDB preamble of AOF file is not sane, aborting.")
                 return False
             print_line("RDB preamble is OK, proceeding with AOF tail...")
         self.line_number += findings.lines
         if findings.cut is not None:
-            return self.truncate_to_timestamp(member, name, findings.size_bytes, findings.cut.keep_bytes)
+            return self.truncate_to_timestamp(member, name)
         if fault is not None:
-            return self.fix(member, name, findings)
+            return self.fix(member, name, fault)
         if self.options.until_s >= 0:
             print_line(f"Truncate nothing in AOF {name} to timestamp {self.options.until_s}")
         else:
@@ -148,11 +149,9 @@ class AofCheck:
             f"ok_up_to_line={self.line_number}, diff={size_bytes - keep_bytes}"
         )
 
-    def fix(self, member: Member, name: str, findings: AofFindings) -> bool:
-        fault = findings.fault
-        assert fault is not None
-        size_bytes = findings.size_bytes
-        keep_bytes = fault.readable_bytes if self.options.keep_unverified else fault.keep_bytes
+    def fix(self, member: Member, name: str, fault: Fault) -> bool:
+        request = cut_request(member, self.options)
+        size_bytes, keep_bytes = request.size_bytes, request.keep_bytes
         print_line(f"0x{fault.offset:16x}: {fault.reason}")
         if fault.kind == DAMAGED:
             print_line(f"AOF {name} format error")
@@ -169,18 +168,11 @@ class AofCheck:
             f"This will shrink the AOF {name} from {size_bytes} bytes, with {size_bytes - keep_bytes} bytes, "
             f"to {keep_bytes} bytes"
         )
-        careful = fault.kind == DAMAGED or fault.found_commands > 0
-        request = CutRequest(member.path, size_bytes, keep_bytes, self.options.backup, careful)
-        state_file = state_file_to_retire(self.data_set, member, request, self.options, print_line)
-        with servers_excluded(member.path):
-            if not self.options.yes and ask("Continue? [y/N]: ").strip().lower() not in ("y", "yes"):
-                print_line("Aborting...")
-                return False
-            self.truncate(request, state_file, f"Successfully truncated AOF {name}")
-        return True
+        return self.truncate(request, not self.options.yes, f"Successfully truncated AOF {name}")
 
-    def truncate_to_timestamp(self, member: Member, name: str, size_bytes: int, keep_bytes: int) -> bool:
-        until_s = self.options.until_s
+    def truncate_to_timestamp(self, member: Member, name: str) -> bool:
+        request = cut_request(member, self.options)
+        until_s, keep_bytes = self.options.until_s, request.keep_bytes
         if keep_bytes == 0:
             raise CheckError(f"AOF {member.path} has nothing before timestamp {until_s}")
         if not is_last(self.data_set, member):
@@ -189,14 +181,16 @@ class AofCheck:
                 "because it is not the last file."
             )
             return False
-        request = CutRequest(member.path, size_bytes, keep_bytes, self.options.backup, False)
-        state_file = state_file_to_retire(self.data_set, member, request, self.options, print_line)
-        with servers_excluded(member.path):
-            self.truncate(request, state_file, f"Successfully truncated AOF {name} to timestamp {until_s}")
-        return True
+        return self.truncate(request, False, f"Successfully truncated AOF {name} to timestamp {until_s}")
 
-    def truncate(self, request: CutRequest, state_file: str, success: str) -> None:
-        kept = cut_file(request, state_file)
+    def truncate(self, request: CutRequest, asks: bool, success: str) -> bool:
+        state_file = state_file_to_retire(self.data_set, request, self.options, print_line)
+        with servers_excluded(request.path):
+            if asks and ask("Continue? [y/N]: ").strip().lower() not in ("y", "yes"):
+                print_line("Aborting...")
+                return False
+            kept = cut_file(request, state_file)
         print_line(success)
         if kept:
             print_line(f"The file as it was is {kept}")
+        return True
