@@ -167,7 +167,8 @@ def test_a_restore_to_any_time_matches_the_history(tmp_path: Path) -> None:
     for at_ms in moments[: int(os.environ.get("GOSSAMER_MOMENTS", "2"))]:
         found = Collected()
         parts = parts_of(str(tmp_path), Access(), Choice(to_ms=at_ms), lambda line: None)
-        for entry in DataReader(parts, Scope(), KeyTally(), Progress(sys.stderr, False)).entries():
+        reader = DataReader(parts, Scope(), KeyTally(), Progress(sys.stderr, False))
+        for entry in (each for batch in reader.batches() for each in batch):
             found.add_entry(entry)
         assert check(at_ms, found.content) < SECOND_MS
         assert found.content == played(tmp_path, window, at_ms)

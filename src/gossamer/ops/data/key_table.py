@@ -19,7 +19,7 @@ INSERT: Final = "INSERT OR IGNORE INTO keys VALUES (?, ?, ?)"
 
 
 class TemporaryDatabase:
-    """Tables in a file without a name, which lasts until `close`, or as long as this object. Threads must take turns."""
+    """Tables in a file without a name, which lasts until `close` or as long as this object. Threads take turns."""
 
     def __init__(self, schema: str, cache_kib: int = CACHE_KIB) -> None:
         self.connection = sqlite3.connect("", check_same_thread=False)

@@ -182,12 +182,6 @@ class DataReader:
         # When each part was taken, by its server's clock; 0 if that is unknown.
         self.taken_ms = [part.taken_ms + part.clock_lead_ms for part in parts]
 
-    def entries(self) -> Generator[Entry]:
-        """Like `batches`, one entry at a time."""
-        with closing(self.batches()) as batches:
-            for batch in batches:
-                yield from batch
-
     def batches(self) -> Generator[list[Entry]]:
         """Yield each key once, in non-empty lists of one part and one database.
 

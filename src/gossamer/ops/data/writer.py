@@ -185,10 +185,7 @@ class KeyWriter:
         self.split_rules = SplitRules()
 
     def add(self, entry: Entry) -> None:
-        self.pending.append(entry)
-        self.pending_bytes += len(entry.value)
-        if self.pending_bytes >= PENDING_BYTES or len(self.pending) >= PENDING_KEYS:
-            self.submit_pending()
+        self.add_all([entry])
 
     def add_all(self, entries: list[Entry]) -> None:
         self.pending += entries

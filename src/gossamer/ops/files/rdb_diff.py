@@ -71,7 +71,6 @@ class Difference:
         self.total = Growth()
         self.prefixes: dict[bytes, Growth] = {}
         self.heap: list[tuple[int, int, Change]] = []
-        self.changes = 0
 
     def add_key(self, side: int, key: bytes, memory_bytes: int) -> None:
         prefix = prefix_of(key, self.classes)
@@ -83,8 +82,7 @@ class Difference:
 
     def record(self, change: Change) -> None:
         self.counts[change.what] += 1
-        self.changes += 1
-        entry = (abs(change.grown_bytes()), -self.changes, change)
+        entry = (abs(change.grown_bytes()), -sum(self.counts.values()), change)
         if len(self.heap) < self.keep:
             heapq.heappush(self.heap, entry)
         elif self.heap:

@@ -20,7 +20,6 @@ from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
 from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, key_text, loss_lines
-from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.reader import Discarding
@@ -77,8 +76,8 @@ def target_version(name: str) -> int:
     raise ToolError(f"no such server: {name}; known are {', '.join(TARGETS)}")
 
 
-class Transfer:
-    """Writes the keys of snapshots into files. `route` chooses the file for each key, or leaves it out."""
+class Transfer(Head):
+    """Writes snapshots into files. `route` chooses the file for each key, or leaves it out; the rest goes into all."""
 
     def __init__(
         self,
@@ -90,7 +89,8 @@ class Transfer:
         self.route = route
         self.keeps_modules = keeps_modules
         self.converter = Converter(self.count, files[0].version, keeps_modules, int(time.time() * 1000))
-        self.extras = Extras()
+        super().__init__(self.converter)
+        self.is_first = True  # the aux fields of later snapshots are not copied
         self.read = 0
         self.filtered = 0
 
@@ -100,6 +100,20 @@ class Transfer:
         self.filtered += writer is None
         return writer
 
+    def on_aux(self, name: bytes, value: bytes) -> None:
+        super().on_aux(name, value)
+        if self.is_first and name.decode("latin-1") in KEPT_AUX:
+            for file in self.files:
+                file.writer.aux(name, value)
+
+    def on_function(self, code: bytes) -> None:
+        super().on_function(code)
+        self.add_extras()
+
+    def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
+        super().on_module_aux_data(module_type, data)
+        self.add_extras()
+
     def add_extras(self) -> None:
         for file in self.files:
             file.add_extras(self.extras, self.keeps_modules)
@@ -107,7 +121,8 @@ class Transfer:
     def run(self, sources: Sequence[Source], progress: Progress, accepted: Accepted) -> list[str]:
         """Complete the files, and return the report. A loss raises ToolError unless it is accepted."""
         for source in sources:
-            read_source(source, self.converter, TransferHead(self, source is sources[0]), progress)
+            read_source(source, self.converter, self, progress)
+            self.is_first = False
         converter, losses = self.converter, self.converter.losses
         self.read += losses.counts.get(LOST_MODULE, 0)
         dropped = self.read - self.filtered - converter.keys
@@ -128,30 +143,6 @@ class Transfer:
         )
         lost = [f"lost: {line}" for line in loss_lines(losses)]
         return [f"{self.read:,} keys read: {counts}", *(lost or ["nothing is lost"] * (not self.filtered))]
-
-
-class TransferHead(Head):
-    """Copies what a snapshot holds beside its keys."""
-
-    def __init__(self, transfer: Transfer, is_first: bool) -> None:
-        super().__init__(transfer.converter)
-        self.transfer = transfer
-        self.extras = transfer.extras
-        self.is_first = is_first
-
-    def on_aux(self, name: bytes, value: bytes) -> None:
-        super().on_aux(name, value)
-        if self.is_first and name.decode("latin-1") in KEPT_AUX:
-            for file in self.transfer.files:
-                file.writer.aux(name, value)
-
-    def on_function(self, code: bytes) -> None:
-        super().on_function(code)
-        self.transfer.add_extras()
-
-    def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
-        super().on_module_aux_data(module_type, data)
-        self.transfer.add_extras()
 
 
 def version_like(source: Source) -> int:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -61,41 +60,38 @@ class FormatAwareHandler(Protocol):
 
 
 class Head(Visitor):
-    """Collects what precedes the keys in a snapshot."""
+    """Tells a handler the format of a snapshot, and collects its function libraries and module data in `extras`."""
 
-    def __init__(self, forms: FormatAwareHandler, on_writer: Callable[[bool], None] | None = None) -> None:
+    def __init__(self, forms: FormatAwareHandler, extras: Extras | None = None) -> None:
         self.forms = forms
-        self.on_writer = on_writer
-        self.version = 0
-        self.is_valkey = False
-        self.aux: dict[str, str] = {}
-        self.functions: list[bytes] = []
-        self.module_types: set[bytes] = set()
-        self.extras = Extras()
+        self.extras = extras or Extras()
 
     def on_header(self, version: int, is_valkey: bool) -> None:
-        self.version = version
-        self.is_valkey = is_valkey
         self.forms.is_valkey_file = is_valkey
-        if self.on_writer is not None:
-            self.on_writer(is_valkey)
 
     def on_aux(self, name: bytes, value: bytes) -> None:
-        self.aux[name.decode("latin-1")] = value.decode("latin-1")
         if name == AUX_OMITTED:
             self.extras.omitted.add(value)
-        if name == b"valkey-ver" and self.on_writer is not None:
-            self.on_writer(True)
 
     def on_function(self, code: bytes) -> None:
-        self.functions.append(code)
         self.extras.add_library(code)
-
-    def on_module_aux(self, module_type: bytes) -> None:
-        self.module_types.add(module_type)
 
     def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
         self.extras.add_module_record(data)
+
+
+class WriterHead(Head):
+    """Makes a Measurer estimate the memory use of the server that wrote the snapshot."""
+
+    forms: Measurer
+
+    def on_header(self, version: int, is_valkey: bool) -> None:
+        super().on_header(version, is_valkey)
+        self.forms.is_valkey = is_valkey
+
+    def on_aux(self, name: bytes, value: bytes) -> None:
+        super().on_aux(name, value)
+        self.forms.is_valkey |= name == b"valkey-ver"
 
 
 class OneDatabase(RawValueHandler):
@@ -110,7 +106,7 @@ class OneDatabase(RawValueHandler):
         if attributes.db_index == self.db_index:
             self.raw_handler.handle_value(source, key, attributes)
         else:
-            skip_value(source, attributes.value_type, self.head.is_valkey)
+            skip_value(source, attributes.value_type, self.head.forms.is_valkey_file)
 
 
 def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progress: Progress) -> None:
@@ -120,32 +116,31 @@ def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progre
     """
     if source.database >= 0:
         raw_handler = OneDatabase(raw_handler, head, source.database)
-    with progress.showing(os.path.basename(source.name), source.size_bytes):
-        with source.open() as stream:
-            reported_bytes = 0
+    with progress.showing(os.path.basename(source.name), source.size_bytes), source.open() as stream:
+        reported_bytes = 0
 
-            def read(size: int) -> bytes:
-                nonlocal reported_bytes
-                data = stream.read(size)
-                progress.advance(stream.taken_bytes - reported_bytes)
-                reported_bytes = stream.taken_bytes
-                return data
+        def read(size: int) -> bytes:
+            nonlocal reported_bytes
+            data = stream.read(size)
+            progress.advance(stream.taken_bytes - reported_bytes)
+            reported_bytes = stream.taken_bytes
+            return data
 
-            reader = Reader(Input(b"", read), head, Limits(), True, raw_handler)
-            try:
-                reader.read_all()
-                if not source.is_live and (
-                    unread_data := source.unread_data or describe_trailing_data(reader.source)
-                ):
-                    print_error(f"warning: {source.name}: {unread_data}")
-                    head.extras.continued.add(os.fsencode(source.name))
-                read(1)  # reach the end, where live and compressed sources make their own checks
-            except UnsupportedError as error:
-                raise ToolError(f"{source.name}: {error.describe()}") from None
-            except CorruptError as error:
-                raise ToolError(
-                    f"{source.name}: damaged at offset {error.offset:,}: {error.reason} (see gossamer check-rdb)"
-                ) from None
+        reader = Reader(Input(b"", read), head, Limits(), True, raw_handler)
+        try:
+            reader.read_all()
+            if not source.is_live and (
+                unread_data := source.unread_data or describe_trailing_data(reader.source)
+            ):
+                print_error(f"warning: {source.name}: {unread_data}")
+                head.extras.continued.add(os.fsencode(source.name))
+            read(1)  # reach the end, where live and compressed sources make their own checks
+        except UnsupportedError as error:
+            raise ToolError(f"{source.name}: {error.describe()}") from None
+        except CorruptError as error:
+            raise ToolError(
+                f"{source.name}: damaged at offset {error.offset:,}: {error.reason} (see gossamer check-rdb)"
+            ) from None
 
 
 def measure_source(
@@ -155,13 +150,7 @@ def measure_source(
     keys: KeyFilter | None = None,
     in_detail: bool = False,
     server: str = "auto",
-) -> Head:
-    """Call a visitor for every key of a snapshot. Returns what preceded the keys."""
+) -> None:
+    """Call a visitor for every key of a snapshot."""
     measurer = Measurer(visitor, server == "valkey", in_detail, keys)
-
-    def on_writer(is_valkey: bool) -> None:
-        measurer.is_valkey = is_valkey
-
-    head = Head(measurer, on_writer if server == "auto" else None)
-    read_source(source, measurer, head, progress)
-    return head
+    read_source(source, measurer, WriterHead(measurer) if server == "auto" else Head(measurer), progress)

@@ -112,9 +112,11 @@ def add_in_parallel(
     context = multiprocessing.get_context("fork")
     done = context.Value("q", 0)
     title = os.path.basename(units[0].path) if len({unit.path for unit in units}) == 1 else "snapshots"
-    progress.begin(title, total_bytes)
     workers = min(jobs or usable_cores(), len(units))
-    with ProcessPoolExecutor(workers, context, set_counter, (done,)) as pool:
+    with (
+        progress.showing(title, total_bytes),
+        ProcessPoolExecutor(workers, context, set_counter, (done,)) as pool,
+    ):
         names: dict[Future[dict[str, object]], str] = {
             pool.submit(sum_unit, unit, request): unit.path for unit in units
         }
@@ -127,7 +129,6 @@ def add_in_parallel(
                     report.add(names[future], future.result())
         finally:
             pool.shutdown(cancel_futures=True)
-            progress.end()
 
 
 def usable_cores() -> int:

@@ -140,10 +140,8 @@ def write_keys(
             raw_handler = KeysOnlyHandler(text, request.selection)
         else:
             raw_handler = ElementReader(text, request.selection.key_filter())
-        head = Head(raw_handler)
-        head.extras = extras
         try:
-            read_source(source, raw_handler, head, progress)
+            read_source(source, raw_handler, Head(raw_handler, extras), progress)
         finally:
             text.end_snapshot()
     text.finish()
