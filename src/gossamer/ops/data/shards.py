@@ -62,10 +62,14 @@ def candidates(shard: Shard) -> list[DiscoveredNode]:
     return [*attached, shard.primary]
 
 
-def status_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> ReplicationStatus:
+def info_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> dict[str, str]:
     with suppress(Unreachable, Refused), connect(node.address, access) as connection:
-        return status_of(connection)
-    return status_in({})
+        return info_of(connection)
+    return {}
+
+
+def status_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> ReplicationStatus:
+    return status_in(info_if_reachable(node, access, connect))
 
 
 def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect) -> list[DiscoveredNode]:

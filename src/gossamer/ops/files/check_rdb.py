@@ -193,7 +193,8 @@ def report_lines(findings: RdbFindings, head: bytes, trailing: int) -> Iterable[
             if findings.version == 0:
                 yield from (INDENT + line for line in not_rdb_hint(head))
         else:
-            yield f"{INDENT}{number_of(trailing, 'byte')} behind the end of the snapshot, at offset {findings.read_bytes:,}"
+            extra = number_of(trailing, "byte")
+            yield f"{INDENT}{extra} behind the end of the snapshot, at offset {findings.read_bytes:,}"
             if findings.rest[:1] in (b"*", b"#"):
                 yield f"{INDENT}commands follow it: it is an append only file; see gossamer check-aof"
         if findings.version:

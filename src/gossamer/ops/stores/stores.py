@@ -116,36 +116,19 @@ class GuardedUpload:
     """An upload whose failures are StoreErrors."""
 
     def __init__(self, location: str, upload: Upload) -> None:
-        self.location = location
-        self.upload = upload
-
-    def write(self, data: bytes) -> None:
-        with failures(self.location):
-            self.upload.write(data)
-
-    def finish(self) -> None:
-        with failures(self.location):
-            self.upload.finish()
-
-    def abandon(self) -> None:
-        with failures(self.location):
-            self.upload.abandon()
+        guarded = failures(location)
+        self.write = guarded(upload.write)
+        self.finish = guarded(upload.finish)
+        self.abandon = guarded(upload.abandon)
 
 
 class GuardedReader:
     """A file that is being read; its failures are StoreErrors."""
 
     def __init__(self, location: str, raw: Readable) -> None:
-        self.location = location
-        self.raw = raw
-
-    def read(self, size: int) -> bytes:
-        with failures(self.location):
-            return self.raw.read(size)
-
-    def close(self) -> None:
-        with failures(self.location):
-            self.raw.close()
+        guarded = failures(location)
+        self.read = guarded(raw.read)
+        self.close = guarded(raw.close)
 
 
 class Store:
