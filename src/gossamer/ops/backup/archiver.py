@@ -26,7 +26,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.base.info import number_in
+from gossamer.base.info import copy_in, number_in
 from gossamer.ops.backup.archive import (
     SEGMENT_BYTES,
     KeyCount,
@@ -280,15 +280,15 @@ class Archiver:
         offsets = {s.replication_id: at.offset for s, at in zip(end.backup.shards, end.shards, strict=True)}
         offsets |= {r.feed.replication_id: r.confirmed_offset for r in previous.receivers} if previous else {}
         for index, info in enumerate(backup.infos):
+            history = copy_in(info)
             is_same = (
-                f"process {info.get('run_id')}" in end.backup.identifiers
-                or info.get("master_replid") in offsets
+                f"process {info.get('run_id')}" in end.backup.identifiers or history.replication_id in offsets
             )
             if is_same or number_in(info, "uptime_in_seconds", RECENT_RESTART_S) >= gap_s:
                 continue
             proof = proof_of_loss(info) if has_all_writes else NO_KEYS
-            if (offset := offsets.get(info.get("master_replid2", ""))) is not None:
-                if number_in(info, "second_repl_offset") > offset:
+            if history.previous_id in offsets:
+                if history.previous_offset >= offsets[history.previous_id]:
                     continue
                 proof = DIFFERING_KEYS  # it has loaded an older snapshot
             backup.store.put(restart_marker(backup.manifest.name, index, end.backup.name), proof.encode())

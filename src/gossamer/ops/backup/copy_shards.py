@@ -22,6 +22,7 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.data.dataset import (
     DataError,
     KeyTally,
@@ -294,7 +295,7 @@ class SourceShards:
         if refreshes:
             self.reading.refresh()
         infos = self.reading.on_primaries(confirmed_info)
-        while any(fields.get("loading") == "1" for fields in infos.values()):  # its history is not known yet
+        while any(status_in(each).is_loading for each in infos.values()):  # its history is not known yet
             if self.stop.wait(ITERATION_S):
                 raise DataError(f"stopped while {self.reading.target} was loading its data")
             infos = self.reading.on_primaries(confirmed_info)

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from gossamer.base.errors import CorruptError, NewerVersionError
-from gossamer.base.info import info_fields
+from gossamer.base.info import key_count
 from gossamer.ops.backup.drops import take_census, write_census
 from gossamer.ops.backup.records import (
     Manifest,
@@ -32,7 +32,7 @@ from gossamer.ops.backup.records import (
 from gossamer.ops.backup.retention import apply_retention, remove_backup
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
-from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.readable import Readable
@@ -178,9 +178,8 @@ def full_info(shard: Shard, target: Target, connect: Connect) -> dict[str, str]:
         return {}
 
 
-def server_name(connection: Connection) -> str:
-    """The server's own name and version."""
-    fields = info_fields(text_of(connection.call("INFO", "server")))
+def server_name(fields: dict[str, str]) -> str:
+    """The server's own name and version, from its INFO."""
     if "valkey_version" in fields:
         return f"valkey {fields['valkey_version']}"
     return f"{fields.get('server_name', 'redis')} {fields.get('redis_version', '?')}"
@@ -245,7 +244,7 @@ class Backup:
         else:
             self.manifest.method = "scan"
         progress = Progress(sys.stderr, self.options.shows_progress)
-        progress.begin(record.node, sum(counts_by_database(self.source.info).values()), "keys")
+        progress.begin(record.node, key_count(self.source.info), "keys")
         try:
             with closing(snapshot):
                 store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record, progress)
@@ -258,8 +257,8 @@ class Backup:
     def check_record(self, record: ShardRecord, node: DiscoveredNode, before: dict[str, str]) -> None:
         """Compare the number of stored keys with the node's INFO from before the snapshot and from now."""
         with self.connect(node.address, self.target.access) as connection:
-            self.manifest.server = server_name(connection)
             after = info_of(connection)
+            self.manifest.server = server_name(after)
             record.clock_lead_ms = read_clock(connection.call).lead_ms(ServerClock.of_host())
         if record.is_parsed:
             check_count(record.node, record.key_count(), before, after)

@@ -13,7 +13,6 @@ from datetime import UTC, datetime
 from typing import Final
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.info import info_fields, key_count
 from gossamer.ops.backup.create import (
     BackupError,
     BackupOptions,
@@ -29,13 +28,14 @@ from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_
 from gossamer.ops.backup.retention import apply_retention, read_back
 from gossamer.ops.backup.states import newest_snapshot, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
-from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.discovery import SeveralPrimaries, discover
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.targets import Target, TargetError
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
+from gossamer.ops.data.server_info import databases_of
 from gossamer.ops.data.shards import candidates
 from gossamer.ops.data.sources import SourceError
 from gossamer.ops.files.rdb_reading import ToolError
@@ -68,8 +68,7 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
     for shard in shards_to_save(system):
         node = candidates(shard)[0]
         with Connection(node.address, source.access) as connection:
-            fields = info_fields(text_of(connection.call("INFO", "keyspace")))
-        keys = {name[2:]: key_count({name: text}) for name, text in fields.items()}
+            keys = {str(index): count for index, count in databases_of(connection).items()}
         slots = [list(each) for each in shard.primary.slots]
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
     manifest.system = options.system

@@ -8,20 +8,14 @@ such pairs; it is tracked as a whole, by the CLUSTER SYNCSLOTS commands around i
 from __future__ import annotations
 
 import bisect
-from typing import Final
 
-from gossamer.base.limits import Limits
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
-from gossamer.resp.parser import RequestParser
-
-ANY_SIZE_BYTES: Final = 1 << 60  # no limit: the server has already accepted every argument
+from gossamer.ops.data.write_stream import WriteStream
 
 
 class KeyMoves:
     def __init__(self, shards: int) -> None:
-        limits = Limits()
-        limits.proto_max_bulk_len_bytes = ANY_SIZE_BYTES
-        self.parsers = [RequestParser(limits) for _ in range(shards)]
+        self.streams = [WriteStream() for _ in range(shards)]
         self.names: set[bytes] = set()  # names of the commands seen
         self.databases = [b"0"] * shards
         # Unpaired DELs and RESTORE-ASKINGs: (database, key) -> (is a DEL, shard, arrival time).
@@ -34,11 +28,9 @@ class KeyMoves:
 
     def feed(self, shard: int, data: bytes, at_ms: int) -> None:
         """Process bytes of one stream. `at_ms` never decreases from call to call."""
-        parser = self.parsers[shard]
-        parser.feed(data)
-        while (argv := parser.next()) is not None:
-            self.names.add(name := argv[0].upper())
-            if len(self.parsers) == 1:
+        for argv in self.streams[shard].commands(data):
+            self.names.add(name := argv[0])
+            if len(self.streams) == 1:
                 continue
             if name == b"SELECT":
                 if self.databases[shard] != argv[1]:

@@ -12,13 +12,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from gossamer.base.info import info_fields
+from gossamer.base.info import copy_in, info_fields
 from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import counts_stream_readers, status_in
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.data.server_info import counts_by_database, info_of
+from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import candidates, with_nodes
 
 REDISCOVER_S: Final = 10.0
@@ -106,11 +106,12 @@ class Primaries:
         views = []
         for shard in shards_to_save(self.system):
             connection, fields = self.ask(shard)
-            stream = asked[shard.primary.node_id] = fields["master_replid"]
-            positions.offsets[stream] = int(fields["master_repl_offset"])
+            history = copy_in(fields)
+            stream = asked[shard.primary.node_id] = history.replication_id
+            positions.offsets[stream] = history.offset
             if fields.get(TRIMMING, "0") == "0":
-                positions.keys[stream] = sum(counts_by_database(fields).values())
-            if "min_slaves_good_slaves" in fields and any(",port=0," in text for text in fields.values()):
+                positions.keys[stream] = history.keys
+            if counts_stream_readers(fields):
                 positions.counting.add(stream)
             if self.system.kind == "cluster":
                 views.append(read_cluster(connection))
@@ -139,7 +140,7 @@ class Primaries:
             if (status := status_in(fields)).quorum.is_unavailable:  # it may lack acknowledged writes
                 raise Unreachable(node.address, f"no quorum: {status.quorum.problem}")
             is_in_sync = node.role == "replica" and status.is_linked
-            if "master_replid" in fields and (is_in_sync or status.is_primary):
+            if status.copy.replication_id and (is_in_sync or status.is_primary):
                 return self.connections[node.address], fields
         raise problem or Unreachable(shard.primary.address, "it has no primary")
 

@@ -13,6 +13,7 @@ from contextlib import ExitStack, closing, suppress
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
+from gossamer.base.info import key_count
 from gossamer.ops.backup.archive import Arrival, KeyCount
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
 from gossamer.ops.backup.records import Manifest
@@ -23,7 +24,6 @@ from gossamer.ops.common.replication import status_in
 from gossamer.ops.data.dataset import TIME_MAX_MS, Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
-from gossamer.ops.data.server_info import counts_by_database
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
@@ -78,7 +78,7 @@ class ReplayedSnapshot:
                     self.send_stream(stream)
                 except (ConnectionError, TimeoutError):
                     raise self.server.failure(f"cannot replay {snapshot.name} ({self.advice()})") from None
-            self.key_count = self.count_keys()
+            self.key_count = key_count(self.server.info("keyspace"))
             self.result = resources.enter_context(closing(self.server.snapshot()))
             self.resources = resources.pop_all()
 
@@ -132,12 +132,9 @@ class ReplayedSnapshot:
         if self.server.info("stats").get("unexpected_error_replies", "0") != "0":
             raise self.server.failure(f"could not replay some writes ({self.advice()})")
 
-    def count_keys(self) -> int:
-        return sum(counts_by_database(self.server.info("keyspace")).values())
-
     def reconcile(self, source: KeyCount) -> None:
         self.wait()
-        keys = self.count_keys()
+        keys = key_count(self.server.info("keyspace"))
         text = f"at offset {source.offset} the source had {source.keys:,} keys and the replay {keys:,}"
         if keys < source.keys:
             self.missing = self.missing or text

@@ -12,7 +12,7 @@ from contextlib import closing
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.base.info import number_in, subfields
+from gossamer.base.info import copy_in, number_in, subfields
 from gossamer.ops.backup.archive import restart_marker
 from gossamer.ops.backup.states import State
 from gossamer.ops.common.discovery import SLOTS
@@ -47,7 +47,7 @@ def proof_of_loss(info: dict[str, str]) -> str:
         for name, text in info.items()
         if name.startswith("cmdstat_") and number_in(subfields(text), "calls")
     }
-    was_replica = number_in(info, "second_repl_offset") > 0  # or may have been; a full sync is not counted
+    was_replica = bool(copy_in(info).previous_id)  # or may have been; a full sync is not counted
     if not executed or was_replica or number_in(info, "evicted_keys"):
         return NO_KEYS
     writes = {name for name in executed - READING if name.partition("|")[0] not in READING}

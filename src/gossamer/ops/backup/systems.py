@@ -13,12 +13,14 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.base.info import info_fields
+from gossamer.base.info import copy_in
 from gossamer.ops.backup.records import Manifest, matching_backup, unused_name
-from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, System
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_target
+from gossamer.ops.data.live_source import identifiers_in
+from gossamer.ops.data.shards import info_if_reachable
 
 LOCAL_HOSTS: Final = ("localhost", "::1", "")
 
@@ -31,12 +33,12 @@ def identify(
     own += [f"node {node.node_id}" for node in system.nodes() if node.node_id]
     inherited = []
     if system.kind != "cluster":
-        primary = system.shards[0].primary.address
-        manifest.primary = str(primary)
-        fields = fields_of(primary, target, connect)
-        own += [f"replication {fields['master_replid']}"] if "master_replid" in fields else []
-        own += [f"process {fields['run_id']}"] if "run_id" in fields else []
-        inherited.append(f"replication {fields.get('master_replid2')}")
+        primary = system.shards[0].primary
+        manifest.primary = str(primary.address)
+        # If it is down, the snapshot came from a replica, and its replication ID is enough.
+        fields = info_if_reachable(primary, target.access, connect)
+        own += identifiers_in(fields)
+        inherited.append(f"replication {copy_in(fields).previous_id}")
     suffix = f"/{system.sentinel_name}" if system.sentinel_name else ""
     address = f"address {target if target.name else qualified(target.seeds[0])}{suffix}"
     manifest.identifiers = sorted({*own, address})
@@ -55,14 +57,6 @@ def qualified(address: Address) -> str:
     """An address that means the same on every machine that writes to the store."""
     is_local = address.host in LOCAL_HOSTS or address.host.startswith("127.")
     return f"{address} on {socket.gethostname()}" if is_local else str(address)
-
-
-def fields_of(address: Address, target: Target, connect: Connect) -> dict[str, str]:
-    try:
-        with connect(address, target.access) as connection:
-            return info_fields(text_of(connection.call("INFO")))
-    except (Unreachable, Refused):
-        return {}  # the snapshot came from a replica, and its replication ID is enough
 
 
 def is_still_primary(backup: Manifest, target: Target, system: System, connect: Connect) -> bool:

@@ -124,6 +124,11 @@ def status_of(server: ServerInfo) -> ReplicationStatus:
     return status_in(info_fields(text_of(server.call("INFO"))))
 
 
+def counts_stream_readers(fields: dict[str, str]) -> bool:
+    """Whether a primary counts a tool that reads its stream as a replica for min-replicas-to-write."""
+    return "min_slaves_good_slaves" in fields and any(",port=0," in text for text in fields.values())
+
+
 def would_lose(candidate: Copy, existing: Copy) -> str:
     """Why replacing `existing` by `candidate` would lose most keys; empty if it would not."""
     if has_collapsed(existing.keys, candidate.keys) and objection(candidate, existing):
