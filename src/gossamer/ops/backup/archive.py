@@ -12,6 +12,7 @@ import re
 import struct
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
@@ -68,24 +69,22 @@ class SegmentWriter:
         self.key = key
         self.ending = ".zst.sealed" if key is not None else ".zst"
         self.offset = offset  # the end of what was added
+        self.stored_offset = offset  # the end of what was flushed
         self.now_ms = 0
         self.checkpoints: list[str] = []  # the names of the stored checkpoint files
         self.last_count: KeyCount | None = None
         self.recent_counts: list[str] = []
         self.lasting_count_s = time.monotonic() + JOINED_S
         self.frames: list[tuple[int, bytes]] = []
-        self.pending_bytes = 0
         self.recent: list[tuple[int, bytes]] = []  # stored in short segments since `recent_start`
         self.recent_start = offset
         self.recent_files: list[str] = []
-        self.recent_bytes = 0
         self.joined_s = time.monotonic()
 
     def add(self, data: bytes, at_ms: int) -> None:
         self.now_ms = max(self.now_ms, at_ms)
         self.frames.append((self.now_ms, data))
         self.offset += len(data)
-        self.pending_bytes += len(data)
 
     def record_late(self, from_ms: int, to_ms: int) -> None:
         self.store.put(f"{self.folder}/late-{from_ms}-{to_ms}", b"")
@@ -116,22 +115,19 @@ class SegmentWriter:
     def flush(self) -> None:
         """Store all bytes that are still pending."""
         if self.frames:
-            start = self.offset - self.pending_bytes
-            self.recent_files.append(self.write(self.frames, start, self.offset))
+            self.recent_files.append(self.write(self.frames, self.stored_offset, self.offset))
             self.recent += self.frames
-            self.recent_bytes += self.pending_bytes
             self.frames = []
-            self.pending_bytes = 0
-        if self.recent_bytes >= SEGMENT_BYTES or time.monotonic() - self.joined_s >= JOINED_S:
+            self.stored_offset = self.offset
+        if self.offset - self.recent_start >= SEGMENT_BYTES or time.monotonic() - self.joined_s >= JOINED_S:
             self.join()
 
     def join(self) -> None:
         """Replace the short segments by one. They are deleted only after it is stored."""
         if len(self.recent_files) > 1:
-            self.write(self.recent, self.recent_start, self.recent_start + self.recent_bytes)
+            self.write(self.recent, self.recent_start, self.stored_offset)
             self.store.delete(self.recent_files)
-        self.recent_start += self.recent_bytes
-        self.recent_bytes = 0
+        self.recent_start = self.stored_offset
         self.recent = []
         self.recent_files = []
         self.joined_s = time.monotonic()
@@ -353,7 +349,7 @@ def read_segment(store: Store, segment: Segment, key: bytes | None) -> tuple[int
         return read_segment(store, joined[0], key)
     frames = []
     data = bytearray()
-    try:
+    with closing(raw):
         reader = SealedReader(raw, segment.file, key)
         while piece := reader.read(PIECE_BYTES):
             data += piece
@@ -363,8 +359,6 @@ def read_segment(store: Store, segment: Segment, key: bytes | None) -> tuple[int
                     break
                 frames.append((at_ms, bytes(data[FRAME.size : FRAME.size + size])))
                 del data[: FRAME.size + size]
-    finally:
-        raw.close()
     if data or sum(len(frame) for _, frame in frames) != segment.end - segment.start:
         raise StoreError(f"{store.where(segment.file)}: damaged: its length does not match its name")
     return segment.start, frames

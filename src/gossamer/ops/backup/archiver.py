@@ -23,7 +23,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.info import copy_in, number_in
@@ -38,14 +37,7 @@ from gossamer.ops.backup.archive import (
     stream_folder,
     unknown_marker,
 )
-from gossamer.ops.backup.create import (
-    Backup,
-    BackupError,
-    PrintLine,
-    Snapshot,
-    shard_line,
-    store_snapshot,
-)
+from gossamer.ops.backup.create import Backup, BackupError, store_snapshot
 from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
 from gossamer.ops.backup.records import MANIFEST, snapshot_damage
@@ -73,19 +65,6 @@ FLUSHES: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SFLUSH"))
 PING: Final = b"*1\r\n$4\r\nping\r\n"
 
 
-@dataclass
-class Stoppable:
-    """A snapshot whose `read` raises BackupError once `stop` is set."""
-
-    snapshot: Snapshot
-    stop: threading.Event
-
-    def read(self, size: int) -> bytes:
-        if self.stop.is_set():
-            raise BackupError("stopped before the backup was complete")
-        return self.snapshot.read(size)
-
-
 class Receiver:
     """Stores one shard's snapshot, then receives its replication stream in a thread of its own."""
 
@@ -93,7 +72,6 @@ class Receiver:
         backup = archive.backup
         self.archive = archive
         self.index = index
-        self.record = backup.record_of(index)
         nodes = ShardNodes(backup.target, backup.shards[index], backup.connect)
         self.feed = ReplicaFeed(nodes, backup.target.access, backup.connect)
         self.feed.stored_offset = 0
@@ -113,14 +91,12 @@ class Receiver:
         self.is_counted = False  # whether the primary counts this archiver for min-replicas-to-write
 
     def store_first_snapshot(self, store: Store, stop: threading.Event) -> None:
-        backup, feed, record = self.archive.backup, self.feed, self.record
+        backup, feed = self.archive.backup, self.feed
         snapshot = feed.begin()
-        record.taken_ms = self.archive.timeline.now_ms()
-        record.replication_id, record.offset = feed.replication_id, feed.offset
         assert feed.node is not None
-        record.node, record.role = str(feed.node.address), feed.node.role
-        store_snapshot(Stoppable(snapshot, stop), store, backup.manifest.name, backup.options.key, record)
-        backup.check_record(record, feed.node, feed.info)
+        self.record = backup.record_of(self.index, feed.node, snapshot, self.archive.timeline.now_ms())
+        store_snapshot(snapshot, store, backup.manifest.name, backup.options.key, self.record, stop=stop)
+        backup.check_record(self.record, feed.node, feed.info)
 
     def checkpoint(self, at_ms: int) -> None:
         if covered := [count for count in self.counts if count.offset <= self.confirmed_offset]:
@@ -128,7 +104,7 @@ class Receiver:
         self.writer.checkpoint(at_ms, self.confirmed_offset)
 
     def held_bytes(self) -> int:
-        return self.offset - self.writer.offset + self.writer.pending_bytes
+        return self.offset - self.writer.stored_offset
 
     def run(self) -> None:
         archive, feed = self.archive, self.feed
@@ -210,13 +186,11 @@ class Timeline:
 class Archiver:
     """One backup, and the stream of writes after it."""
 
-    def __init__(
-        self, backup: Backup, open_store: Callable[[], Store], every_s: float, print_line: PrintLine
-    ) -> None:
+    def __init__(self, backup: Backup, open_store: Callable[[], Store], every_s: float) -> None:
         self.backup = backup
         self.open_store = open_store
         self.every_s = every_s
-        self.print_line = print_line
+        self.print_line = backup.print_line
         self.primaries = Primaries(backup.target, backup.system, backup.connect)
         self.receivers: list[Receiver] = []
         self.threads: list[threading.Thread] = []
@@ -254,8 +228,7 @@ class Archiver:
             receiver = Receiver(self, index, self.open_store(), stop)
             self.receivers.append(receiver)
             self.start(receiver.run)
-            manifest.shards.append(receiver.record)
-            self.print_line(shard_line(index, len(self.backup.shards), receiver.record))
+            self.backup.add(receiver.record)
         manifest.follows = manifest.has_checkpoints = True
         try:
             self.backup.source.layout.check_unchanged()

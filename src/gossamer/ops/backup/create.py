@@ -9,6 +9,7 @@ store, and its keys are counted.
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -16,7 +17,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.base.info import key_count
@@ -37,7 +38,7 @@ from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError, key_text
+from gossamer.ops.data.dataset import DataError, PrintLine, key_text, now_ms
 from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import UNLIMITED, Discarding
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
@@ -45,7 +46,7 @@ from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.server_info import check_count, counts_by_database, info_of
 from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
-from gossamer.ops.stores.encryption import SealedWriter
+from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import EntryReader
@@ -57,8 +58,6 @@ REST_BYTES: Final = 1 << 18
 CHECKSUM_BYTES: Final = 8
 ATTEMPTS: Final = 3
 RETRY_S: Final = 2.0
-
-PrintLine = Callable[[str], None]
 
 
 class BackupError(Exception):
@@ -76,20 +75,19 @@ class BackupOptions:
     shows_progress: bool | None = False  # None: only on a terminal
 
 
-class Snapshot(Protocol):
-    def read(self, size: int, /) -> bytes: ...
-
-
 class StoringReader:
     """Hands the bytes of a snapshot to its reader, and stores them at the same time."""
 
-    def __init__(self, snapshot: Snapshot, writer: SealedWriter) -> None:
+    def __init__(self, snapshot: Readable, writer: SealedWriter, stop: threading.Event | None) -> None:
         self.snapshot = snapshot
         self.writer = writer
+        self.stop = stop
         self.checksum = 0
         self.tail = b""
 
     def read(self, size: int) -> bytes:
+        if self.stop is not None and self.stop.is_set():
+            raise BackupError("stopped before the backup was complete")
         data = self.snapshot.read(size)
         if data:
             self.writer.write(data)
@@ -105,19 +103,20 @@ class StoringReader:
 
 
 def store_snapshot(
-    snapshot: Snapshot,
+    snapshot: Readable,
     store: Store,
     name: str,
     key: bytes | None,
     shard: ShardRecord,
     progress: Progress | None = None,
+    stop: threading.Event | None = None,
 ) -> None:
     """Store a snapshot, and record what it holds. Raises CorruptError or DataError if it is damaged."""
     path = f"{name}/{shard.file}"
     upload = store.begin(path)
     try:
         writer = SealedWriter(upload, path, key)
-        passing = StoringReader(snapshot, writer)
+        passing = StoringReader(snapshot, writer, stop)
         keys: Counter[int] = Counter()
         version = 0
         try:
@@ -148,7 +147,7 @@ def store_snapshot(
     shard.sha256 = writer.sha256()
 
 
-def check_omitted(snapshot: Snapshot, options: BackupOptions, print_line: PrintLine) -> None:
+def check_omitted(snapshot: Readable, options: BackupOptions, print_line: PrintLine) -> None:
     if isinstance(snapshot, ScanSnapshot) and snapshot.may_have_dictionaries:
         print_line(
             f"warning: if {snapshot.node.address} has search dictionaries (FT.DICTADD), SCAN cannot read them"
@@ -217,11 +216,31 @@ class Backup:
             system=options.system,
         )
 
-    def record_of(self, index: int) -> ShardRecord:
-        shard = self.shards[index]
+    def record_of(self, index: int, node: DiscoveredNode, snapshot: Readable, taken_ms: int) -> ShardRecord:
+        """The record of a shard's snapshot that has begun to arrive."""
         ending = ".rdb.zst.sealed" if self.options.key is not None else ".rdb.zst"
-        slots = [list(each) for each in shard.primary.slots]
-        return ShardRecord(f"shard-{index}{ending}", "", "", slots, 0)
+        slots = [list(each) for each in self.shards[index].primary.slots]
+        record = ShardRecord(f"shard-{index}{ending}", str(node.address), node.role, slots, taken_ms)
+        if isinstance(snapshot, ReplicaSnapshot):
+            record.replication_id, record.offset = snapshot.replication_id, snapshot.offset
+        else:
+            self.manifest.method = "scan"
+        return record
+
+    def add(self, record: ShardRecord) -> None:
+        """Add the next shard to the manifest, and print a line about it."""
+        self.manifest.shards.append(record)
+        slots = ", ".join(f"{a}-{b}" for a, b in record.slots)
+        note = (
+            ""
+            if record.is_parsed
+            else "; its RDB version is newer than this release reads: checksum verified"
+        )
+        self.print_line(
+            f"shard {len(self.manifest.shards)} of {len(self.shards)}: {record.node} ({record.role})"
+            f"{', slots ' + slots if slots else ''}: {record.key_count():,} keys, "
+            f"{size_text(record.snapshot_bytes)} stored as {size_text(record.stored_bytes)}{note}"
+        )
 
     def save_all(self) -> None:
         """Store the shards one after the other, so that the servers do not all fork at once."""
@@ -232,17 +251,11 @@ class Backup:
                 with suppress(Unreachable, Refused):
                     self.source.layout.check_unchanged()  # if the layout changed, report that instead
                 raise BackupError(f"no backup: {error}") from error
-            self.manifest.shards.append(record)
-            self.print_line(shard_line(index, len(self.shards), record))
+            self.add(record)
         self.source.layout.check_unchanged()
 
     def save(self, index: int, node: DiscoveredNode, snapshot: Readable) -> ShardRecord:
-        record = self.record_of(index)
-        record.node, record.role, record.taken_ms = str(node.address), node.role, int(time.time() * 1000)
-        if isinstance(snapshot, ReplicaSnapshot):
-            record.replication_id, record.offset = snapshot.replication_id, snapshot.offset
-        else:
-            self.manifest.method = "scan"
+        record = self.record_of(index, node, snapshot, now_ms())
         progress = Progress(sys.stderr, self.options.shows_progress)
         progress.begin(record.node, key_count(self.source.info), "keys")
         try:
@@ -273,7 +286,7 @@ class Backup:
         manifest = self.manifest
         if not manifest.is_whole():
             raise BackupError(f"no backup: it would hold {manifest.slot_count():,} slots only")
-        manifest.ended_ms = int(time.time() * 1000)
+        manifest.ended_ms = now_ms()
         catalog = read_catalog(self.store)
         for error in catalog.unreadable.values():
             self.print_line(f"warning: {error}")
@@ -310,6 +323,10 @@ class Backup:
                 )
                 break
 
+    def apply_retention(self) -> None:
+        options = self.options
+        apply_retention(self.store, self.manifest, self.census, options.keep, options.key, self.print_line)
+
 
 def create_backup(
     target: Target, store: Store, options: BackupOptions, print_line: PrintLine, connect: Connect = Connection
@@ -328,21 +345,8 @@ def create_backup(
             time.sleep(RETRY_S * attempt)
     manifest = backup.finish()
     print_line(summary_line(manifest))
-    apply_retention(store, manifest, backup.census, options.keep, options.key, print_line)
+    backup.apply_retention()
     return manifest
-
-
-def shard_line(index: int, count: int, record: ShardRecord) -> str:
-    slots = ", ".join(f"{a}-{b}" for a, b in record.slots)
-    return (
-        f"shard {index + 1} of {count}: {record.node} ({record.role}){', slots ' + slots if slots else ''}: "
-        f"{record.key_count():,} keys, {size_text(record.snapshot_bytes)} stored as {size_text(record.stored_bytes)}"
-        + (
-            ""
-            if record.is_parsed
-            else "; its RDB version is newer than this release reads: checksum verified"
-        )
-    )
 
 
 def summary_line(manifest: Manifest) -> str:
@@ -391,8 +395,6 @@ def try_snapshot(options: BackupOptions, node: DiscoveredNode, snapshot: Readabl
 
 def try_store(store: Store, key: bytes | None) -> tuple[bool, str]:
     """Check that the store can write, read back and remove a file. Returns (succeeded, message)."""
-    from gossamer.ops.stores.encryption import SealedReader
-
     name = "check-of-the-path"
     content = bytes(range(256)) * 4096
     try:

@@ -17,18 +17,12 @@ from typing import Final
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archiver import ITERATION_S, Archiver
-from gossamer.ops.backup.create import (
-    Backup,
-    BackupError,
-    BackupOptions,
-    PrintLine,
-    summary_line,
-)
-from gossamer.ops.backup.retention import apply_retention, remove_backup
+from gossamer.ops.backup.create import Backup, BackupError, BackupOptions, summary_line
+from gossamer.ops.backup.retention import remove_backup
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
 from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
@@ -70,7 +64,7 @@ def follow(
                 )
                 if archiver is None:
                     check_followable(target, backup.system, connect, print_line)
-                following = begin(Archiver(backup, open_store, options.segment_s, print_line), stop, archiver)
+                following = begin(Archiver(backup, open_store, options.segment_s), stop, archiver)
             except FAILURES as error:
                 if archiver is None and not isinstance(error, (ReadTooSlowly, WriteAgain)):
                     raise
@@ -83,7 +77,7 @@ def follow(
             if previous is not None:
                 previous.stop()  # only now, so that no write falls between the two archives
             settings = replace(settings, system=backup.manifest.system)
-            watch(archiver, previous.checkpoint_ms if previous else 0, options, stop, print_line)
+            watch(archiver, previous.checkpoint_ms if previous else 0, options.base_s, stop)
     finally:
         if archiver is not None:
             missing = archiver.stop()
@@ -108,9 +102,7 @@ def begin(archiver: Archiver, stop: threading.Event, previous: Archiver | None) 
     return archiver
 
 
-def watch(
-    archiver: Archiver, previous_ms: int, options: FollowOptions, stop: threading.Event, print_line: PrintLine
-) -> None:
+def watch(archiver: Archiver, previous_ms: int, base_s: float, stop: threading.Event) -> None:
     """Wait until a new backup is due. Retention is applied once the archive has passed the previous one's end."""
     backup = archiver.backup
     previous_ms = min(previous_ms, archiver.timeline.now_ms())  # the clock may have been set back
@@ -119,19 +111,12 @@ def watch(
         if not is_applied and archiver.is_live.is_set() and archiver.checkpoint_ms > previous_ms:
             is_applied = True
             try:
-                apply_retention(
-                    backup.store,
-                    backup.manifest,
-                    backup.census,
-                    options.backup.keep,
-                    options.backup.key,
-                    print_line,
-                )
+                backup.apply_retention()
             except StoreError as error:
-                print_line(f"warning: {error}")  # archiving matters more
-        is_due = time.monotonic() - archiver.started_s >= options.base_s
+                backup.print_line(f"warning: {error}")  # archiving matters more
+        is_due = time.monotonic() - archiver.started_s >= base_s
         if stop.wait(ITERATION_S) or (is_due and (is_applied or archiver.delay or archiver.store_error)):
             return
         if archiver.problem is not None:
-            print_line(f"{archiver.problem}; a new backup begins")
+            backup.print_line(f"{archiver.problem}; a new backup begins")
             return

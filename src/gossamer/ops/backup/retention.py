@@ -11,6 +11,7 @@ the newest one both by replication history and by time. An archive is kept or re
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -163,12 +164,9 @@ def read_back(store: Store, manifest: Manifest, key: bytes | None) -> None:
     """Read every snapshot from the store up to its checksum. Raises StoreError."""
     try:
         for shard in manifest.shards:
-            reader = open_shard(store, manifest, shard, key)
-            try:
+            with closing(open_shard(store, manifest, shard, key)) as reader:
                 while reader.read(READ_BYTES):
                     pass
-            finally:
-                reader.close()
     except StoreError as error:
         raise StoreError(
             f"nothing was removed: backup {manifest.name} cannot be read back: {error}"
