@@ -18,7 +18,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -83,14 +82,6 @@ class KeyFinder:
         return [key for key in keys if isinstance(key, bytes)]
 
 
-@dataclass(slots=True)
-class Origin:
-    """The shard of the source that a stream comes from."""
-
-    name: str
-    slots: set[int] | None  # None if the source is not a cluster
-
-
 class Applier:
     """Applies source writes to the target, and tracks the stale keys.
 
@@ -146,15 +137,17 @@ class Applier:
             names, self.forwarder.touched = self.forwarder.touched or set(), set()
             return names | self.stale
 
-    def record_import(self, origin: Origin, key: bytes) -> None:
-        """Record that a shard has a key of a slot that it does not own."""
+    def record_import(self, shard: str, name: Name) -> None:
+        """Record that a shard has a key of a slot that it does not own, and mark the key stale."""
         with self.lock:
-            self.forwarder.record_import(origin.name, key)
+            self.forwarder.record_import(shard, name[1])
+            self.mark_stale([name])
 
-    def apply(self, units: list[Unit], origin: Origin) -> None:
+    def apply(self, units: list[Unit], shard: str, slots: set[int] | None) -> None:
+        """Apply the writes of a source shard. `slots` are those that it owns; None outside a cluster."""
         with self.lock:
             for start in range(0, len(units), BATCH_UNITS):
-                self.forwarder.add_units(units[start : start + BATCH_UNITS], origin.name, origin.slots)
+                self.forwarder.add_units(units[start : start + BATCH_UNITS], shard, slots)
                 self.send()
             self.flush()
 

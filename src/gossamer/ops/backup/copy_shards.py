@@ -15,28 +15,22 @@ from typing import Final
 
 from gossamer.base.copies import Copy
 from gossamer.base.info import copy_in
-from gossamer.ops.backup.applier import Applier, Origin
+from gossamer.ops.backup.applier import Applier
+from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.primaries import ShardNodes
 from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, ranges_of, record_of
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import Shard
-from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.discovery import Shard, covered_slots
 from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.replication import status_in
-from gossamer.ops.data.dataset import (
-    DataError,
-    KeyTally,
-    Part,
-    PrintLine,
-    loss_lines,
-)
+from gossamer.ops.data.dataset import DataError, KeyTally, Part
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader, slot_ranks
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
-from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink, SystemRouter
+from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
 from gossamer.ops.data.server_info import databases_of, info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
@@ -56,27 +50,8 @@ class SourceChanged(Exception):
     """A source shard may have lost data since the last topology check; nothing read since then may be written."""
 
 
-class Reporter:
-    """Ends the copy as soon as the target cannot hold some data. With `allows_loss`, prints each kind of loss once."""
-
-    def __init__(self, print_line: PrintLine, progress: Progress, allows_loss: bool) -> None:
-        self.print_line = print_line
-        self.progress = progress
-        self.allows_loss = allows_loss
-        self.reported: set[str] = set()
-
-    def report(self, tally: KeyTally) -> None:
-        if tally.losses.counts and not self.allows_loss:
-            raise DataError(f"the target cannot hold everything: {'; '.join(loss_lines(tally.losses))}")
-        for title, losses in (("note", tally.notes), ("lost", tally.losses)):
-            if not self.reported.issuperset(losses.counts):
-                self.reported.update(losses.counts)
-                self.print_line(f"{title}: {'; '.join(loss_lines(losses))}")
-
-
 def slots_of(shard: Shard) -> set[int] | None:
-    node = shard.primary
-    return {slot for a, b in node.slots for slot in range(a, b + 1)} if node.node_id else None
+    return covered_slots(shard.primary.slots) if shard.primary.node_id else None
 
 
 def confirmed_info(primary: RouterLink) -> dict[str, str]:
@@ -100,18 +75,16 @@ class KeptOpenSnapshot:
 class ShardCopy:
     """Follows one shard of the source, in its own thread."""
 
-    def __init__(self, copy: SourceShards, shard: Shard) -> None:
-        self.copy = copy
+    def __init__(self, job: CopyJob, applier: Applier, shard: Shard) -> None:
+        self.job = job
+        self.applier = applier
         self.address = shard.primary.address  # at the start
         self.name = str(shard.primary.address)
         self.slots = ranges_of(shard)
-        self.origin = Origin(self.name, slots_of(shard))
+        self.owned = slots_of(shard)
         self.epoch = shard.primary.config_epoch
-        self.feed = ReplicaFeed(
-            ShardNodes(copy.reading.target, shard, copy.reading.connect),
-            copy.reading.target.access,
-            copy.reading.connect,
-        )
+        source, connect = job.reading.target, job.reading.connect
+        self.feed = ReplicaFeed(ShardNodes(source, shard, connect), source.access, connect)
         self.tally = KeyTally()
         self.is_loaded = threading.Event()
         self.stopping = threading.Event()
@@ -130,7 +103,7 @@ class ShardCopy:
             while not self.stopping.is_set():
                 self.done_offset = self.feed.offset
                 if units := self.read_units(stream):
-                    self.copy.applier.apply(units, self.origin)
+                    self.applier.apply(units, str(self.address), self.owned)
         except BaseException as error:  # raised in the calling thread
             self.problem = error
         finally:
@@ -153,43 +126,42 @@ class ShardCopy:
 
     def load(self) -> int:
         """Write the snapshot. Returns the database in which the stream begins."""
-        copy, tally = self.copy, self.tally
+        job, applier, tally = self.job, self.applier, self.tally
         part = Part(self.name, -1, 0, lambda: KeptOpenSnapshot(self.feed.begin()), is_live=True)
         part.key_estimate = self.key_estimate()
-        ranks = None if self.origin.slots is None else slot_ranks(replace(part, slots=self.slots))
-        reader = DataReader([part], copy.applier.scope, tally, copy.reporter.progress)
-        destination = Destination(copy.writing, tally, True, copy.reporter.allows_loss)
+        ranks = None if self.owned is None else slot_ranks(replace(part, slots=self.slots))
+        reader = DataReader([part], job.scope, tally, job.progress)
+        destination = Destination(job.writing, tally, True, job.allows_loss)
         with closing(destination), closing(reader.batches()) as batches:
             for number, batch in enumerate(batches):
                 if number == 0:
-                    warn_of_shards(copy.writing, reader.extras, copy.applier.scope, copy.reporter.print_line)
+                    warn_of_shards(job.writing, reader.extras, job.scope, job.print_line)
                 if self.stopping.is_set():
                     raise DataError("stopped before everything was copied")
                 owned, others = (batch, []) if ranks is None else split_by_slots(batch, ranks)
                 destination.add_all(owned)
                 for entry in others:
-                    copy.applier.record_import(self.origin, entry.key)
-                    copy.applier.mark_stale([(copy.applier.scope.source_db(entry.db_index), entry.key)])
+                    applier.record_import(str(self.address), (job.scope.source_db(entry.db_index), entry.key))
             destination.writer.flush()
         reader.extras.report(tally.losses, carries_modules=False, carries_definitions=True)
-        copy.applier.keep_only_indexes(reader.extras.index_names())
-        carry_indexes(copy.writing, reader.extras, copy.applier.scope, True, tally.losses)
-        copy.applier.has_new_libraries |= bool(reader.extras.libraries)
+        applier.keep_only_indexes(reader.extras.index_names())
+        carry_indexes(job.writing, reader.extras, job.scope, True, tally.losses)
+        applier.has_new_libraries |= bool(reader.extras.libraries)
         return first_database(reader.aux)
 
     def key_estimate(self) -> int:
-        if not self.copy.reporter.progress.enabled:
+        if not self.job.progress.enabled:
             return -1
         with suppress(Unreachable, Refused):
-            return sum(databases_of(self.copy.reading.link(self.address)).values())
+            return sum(databases_of(self.job.reading.link(self.address)).values())
         return -1
 
     def update(self, shard: Shard) -> bool:
         """Adopt the shard's current slots. Returns whether a slot may have moved, even if it has moved back."""
-        before = self.origin.slots, self.epoch
-        self.origin.slots, self.epoch = slots_of(shard), shard.primary.config_epoch
+        before = self.owned, self.epoch
+        self.owned, self.epoch = slots_of(shard), shard.primary.config_epoch
         self.name, self.slots = str(shard.primary.address), ranges_of(shard)
-        return before != (self.origin.slots, self.epoch)
+        return before != (self.owned, self.epoch)
 
     def followed(self) -> ShardPosition:
         offset = self.feed.offset  # read before the ID, which the thread may change meanwhile
@@ -208,22 +180,12 @@ class ShardCopy:
 
 
 class SourceShards:
-    """The threads of all shards. The routers `reading` (source) and `writing` (target) belong to the calling thread."""
+    """The threads of all shards."""
 
-    def __init__(
-        self,
-        reading: SystemRouter,
-        writing: SystemRouter,
-        applier: Applier,
-        reporter: Reporter,
-        stop: threading.Event,
-        guard: SourceGuard,
-    ) -> None:
-        self.reading = reading
-        self.writing = writing
+    def __init__(self, job: CopyJob, applier: Applier, guard: SourceGuard) -> None:
+        self.job = job
+        self.reading = job.reading
         self.applier = applier
-        self.reporter = reporter
-        self.stop = stop
         self.shards: list[ShardCopy] = []
         self.restarts = 0  # threads started since all shards last caught up
         self.is_following = False
@@ -239,7 +201,7 @@ class SourceShards:
         try:
             self.wait_for_offsets()
         finally:
-            self.reporter.progress.end()
+            self.job.progress.end()
 
     def wait_for_offsets(self) -> None:
         goals: dict[ShardCopy, tuple[Shard, int]] = {}
@@ -263,7 +225,7 @@ class SourceShards:
                 raise DataError(f"the writes of {self.reading.target} no longer arrive")
 
     def show_backlog(self, goals: dict[ShardCopy, tuple[Shard, int]]) -> None:
-        progress = self.reporter.progress
+        progress = self.job.progress
         left_bytes = sum(max(offset - copy.feed.offset, 0) for copy, (_, offset) in goals.items())
         if progress.title == CATCHING_UP:
             progress.advance(max(progress.total_bytes - left_bytes - progress.done_bytes, 0))
@@ -296,7 +258,7 @@ class SourceShards:
             self.reading.refresh()
         infos = self.reading.on_primaries(confirmed_info)
         while any(status_in(each).is_loading for each in infos.values()):  # its history is not known yet
-            if self.stop.wait(ITERATION_S):
+            if self.job.stop.wait(ITERATION_S):
                 raise DataError(f"stopped while {self.reading.target} was loading its data")
             infos = self.reading.on_primaries(confirmed_info)
         primaries = data_shards(self.reading.system)
@@ -324,15 +286,15 @@ class SourceShards:
         self.restarts += 1
         if self.restarts > len(self.reading.addresses) + RESTARTS_MAX:
             raise DataError(f"cannot follow {shard.primary.address}: its replication keeps starting over")
-        copy = ShardCopy(self, shard)
+        copy = ShardCopy(self.job, self.applier, shard)
         self.shards.append(copy)
         copy.thread.start()
         while not copy.is_loaded.wait(ITERATION_S):
-            if self.stop.is_set() and not self.is_following:
+            if self.job.stop.is_set() and not self.is_following:
                 raise DataError("stopped before everything was copied")
         if copy.problem is None:
-            self.reporter.report(copy.tally)
-            self.reporter.print_line(f"{copy.name}: {copy.tally.written:,} keys copied")
+            self.job.report(copy.tally)
+            self.job.print_line(f"{copy.name}: {copy.tally.written:,} keys copied")
             # A new shard's keys came from other shards, whose deletions may be applied after this snapshot.
             self.applier.needs_repair |= self.is_following and copy.tally.read > 0
 
@@ -348,7 +310,7 @@ class SourceShards:
         if problem is not None:
             if not isinstance(problem, Gap | Unreachable | SnapshotRefused) or is_forbidden(problem):
                 raise problem
-            self.reporter.print_line(f"{problem}; copying this shard again")
+            self.job.print_line(f"{problem}; copying this shard again")
             time.sleep(DISCOVERY_PERIOD_S)
 
     def close(self) -> None:

@@ -15,9 +15,9 @@ from contextlib import ExitStack, closing
 from typing import Final
 
 from gossamer.ops.backup.applier import Applier
+from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.copy_marker import CopyMarker
-from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, Reporter, SourceShards
-from gossamer.ops.backup.live_comparison import LiveComparer
+from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore import BackupRestoreOptions
 from gossamer.ops.backup.source_guard import SourceGuard, recorded
@@ -85,8 +85,7 @@ class LiveCopy:
                 return
             self.applier = Applier(router(self.source), router(self.target), self.scope)
             self.applier.needs_repair = is_restart
-            reporter = Reporter(self.print_line, self.progress, self.options.allows_loss)
-            shards = SourceShards(self.reading, self.writing, self.applier, reporter, stop, self.guard)
+            shards = SourceShards(self.job, self.applier, self.guard)
             self.mirror = Mirror(shards)
             with marker.held(is_restart, shards.record), closing(shards):
                 conclusion = self.follow(switch)
@@ -119,9 +118,16 @@ class LiveCopy:
             check_databases(self.writing, self.scope, source.databases())
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
-        self.guard = SourceGuard(
-            LiveComparer(self.reading, self.writing, self.scope, self.print_line, self.progress, self.stop)
+        self.job = CopyJob(
+            self.reading,
+            self.writing,
+            self.scope,
+            self.print_line,
+            self.progress,
+            self.stop,
+            self.options.allows_loss,
         )
+        self.guard = SourceGuard(self.job)
         if is_restart and not self.options.allows_shrink:
             self.guard.dropped = recorded(record, self.reading.system)
             self.guard.check()

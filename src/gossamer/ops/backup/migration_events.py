@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from gossamer.ops.common.discovery import covered_slots
+
 
 @dataclass
 class MigrationEvent:
@@ -18,7 +20,7 @@ class MigrationEvent:
 def slots_in(bounds: Sequence[bytes]) -> set[int]:
     """The slots of ranges given as first, last, first, last ..."""
     numbers = [int(bound) for bound in bounds if bound.isdigit()]
-    return {slot for a, b in zip(numbers[::2], numbers[1::2], strict=False) for slot in range(a, b + 1)}
+    return covered_slots(zip(numbers[::2], numbers[1::2], strict=False))
 
 
 def migration_event(argv: Sequence[bytes]) -> MigrationEvent | None:

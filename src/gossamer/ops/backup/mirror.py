@@ -35,9 +35,8 @@ BATCH_KEYS: Final = 1000
 class Mirror:
     def __init__(self, shards: SourceShards) -> None:
         self.shards = shards
-        self.reading, self.writing = shards.reading, shards.writing
-        self.applier, self.scope = shards.applier, shards.applier.scope
-        self.print_line, self.report = shards.reporter.print_line, shards.reporter.report
+        self.job, self.applier = shards.job, shards.applier
+        self.reading, self.writing, self.scope = self.job.reading, self.job.writing, self.job.scope
         self.info_snapshot = InfoSnapshot(self.writing)
         self.libraries: set[bytes] = set()  # the names of the function libraries that were copied
 
@@ -54,7 +53,7 @@ class Mirror:
         self.check_target()
         while self.applier.needs_repair:
             self.applier.needs_repair = False
-            self.print_line("comparing all keys to repair the copy")
+            self.job.print_line("comparing all keys to repair the copy")
             with closing(self.compare()) as comparison:
                 self.applier.mark_stale(self.in_source(name) for name, _ in comparison.differing_keys())
         if self.applier.has_new_libraries:
@@ -75,7 +74,7 @@ class Mirror:
         if evictions := self.info_snapshot.evictions_since(before):
             tally = KeyTally()
             tally.losses.add("target out of memory", evictions.encode())
-            self.report(tally)
+            self.job.report(tally)
 
     def in_source(self, name: Name) -> Name:
         return self.scope.source_db(name[0]), name[1]
@@ -111,7 +110,7 @@ class Mirror:
                 writer.add(entry)
         self.shards.confirm_source()
         writer.flush()
-        self.report(writer.tally)
+        self.job.report(writer.tally)
         deletions = [Request(db_index, key, [("DEL", key)]) for db_index, key in sorted(unwritten)]
         self.writing.run(deletions)
         for request in deletions:
@@ -126,7 +125,7 @@ class Mirror:
         self.shards.confirm_source()
         tally = KeyTally()
         carry_libraries(self.writing, libraries, self.scope, True, tally)
-        self.report(tally)
+        self.job.report(tally)
         deleted, self.libraries = self.libraries - set(libraries), set(libraries)
 
         def delete(link: RouterLink) -> None:
@@ -146,4 +145,4 @@ class Mirror:
         return [f"the target lacks the search index {key_text(name)}" for name in lost]
 
     def compare(self) -> Comparison:
-        return self.shards.guard.comparer.compare()
+        return self.job.compare()

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.common.discovery import SLOTS, covered_slots
 from gossamer.ops.common.targets import shown_name
 from gossamer.ops.stores.encryption import SealedReader, mac_of
 from gossamer.ops.stores.stores import Absent, Store, StoreError, open_location
@@ -83,7 +83,7 @@ class Manifest:
         return sum(shard.stored_bytes for shard in self.shards)
 
     def slot_count(self) -> int:
-        return len({slot for shard in self.shards for a, b in shard.slots for slot in range(a, b + 1)})
+        return len(covered_slots(each for shard in self.shards for each in shard.slots))
 
     def needs_replay(self) -> bool:
         """Whether slots moved between the snapshots, so that only the archived stream has those slots' keys."""

@@ -15,7 +15,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.info import copy_in, number_in, subfields
 from gossamer.ops.backup.archive import restart_marker
 from gossamer.ops.backup.states import State
-from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.common.discovery import SLOTS, covered_slots
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import MISSING, OTHER_EXPIRY, OTHER_TYPE, OTHER_VALUE, Comparison
 from gossamer.ops.data.dataset import Part, Scope, label
@@ -70,8 +70,7 @@ def changes_across(
         proof = store.get(restart_marker(end.backup.name, index, end.window.restarted_after)).decode(
             "latin-1"
         )
-        for first, last in end.backup.shards[index].slots or [[0, SLOTS - 1]]:
-            proofs |= dict.fromkeys(range(first, last + 1), proof)
+        proofs |= dict.fromkeys(covered_slots(end.backup.shards[index].slots) or range(SLOTS), proof)
     changed, is_lost, progress = Losses(), False, Progress(sys.stderr, False)
     with closing(Comparison(Side(before), Side(after), Scope(), "keep", progress)) as comparison:
         comparison.scan()

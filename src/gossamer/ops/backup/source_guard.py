@@ -19,10 +19,10 @@ from typing import Final
 from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.base.crc16 import key_slot
 from gossamer.base.info import copy_in
+from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.drops import is_almost_empty
-from gossamer.ops.backup.live_comparison import LiveComparer
 from gossamer.ops.backup.restarts import is_proven, proof_of_loss
-from gossamer.ops.common.discovery import SLOTS, Shard, System
+from gossamer.ops.common.discovery import SLOTS, Shard, System, covered_slots
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.data.compare import EXTRA, MISSING, OTHER_BOOKKEEPING, Comparison
 from gossamer.ops.data.dataset import DataError, KeyTally, Name, label, loss_lines
@@ -50,10 +50,6 @@ class ShardPosition:
 
     def is_continued_by(self, candidate: Copy) -> bool:
         return relation(candidate, self.history) == CONTINUES
-
-
-def slots_in(ranges: Iterable[tuple[int, int]]) -> set[int]:
-    return {slot for first, last in ranges for slot in range(first, last + 1)}
 
 
 def ranges_of(shard: Shard) -> list[tuple[int, int]]:
@@ -96,9 +92,9 @@ def endangered(comparison: Comparison, slots: set[int]) -> Iterator[tuple[Name, 
 
 
 class SourceGuard:
-    def __init__(self, comparer: LiveComparer) -> None:
-        self.comparer = comparer
-        self.reading, self.writing = comparer.reading, comparer.writing
+    def __init__(self, job: CopyJob) -> None:
+        self.job = job
+        self.reading, self.writing = job.reading, job.writing
         # The shards whose streams have ended. Cleared once every shard is followed again.
         self.dropped: list[ShardPosition] = []
         # The last check that passed: number of dropped shards, source processes.
@@ -119,7 +115,7 @@ class SourceGuard:
                 history = histories.get(shard.primary.address, Copy(0))
                 if not any(each.is_continued_by(history) for each in [*self.dropped, *running]):
                     for each in broken:
-                        if slots := slots_in(each.slots) & slots_in(ranges_of(shard)):
+                        if slots := covered_slots(each.slots) & covered_slots(ranges_of(shard)):
                             self.check_shard(each, shard, history, slots)
             self.accepted = len(self.dropped), source.processes()
 
@@ -128,7 +124,7 @@ class SourceGuard:
         if str(address) == copied.name and history.previous_id == copied.history.replication_id != "":
             lost = f"{copied.history.offset - history.previous_offset:,} bytes of the replication history"
             raise self.refusal(f"{address} has lost data: it restarted without the last {lost}")
-        with closing(self.comparer.compare()) as comparison:
+        with closing(self.job.compare()) as comparison:
             changed, missing = Losses(), 0
             for name, what in endangered(comparison, slots):
                 changed.add("copied keys are missing or different there", label(*name))
@@ -146,7 +142,7 @@ class SourceGuard:
             if not is_dry_run():
                 path = self.save(name for name, _ in endangered(comparison, slots))
                 text += f". The copy goes on, and their earlier values are in {path}"
-            self.comparer.print_line(text)
+            self.job.print_line(text)
 
     def save(self, names: Iterator[Name]) -> str:
         """Write keys of the target into a new RDB file. Returns its path."""

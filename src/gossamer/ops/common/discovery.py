@@ -14,7 +14,7 @@ reused. `is_unrelated` and `is_other_cluster` detect that.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -98,8 +98,13 @@ class System:
         """The slots that no primary serves; none unless the system is a cluster."""
         if self.kind != "cluster":
             return []
-        covered = {slot for s in self.shards for a, b in s.primary.slots for slot in range(a, b + 1)}
+        covered = covered_slots(each for shard in self.shards for each in shard.primary.slots)
         return [slot for slot in range(SLOTS) if slot not in covered]
+
+
+def covered_slots(ranges: Iterable[Sequence[int]]) -> set[int]:
+    """The slots of ranges, each given by its first and last slot."""
+    return {slot for first, last in ranges for slot in range(first, last + 1)}
 
 
 def discover(target: Target, connect: Connect = Connection) -> System:

@@ -1,4 +1,4 @@
-"""Compares all keys of a live copy's source and target, starting over while slots move or nodes fail.
+"""What all parts of a live copy share: its source and target, their comparison, and its output.
 
 A live copy (live_copy.py) keeps a target equal to a running source.
 """
@@ -8,13 +8,13 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
-from gossamer.ops.data.dataset import DataError, PrintLine, Scope
+from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, loss_lines
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
@@ -24,16 +24,29 @@ RETRY_S: Final = 1.0
 
 
 @dataclass
-class LiveComparer:
+class CopyJob:
+    """The routers `reading` (source) and `writing` (target) belong to the thread that runs the copy."""
+
     reading: SystemRouter
     writing: SystemRouter
     scope: Scope
     print_line: PrintLine
     progress: Progress
     stop: threading.Event
+    allows_loss: bool
+    reported: set[str] = field(default_factory=set)
+
+    def report(self, tally: KeyTally) -> None:
+        """End the copy if the target cannot hold some data. With `allows_loss`, print each kind of loss once."""
+        if tally.losses.counts and not self.allows_loss:
+            raise DataError(f"the target cannot hold everything: {'; '.join(loss_lines(tally.losses))}")
+        for title, losses in (("note", tally.notes), ("lost", tally.losses)):
+            if not self.reported.issuperset(losses.counts):
+                self.reported.update(losses.counts)
+                self.print_line(f"{title}: {'; '.join(loss_lines(losses))}")
 
     def compare(self) -> Comparison:
-        """One pass over both systems. The caller closes the result."""
+        """Compare all keys, starting over while slots move or nodes fail. The caller closes the result."""
         deadline_s, scans = 0.0, True
         while True:
             try:
