@@ -9,6 +9,7 @@ import http.client
 import json
 import os
 import ssl
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -39,12 +40,10 @@ class Api:
             context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
             context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters do not pass it
             connection = http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
-            try:
+            with closing(connection):
                 connection.request(method, url, None if body is None else json.dumps(body), headers)
                 response = connection.getresponse()
                 document = json.loads(response.read())
-            finally:
-                connection.close()
         except KeyError as error:
             raise ApiError(f"{error} is not set") from None
         except (OSError, http.client.HTTPException, ValueError) as error:

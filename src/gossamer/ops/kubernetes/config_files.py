@@ -7,7 +7,6 @@ from typing import Final
 
 from gossamer.base.quoting import quote_if_needed
 from gossamer.ops.common.targets import Tls
-from gossamer.ops.kubernetes.credentials import Users
 from gossamer.ops.kubernetes.release import ReleaseError, words_of
 
 RESERVED: Final = frozenset(
@@ -36,21 +35,18 @@ def checked(text: str, file: str, own: Sequence[Directive]) -> str:
     return text.rstrip("\n") + "\n"
 
 
-def listening(port: int, tls: Tls | None) -> list[Directive]:
-    if tls is None:
-        return [("port", port)]
+def tls_files(tls: Tls) -> list[Directive]:
     return [
-        ("port", 0),
-        ("tls-port", port),
         ("tls-cert-file", tls.cert_file),
         ("tls-key-file", tls.key_file),
         ("tls-ca-cert-file", tls.ca_file),
-        ("tls-replication", "yes"),
     ]
 
 
-def user_directives(users: Users) -> list[Directive]:
-    return [("user", name, *rules) for name, rules in users.items()]
+def listening(port: int, tls: Tls | None) -> list[Directive]:
+    if tls is None:
+        return [("port", port)]
+    return [("port", 0), ("tls-port", port), *tls_files(tls), ("tls-replication", "yes")]
 
 
 def server_file(defaults: Sequence[Directive], template: str, own: Sequence[Directive]) -> str:

@@ -11,13 +11,13 @@ import hashlib
 import re
 import time
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Access, Address
-from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log
+from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, in_parallel, log
 
 PREVIOUS: Final = "_PREVIOUS"  # suffix of the Secret key that holds an old, still valid password
 RETIRE_AFTER_S: Final = 300.0  # the kubelet updates a mounted Secret within about 90 s
@@ -28,7 +28,6 @@ DISCOVERY: Final = (
     "+sentinel|get-master-addr-by-name +sentinel|master +sentinel|masters +sentinel|replicas +sentinel|slaves "
     "+sentinel|sentinels"
 )
-THREADS: Final = 16
 
 Users = dict[str, list[str]]  # ACL rules by user name
 
@@ -98,14 +97,13 @@ class Credentials:
         If there is none, returns the peers that refuse.
         """
         problem = ""
-        with ThreadPoolExecutor(THREADS) as pool:
-            for password in self.own_passwords():
-                refusals = pool.map(self.refuses, peers, [password] * len(peers))
-                names = [peer.host for peer, refuses in zip(peers, refusals, strict=True) if refuses]
-                if not names:
-                    self.outgoing = password
-                    return ""
-                problem = problem or f"the password is not accepted yet by {', '.join(names)}"
+        for password in self.own_passwords():
+            refusals = in_parallel(partial(self.refuses, password=password), peers)
+            names = [peer.host for peer, refuses in zip(peers, refusals, strict=True) if refuses]
+            if not names:
+                self.outgoing = password
+                return ""
+            problem = problem or f"the password is not accepted yet by {', '.join(names)}"
         return problem
 
     def refuses(self, peer: Address, password: str) -> bool:

@@ -4,28 +4,20 @@ from __future__ import annotations
 
 import http.client
 import json
-import socket
-from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address
-from gossamer.ops.kubernetes.credentials import THREADS, Credentials
+from gossamer.ops.kubernetes.credentials import Credentials
 from gossamer.ops.kubernetes.decisions import WAITING, Peer, majority_of
-from gossamer.ops.kubernetes.release import CONNECT_S, connect
+from gossamer.ops.kubernetes.release import CONNECT_S, connect, in_parallel
 
 STATUS_MAX_BYTES: Final = 4096
-T = TypeVar("T")
-
-
-def in_parallel(function: Callable[[Address], T], addresses: Sequence[Address]) -> list[T]:
-    with ThreadPoolExecutor(THREADS) as pool:
-        return list(pool.map(function, addresses))
 
 
 def with_info(peer: Peer, fields: dict[str, str]) -> Peer:
@@ -75,13 +67,6 @@ def flags_in(entry: dict[str, Reply]) -> frozenset[str]:
 
 def flags_by_host(reply: Reply) -> dict[str, frozenset[str]]:
     return {text_of(entry.get("ip")): flags_in(entry) for entry in map(pairs, as_list(reply))}
-
-
-def addresses_of(name: str) -> set[str]:
-    try:
-        return {str(entry[4][0]) for entry in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
-    except OSError:
-        return set()
 
 
 class Observer:

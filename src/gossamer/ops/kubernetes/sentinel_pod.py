@@ -8,13 +8,7 @@ from typing import Final
 
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
-from gossamer.ops.kubernetes.config_files import (
-    Directive,
-    listening,
-    sentinel_file,
-    sentinel_state,
-    user_directives,
-)
+from gossamer.ops.kubernetes.config_files import Directive, sentinel_file, sentinel_state
 from gossamer.ops.kubernetes.decisions import first_primary
 from gossamer.ops.kubernetes.peers import SentinelView
 from gossamer.ops.kubernetes.release import Release, log
@@ -49,9 +43,7 @@ class SentinelPod(Supervisor):
             epoch, primary = self.find_primary()
             state = [("sentinel", "config-epoch", group, epoch), ("sentinel", "current-epoch", epoch)]
         own: list[Directive] = [
-            ("dir", str(self.pod.data_directory)),
-            *listening(self.local.port, self.release.tls()),
-            *user_directives(self.users),
+            *self.common_directives(),
             ("sentinel", "announce-ip", self.pod.name),
             ("sentinel", "sentinel-user", self.release.user),
             ("sentinel", "sentinel-pass", self.password),

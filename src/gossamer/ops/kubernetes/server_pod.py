@@ -14,10 +14,10 @@ from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
-from gossamer.ops.kubernetes.config_files import Directive, listening, server_file, user_directives
+from gossamer.ops.kubernetes.config_files import Directive, server_file, tls_files
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, Peer
-from gossamer.ops.kubernetes.peers import in_parallel, with_info
-from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
+from gossamer.ops.kubernetes.peers import with_info
+from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, in_parallel, log
 from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, Pod, Supervisor, write_private
 
 CLUSTER_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
@@ -55,9 +55,7 @@ class ServerPod(Supervisor):
 
     def prepare(self) -> list[str]:
         own = [
-            ("dir", str(self.pod.data_directory)),
-            *listening(self.local.port, self.release.tls()),
-            *user_directives(self.users),
+            *self.common_directives(),
             ("masteruser", self.release.user),
             ("masterauth", self.password),
             *self.directives(),
@@ -67,7 +65,8 @@ class ServerPod(Supervisor):
         return ["serve", str(path)]
 
     def me(self) -> Peer:
-        return with_info(Peer(self.pod.name), self.info("replication", "persistence", "keyspace"))
+        reply = self.call("INFO", "replication", "persistence", "keyspace")
+        return with_info(Peer(self.pod.name), info_fields(text_of(reply)))
 
     def check(self) -> str:
         return "" if self.me().role else "loading"
@@ -78,15 +77,7 @@ class ServerPod(Supervisor):
     def use_new_certificate(self) -> None:
         tls, certificate = self.release.tls(), self.release.certificate()
         assert tls is not None
-        files = (
-            "tls-cert-file",
-            tls.cert_file,
-            "tls-key-file",
-            tls.key_file,
-            "tls-ca-cert-file",
-            tls.ca_file,
-        )
-        self.call("CONFIG", "SET", *files)
+        self.call("CONFIG", "SET", *(word for directive in tls_files(tls) for word in directive))
         self.certificate = certificate
         log("loaded the renewed certificate")
 

@@ -15,16 +15,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gossamer.base.info import info_fields
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.system_nodes import resolved
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.kubernetes.config_files import Directive, listening
 from gossamer.ops.kubernetes.credentials import Credentials, Users, apply_users
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, WAITING
-from gossamer.ops.kubernetes.peers import Observer, addresses_of, in_parallel
-from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError, StatusLog, connect, log
+from gossamer.ops.kubernetes.peers import Observer
+from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError, StatusLog, connect, in_parallel, log
 from gossamer.ops.kubernetes.status import Status, serve_status
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -161,6 +162,14 @@ class Supervisor:
         self.status.answered_s = time.monotonic()
         self.status.phase = RUNNING
 
+    def common_directives(self) -> list[Directive]:
+        """The directives that the pod sets for a server and a Sentinel alike."""
+        return [
+            ("dir", str(self.pod.data_directory)),
+            *listening(self.local.port, self.release.tls()),
+            *(("user", name, *rules) for name, rules in self.users.items()),
+        ]
+
     def wanted_users(self) -> Users:
         return self.credentials.users(self.pods is self.release.sentinels, self.users)
 
@@ -174,7 +183,7 @@ class Supervisor:
         That is a cached entry of a deleted pod, and others would mistake this pod for that peer.
         """
         siblings = [peer for peer in self.peers() if peer.port == self.local.port]
-        for peer, found in zip(siblings, in_parallel(lambda a: addresses_of(a.host), siblings), strict=True):
+        for peer, found in zip(siblings, in_parallel(lambda a: resolved(a.host), siblings), strict=True):
             if self.pod.ip in found:
                 raise NotReadyToStart(f"DNS still gives this pod's address for {peer.host}")
 
@@ -217,9 +226,6 @@ class Supervisor:
         if isinstance(reply, ErrorReply) and words[0] != "PING":
             raise Refused(self.local, reply)
         return reply
-
-    def info(self, *sections: str) -> dict[str, str]:
-        return info_fields(text_of(self.call("INFO", *sections)))
 
     def linger(self, primary: Address, end_s: float) -> None:
         """Wait while the primary is stopping too: it needs its replicas and Sentinels until its last write."""
