@@ -24,7 +24,7 @@ from gossamer.ops.backup.archive import (
     window_of,
 )
 from gossamer.ops.backup.create import BackupOptions
-from gossamer.ops.backup.follow import FollowOptions, follow
+from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import BackupRestoreOptions as RestoreOptions
 from gossamer.ops.backup.restore import restore
@@ -56,13 +56,13 @@ def following(
     """`backup follow` while the block runs; its lines."""
     lines: list[str] = []
     stop = threading.Event()
-    options = FollowOptions(BackupOptions(key, **backup), every_s, base_s)
+    options = BackupOptions(key, **backup)
     target = parse_target(f"127.0.0.1:{port}")
     problems: list[Exception] = []
 
     def run() -> None:
         try:
-            follow(target, lambda: open_location(str(place)), options, stop, lines.append)
+            follow(target, str(place), options, every_s, base_s, stop, lines.append)
         except Exception as error:
             problems.append(error)
 

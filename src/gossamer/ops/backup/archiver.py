@@ -45,6 +45,7 @@ from gossamer.ops.backup.restarts import DIFFERING_KEYS, NO_KEYS, proof_of_loss
 from gossamer.ops.backup.states import State
 from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.stores.stores import Absent, Store, StoreError
@@ -317,16 +318,22 @@ class Archiver:
 
     def confirm_the_end(self) -> None:
         """Confirm the final writes: one confirmation waits for them, and a later one covers their arrival time."""
-        deadline_s = time.monotonic() + STALLED_S
-        goal_ms = 0
-        while time.monotonic() < deadline_s:
+        if self.confirm_until(lambda: self.timeline.is_confirmed and not self.delay):
+            goal_ms = self.timeline.now_ms()
+            self.confirm_until(lambda: self.timeline.confirmed_ms >= goal_ms)
+
+    def confirm_until(self, condition: Callable[[], bool]) -> bool:
+        """Returns False after STALLED_S, or once the source is down and all that it sent has arrived."""
+        for _ in attempts(STALLED_S, ITERATION_S / 10):
             is_drained = all(receiver.feed.connection is None for receiver in self.receivers)
             self.confirm()
-            if (self.is_source_down and is_drained) or (goal_ms and self.timeline.confirmed_ms >= goal_ms):
-                return
-            if not goal_ms and self.timeline.is_confirmed and not self.delay:
-                goal_ms, deadline_s = self.timeline.now_ms(), time.monotonic() + STALLED_S
-            time.sleep(ITERATION_S if self.delay else ITERATION_S / 10)
+            if self.is_source_down and is_drained:
+                break
+            if condition():
+                return True
+            if self.delay:
+                time.sleep(ITERATION_S)
+        return False
 
     def confirm(self) -> None:
         """Try to confirm the present moment. Either way, hand what has arrived to the writers."""

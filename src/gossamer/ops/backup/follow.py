@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -25,46 +24,35 @@ from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
-from gossamer.ops.stores.stores import Store, StoreError, WriteAgain
+from gossamer.ops.stores.stores import Store, StoreError, WriteAgain, open_location
 
 RETRY_S: Final = 10.0
 FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptError, BackupError, DataError)
 
 
-@dataclass
-class FollowOptions:
-    backup: BackupOptions
-    segment_s: float = 1.0
-    base_s: float = 86400.0
-
-
 def follow(
     target: Target,
-    open_store: Callable[[], Store],
-    options: FollowOptions,
+    location: str,
+    options: BackupOptions,
+    every_s: float,
+    backup_every_s: float,
     stop: threading.Event,
     print_line: PrintLine,
     connect: Connect = Connection,
 ) -> None:
     """Archive until stopped. Raises one of FAILURES if the first backup fails or the last writes are lost."""
     archiver: Archiver | None = None
-    settings = options.backup
     retry_s = ITERATION_S
     missing = "stopped before the first backup was complete"
-    open_store = partial(stoppable, open_store, stop)
+    open_store = partial(stoppable, location, stop)
     try:
         while not stop.is_set():
             try:
-                backup = Backup(
-                    archiver.primaries.target() if archiver else target,
-                    open_store(),
-                    settings,
-                    print_line,
-                    connect,
-                )
+                source = archiver.primaries.target() if archiver else target
+                backup = Backup(source, open_store(), options, print_line, connect)
                 if archiver is None:
                     check_followable(target, backup.system, connect, print_line)
-                following = begin(Archiver(backup, open_store, options.segment_s), stop, archiver)
+                following = begin(Archiver(backup, open_store, every_s), stop, archiver)
             except FAILURES as error:
                 if archiver is None and not isinstance(error, (ReadTooSlowly, WriteAgain)):
                     raise
@@ -76,8 +64,8 @@ def follow(
                 print_line(summary_line(backup.manifest) + "; every write is archived from now on")
             if previous is not None:
                 previous.stop()  # only now, so that no write falls between the two archives
-            settings = replace(settings, system=backup.manifest.system)
-            watch(archiver, previous.checkpoint_ms if previous else 0, options.base_s, stop)
+            options = replace(options, system=backup.manifest.system)
+            watch(archiver, previous.checkpoint_ms if previous else 0, backup_every_s, stop)
     finally:
         if archiver is not None:
             missing = archiver.stop()
@@ -85,8 +73,8 @@ def follow(
         raise BackupError(missing)
 
 
-def stoppable(open_store: Callable[[], Store], stop: threading.Event) -> Store:
-    store = open_store()
+def stoppable(location: str, stop: threading.Event) -> Store:
+    store = open_location(location)
     store.retries.stop = stop
     return store
 
@@ -102,7 +90,7 @@ def begin(archiver: Archiver, stop: threading.Event, previous: Archiver | None) 
     return archiver
 
 
-def watch(archiver: Archiver, previous_ms: int, base_s: float, stop: threading.Event) -> None:
+def watch(archiver: Archiver, previous_ms: int, backup_every_s: float, stop: threading.Event) -> None:
     """Wait until a new backup is due. Retention is applied once the archive has passed the previous one's end."""
     backup = archiver.backup
     previous_ms = min(previous_ms, archiver.timeline.now_ms())  # the clock may have been set back
@@ -114,7 +102,7 @@ def watch(archiver: Archiver, previous_ms: int, base_s: float, stop: threading.E
                 backup.apply_retention()
             except StoreError as error:
                 backup.print_line(f"warning: {error}")  # archiving matters more
-        is_due = time.monotonic() - archiver.started_s >= base_s
+        is_due = time.monotonic() - archiver.started_s >= backup_every_s
         if stop.wait(ITERATION_S) or (is_due and (is_applied or archiver.delay or archiver.store_error)):
             return
         if archiver.problem is not None:

@@ -22,7 +22,7 @@ from gossamer.ops.backup.create import (
     shards_to_save,
 )
 from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
-from gossamer.ops.backup.follow import FollowOptions, follow
+from gossamer.ops.backup.follow import follow
 from gossamer.ops.backup.listing import list_backups
 from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog
 from gossamer.ops.backup.retention import apply_retention, read_back
@@ -111,8 +111,7 @@ def follow_until(
         return show_plan(source, open_location(store), options, follows=True)
     if every_s is None:
         every_s = OBJECTS_EVERY_S if is_object_url(store) else 1.0
-    follow_options = FollowOptions(options, every_s, backup_every_s)
-    follow(source, lambda: open_location(store), follow_options, stop, report)
+    follow(source, store, options, every_s, backup_every_s, stop, report)
     return 0
 
 

@@ -72,7 +72,6 @@ FIELDS_EXPIRED: Final = (
 @dataclass
 class BackupRestoreOptions(Choice):
     keys: tuple[bytes, ...] = ()  # patterns as for KEYS; none: all keys
-    db: int = -1  # only this database
     into_db: int = -1
     ttl: str = "shift"  # or "keep", "drop" or "drop-all"
     replaces: bool = False
