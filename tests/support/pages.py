@@ -6,12 +6,12 @@ import base64
 import http.client
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.stat import StatOptions, open_feed
+from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.web.monitor import Page
 from gossamer.web.serving import PageOptions
 from support.browser import Browser
@@ -52,13 +52,11 @@ def served(*servers: ServerProcess, keys: int = 0, **options: bool | str) -> Ite
         wanted = StatOptions(
             [Target((Address("127.0.0.1", servers[0].port),))], interval_s=0.2, keys_per_second=keys
         )
-        feed, monitor = open_feed(wanted, stack)
+        feed = stack.enter_context(closing(Feed(wanted)))
         stack.callback(server.shutdown)
         reading = threading.Thread(target=lambda: [None for _ in feed.readings()], daemon=True)
         stack.callback(feed.stop)
-        page.start(server, feed, monitor)
-        for start in wanted.outputs:
-            start(feed, monitor)
+        page.start(server, feed)
         reading.start()
         yield Served(server.server_address[1])
         feed.stop()

@@ -19,7 +19,7 @@ from redis.cluster import RedisCluster
 from redis.exceptions import RedisError
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.stat import StatOptions
+from gossamer.ops.monitor.feed import StatOptions
 from gossamer.ops.monitor.stat_screen import StatScreen
 from support.browser import Browser
 from support.clusters import ClusterOfProcesses
@@ -52,13 +52,12 @@ async def draw_screen(port: int, seconds: float) -> str:
     """The terminal's screen after a while, as SVG."""
     options = StatOptions([Target((Address("127.0.0.1", port),))], interval_s=0.5, keys_per_second=500)
     app = StatScreen(options, False, [])
-    app.start_feed()
     try:
         async with app.run_test(size=(150, 30)) as pilot:
             await pilot.pause(seconds)
             return app.export_screenshot(title="gossamer stat")
     finally:
-        app.stack.close()
+        app.close_feed()
 
 
 def main() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -17,7 +18,7 @@ from gossamer.ops.admin import failover
 from gossamer.ops.common.targets import TargetError
 
 if TYPE_CHECKING:
-    from gossamer.ops.monitor.stat import StatOptions
+    from gossamer.ops.monitor.feed import StatOptions
 
 DEFAULT_PORT: Final = 63790
 NUMBER: Final = re.compile(f"{DECIMAL}|{DURATION_PART}")  # the interval, then the count
@@ -50,7 +51,8 @@ def stat(arguments: Arguments) -> int:
 
 def show(arguments: Arguments, options: StatOptions) -> int:
     """Start the output mode that the options select."""
-    from gossamer.ops.monitor import stat as tool
+    from gossamer.ops.monitor.feed import Feed
+    from gossamer.ops.monitor.stat import print_readings
 
     if arguments.server is not None:
         from gossamer.web.monitor import Page
@@ -80,7 +82,8 @@ def show(arguments: Arguments, options: StatOptions) -> int:
         arguments.warn("--allow-actions has no effect in line mode")
     if arguments.keys and options.csv_output:
         arguments.warn("--keys adds nothing to CSV")
-    return tool.run(options)
+    with closing(Feed(options)) as feed:
+        return print_readings(feed)
 
 
 def port(text: str) -> int:
@@ -98,7 +101,7 @@ def failures() -> tuple[type[Exception], ...]:
 
 def options_of(arguments: Arguments) -> StatOptions:
     """The tool's options, from the parsed arguments. Raises UsageError and TargetError."""
-    from gossamer.ops.monitor.stat import StatOptions
+    from gossamer.ops.monitor.feed import StatOptions
 
     numbers = [duration_s(word) for word in arguments.words if NUMBER.fullmatch(word)]
     locations = [word for word in arguments.words if not NUMBER.fullmatch(word)]

@@ -24,7 +24,7 @@ import os
 import signal
 import sys
 import threading
-from contextlib import ExitStack
+from contextlib import closing
 from dataclasses import asdict
 from http import HTTPStatus
 from pathlib import Path
@@ -34,13 +34,11 @@ from urllib.parse import parse_qs, urlsplit
 from gossamer.ops.common.console import print_line
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor import node_actions
-from gossamer.ops.monitor.feed import Feed
+from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.ops.monitor.metrics import exposition
-from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.node_actions import ActionError
 from gossamer.ops.monitor.readings import Reading
-from gossamer.ops.monitor.stat import StatOptions, open_feed
-from gossamer.ops.monitor.stat import run as run_lines
+from gossamer.ops.monitor.stat import print_readings
 from gossamer.web.serving import REQUEST_TIMEOUT_S, PageOptions, PageRequest, PageServer, Site
 
 WATCHERS_MAX: Final = 64
@@ -81,6 +79,20 @@ def reading_document(reading: Reading) -> dict[str, Any]:
     }
 
 
+def go_into_background() -> None:
+    """Continue in a child process without a terminal. The parent exits."""
+    child = os.fork()
+    if child:
+        print_line(f"Running in the background as process {child}")
+        sys.stdout.flush()
+        os._exit(0)  # the child has the connections
+    os.setsid()
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent process may have set it to be ignored
+    nothing = os.open(os.devnull, os.O_RDWR)
+    for stream in (0, 1, 2):
+        os.dup2(nothing, stream)
+
+
 class Page(Site):
     """The monitor's page: serves the readings of one `Feed` over HTTP."""
 
@@ -89,18 +101,17 @@ class Page(Site):
         self.document, self.policy = page_document()
         self.watchers = threading.BoundedSemaphore(WATCHERS_MAX)
         self.feed: Feed | None = None
-        self.monitor: Monitor | None = None
         self.encoded: tuple[int, bytes] = (0, b"")
 
-    def start(self, server: PageServer, feed: Feed, monitor: Monitor | None) -> None:
+    def start(self, server: PageServer, feed: Feed) -> None:
         """Serve requests in another thread."""
-        self.attach(feed, monitor)
+        self.attach(feed)
         threading.Thread(target=server.serve_forever, name="page", daemon=True).start()
 
-    def attach(self, feed: Feed, monitor: Monitor | None) -> None:
-        self.feed, self.monitor = feed, monitor
-        if monitor is not None:
-            monitor.collects_command_stats = monitor.collects_slow_log = True
+    def attach(self, feed: Feed) -> None:
+        self.feed = feed
+        if feed.monitor is not None:
+            feed.monitor.collects_command_stats = feed.monitor.collects_slow_log = True
 
     def run(self, options: StatOptions, is_daemon: bool) -> int:
         """Serve the page. Also print lines, unless the process goes into the background."""
@@ -109,30 +120,14 @@ class Page(Site):
         with self.open() as server:
             self.announce(server)
             options.speed = options.speed or 1.0
-            options.outputs.append(lambda feed, monitor: self.start(server, feed, monitor))
-            if not is_daemon:
-                return run_lines(options)
-            return self.run_in_background(options)
-
-    def run_in_background(self, options: StatOptions) -> int:
-        with ExitStack() as stack:
-            feed, monitor = open_feed(
-                options, stack
-            )  # report unreachable servers while a terminal is still there
-            child = os.fork()
-            if child:
-                print_line(f"Running in the background as process {child}")
-                sys.stdout.flush()
-                os._exit(0)  # the child has the connections
-            os.setsid()
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the parent process may have set it to be ignored
-            nothing = os.open(os.devnull, os.O_RDWR)
-            for stream in (0, 1, 2):
-                os.dup2(nothing, stream)
-            for start in options.outputs:
-                start(feed, monitor)
-            for _ in feed.readings():
-                pass
+            with closing(Feed(options)) as feed:  # report unreachable servers while a terminal is still there
+                if is_daemon:
+                    go_into_background()
+                self.start(server, feed)
+                if not is_daemon:
+                    return print_readings(feed)
+                for _ in feed.readings():
+                    pass
         return 0
 
     def reading_bytes(self, number: int, reading: Reading) -> bytes:
@@ -208,7 +203,7 @@ class MonitorRequest(PageRequest):
 
     def act(self, tool: Any) -> None:
         """Run a node action and send its result as JSON. An ActionError is sent with status 409."""
-        monitor = self.page.monitor
+        monitor = self.feed().monitor
         if monitor is None:
             self.answer(HTTPStatus.CONFLICT, b"Not available in a replay.\n")
             return
@@ -236,7 +231,7 @@ class MonitorRequest(PageRequest):
                 "points": points,
                 "actions": page.options.allows_actions,
                 "backups": bool(page.options.backups),
-                "live": page.monitor is not None,
+                "live": feed.monitor is not None,
             }
             self.send_event("history", json.dumps(first, separators=(",", ":")).encode())
             number = 0

@@ -72,6 +72,14 @@ def test_a_run_after_a_killed_one_is_complete(tmp_path: Path, name: str) -> None
         assert found[-5:] == samples() and len(found) <= 15 and found[0] == samples()[0], cut
 
 
+def test_a_recording_of_an_earlier_release_with_moving_slots_opens(tmp_path: Path) -> None:
+    node = '{"address":"a:1","moving_slots":2,"fields":{"role":"master"}}'
+    (tmp_path / "a").write_text(f'{{"at":1,"systems":[],"nodes":[{node}],"full":true}}\n')
+    assert list(read_recording(tmp_path / "a")) == [
+        Sample(1, [], [NodeSample("a:1", fields={"role": "master"})])
+    ]
+
+
 def test_two_runs_do_not_record_into_one_file(tmp_path: Path) -> None:
     recorder = Recorder(tmp_path / "a")
     with pytest.raises(RecordingError, match="another process"):

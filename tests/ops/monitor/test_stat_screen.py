@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.stat import StatOptions
+from gossamer.ops.monitor.feed import Feed, StatOptions
 from support.servers import ServerProcess, wait_until
 
 pytest.importorskip("textual", reason="textual is not installed")
@@ -27,14 +28,12 @@ def use(
 
     async def run() -> None:
         app = StatScreen(options, allows_actions, [])
-        app.start_feed()
         try:
             async with app.run_test(size=(160, 40)) as pilot:
                 await until(pilot, lambda: bool(app.shown))
                 await scenario(app, pilot)
         finally:
-            app.is_unpaused.set()
-            app.stack.close()
+            app.close_feed()
 
     asyncio.run(run())
 
@@ -112,10 +111,11 @@ def test_a_failover_needs_confirmation_and_permission() -> None:
 
 
 def test_a_recording_is_shown_at_its_own_pace(tmp_path: Path) -> None:
-    from gossamer.ops.monitor.stat import run
+    from gossamer.ops.monitor.stat import print_readings
 
     with ServerProcess("gossamer") as server:
-        run(options_for(server, count=3, record=tmp_path / "a", csv_output=True))
+        with closing(Feed(options_for(server, count=3, record=tmp_path / "a", csv_output=True))) as feed:
+            print_readings(feed)
 
     async def scenario(app: StatScreen, pilot: Any) -> None:
         assert app.shown[0][1] == f"127.0.0.1:{server.port}"

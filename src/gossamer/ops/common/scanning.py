@@ -43,19 +43,20 @@ def passes(read_layout: Callable[[], T], is_same: Callable[[T, T], bool] = opera
 def scan(
     connection: Scannable,
     pattern: bytes = b"",
-    count: int = 0,
+    count: int | Callable[[], int] = 0,
     interval_s: float = 0.0,
     pause_every: int = 1,
 ) -> Iterator[list[bytes]]:
-    """All keys, in groups: one for each reply to SCAN. Raises Refused and Unreachable."""
-    options: list[bytes | str] = []
-    if pattern and pattern != b"*":
-        options += ["MATCH", pattern]
-    if count:
-        options += ["COUNT", str(count)]
+    """All keys, in groups: one for each reply to SCAN. Raises Refused and Unreachable.
+
+    If `count` is a function, it is called for each request.
+    """
+    match: list[Word] = ["MATCH", pattern] if pattern and pattern != b"*" else []
     cursor = b"0"
     rounds = 0
     while True:
+        wanted = count() if callable(count) else count
+        options: list[Word] = [*match, "COUNT", wanted] if wanted else match
         cursor, keys = connection.scan(cursor, *options)
         yield keys
         rounds += 1

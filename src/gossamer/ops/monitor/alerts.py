@@ -9,12 +9,15 @@ A sample (`samples.py`) holds the INFO of all servers at one moment; a row (`row
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import chain, pairwise
 from typing import Final
 
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.monitor.rows import Row
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, by_shard
 
 CRITICAL: Final = "critical"
 WARNING: Final = "warning"
@@ -56,7 +59,7 @@ class AlertEvaluator:
     def __init__(self) -> None:
         self.roles: dict[str, str] = {}
         self.primaries: dict[tuple[str, int], str] = {}  # shard -> its last primary that answered
-        self.lags: dict[str, list[float]] = {}
+        self.lags: dict[str, deque[float]] = {}
         self.cuts: dict[str, Disconnection] = {}
         self.events: list[Alert] = []  # past events, which stay visible for REMEMBER_S
         self.since: dict[tuple[str, str], float] = {}
@@ -65,21 +68,24 @@ class AlertEvaluator:
 
     def evaluate(self, sample: Sample, rows: list[Row]) -> list[Alert]:
         """All current alerts, the most severe first."""
-        alerts = uncovered(sample) + self.two_primaries(sample)
         self.notice_failovers(sample)
+        alerts = [*uncovered(sample), *two_primaries(sample)]
         for node, row in zip(sample.nodes, rows, strict=True):
-            if row.state == "down":
-                alerts.append(self.down(node, kind_of(node, sample)))
-            else:
-                alerts += memory(row, node) + persistence(node) + self.refused(node) + self.lag(row)
-                alerts += guarded(node) + cut_off(node, sample) + quorum(node, kind_of(node, sample))
-            if node.role == REPLICA:
-                alerts += self.backlog(node, sample) + diverged(node)
+            alerts += self.of_server(node, row, sample)
         keys = {(alert.kind, alert.where) for alert in alerts}
         self.since = {key: self.since.get(key, sample.at) for key in keys}
         alerts = [replace(alert, since=self.since[alert.kind, alert.where]) for alert in alerts]
         self.events = [alert for alert in self.events if sample.at - alert.since < REMEMBER_S]
         return sorted(alerts + self.events, key=lambda alert: SEVERITIES.index(alert.severity))
+
+    def of_server(self, node: NodeSample, row: Row, sample: Sample) -> Iterator[Alert]:
+        if row.state == "down":
+            yield self.down(node, kind_of(node, sample))
+        else:
+            yield from chain(memory(row, node), persistence(node), self.refused(node), self.lag(row))
+            yield from chain(guarded(node), cut_off(node, sample), quorum(node, kind_of(node, sample)))
+        if node.role == REPLICA:
+            yield from chain(self.backlog(node, sample), diverged(node))
 
     def down(self, node: NodeSample, kind: str) -> Alert:
         if node.problem.startswith(LOGIN_REFUSED):
@@ -99,28 +105,6 @@ class AlertEvaluator:
             )  # fmt: skip
         return Alert(WARNING, "down", node.address, f"This {node.role} does not answer", f"{node.problem}.")
 
-    def two_primaries(self, sample: Sample) -> list[Alert]:
-        alerts = []
-        primaries: dict[tuple[str, int], list[str]] = {}
-        for node in sample.nodes:
-            refuses_writes = node.status.quorum.is_unavailable or node.status.guard_refuses_writes
-            takes_writes = node.role == PRIMARY and node.fields and not refuses_writes
-            if takes_writes and kind_of(node, sample) != "single":
-                primaries.setdefault((node.system, node.shard), []).append(node.address)
-        for (system, shard), found in primaries.items():
-            if len(found) > 1:
-                alerts.append(
-                    Alert(
-                        CRITICAL,
-                        "two-primaries",
-                        f"{system} shard {shard}",
-                        "Several servers claim to be the primary",
-                        f"{' and '.join(found)} take writes that the other does not have. What is written to the one "
-                        "that becomes a replica again is lost.",
-                    )  # fmt: skip
-                )
-        return alerts
-
     def notice_failovers(self, sample: Sample) -> None:
         for node in sample.nodes:
             if not node.fields or node.role not in (PRIMARY, REPLICA):
@@ -129,79 +113,58 @@ class AlertEvaluator:
             if node.role == PRIMARY:
                 former = self.primaries.get(shard)
                 if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:
-                    self.events.append(
-                        Alert(
-                            NOTICE,
-                            "failover",
-                            node.address,
-                            "Became the primary by a failover",
-                            f"It took the place of {former} in shard {node.shard}.",
-                            sample.at,
-                        )  # fmt: skip
-                    )
+                    text = "Became the primary by a failover"
+                    why = f"It took the place of {former} in shard {node.shard}."
+                    self.events.append(Alert(NOTICE, "failover", node.address, text, why, sample.at))
                 if former is None or self.roles.get(node.address) == REPLICA:
                     self.primaries[shard] = node.address
             self.roles[node.address] = node.role
 
-    def refused(self, node: NodeSample) -> list[Alert]:
+    def refused(self, node: NodeSample) -> Iterator[Alert]:
         """Connections that were refused since the last sample."""
         before, now = self.rejected.get(node.address), node.number("rejected_connections")
         self.rejected[node.address] = now
-        if before is None or now <= before:
-            return []
-        return [
-            Alert(
-                WARNING,
-                "rejected",
-                node.address,
-                "Connections are being rejected",
+        if before is not None and now > before:
+            why = (
                 f"{now - before:.0f} connections were refused since the last sample: "
-                f"{node.number('connected_clients'):.0f} are open, and maxclients is {node.number('maxclients'):.0f}.",
-            )  # fmt: skip
-        ]
+                f"{node.number('connected_clients'):.0f} are open, and maxclients is {node.number('maxclients'):.0f}."
+            )
+            yield Alert(WARNING, "rejected", node.address, "Connections are being rejected", why)
 
-    def lag(self, row: Row) -> list[Alert]:
+    def lag(self, row: Row) -> Iterator[Alert]:
         """An alert if the replica has fallen further behind with each sample."""
         if row.lag_bytes is None:
             self.lags.pop(row.address, None)
-            return []
-        lags = self.lags[row.address] = [*self.lags.get(row.address, []), row.lag_bytes][
-            -LAG_GROWS_TIMES - 1 :
-        ]
-        grows = len(lags) > LAG_GROWS_TIMES and all(a < b for a, b in zip(lags, lags[1:], strict=False))
-        if not grows or row.lag_bytes < LAG_MIN_BYTES:
-            return []
-        return [
-            Alert(
-                WARNING,
-                "lag",
-                row.address,
-                "Replication lag is growing",
+            return
+        lags = self.lags.setdefault(row.address, deque(maxlen=LAG_GROWS_TIMES + 1))
+        lags.append(row.lag_bytes)
+        grows = len(lags) > LAG_GROWS_TIMES and all(a < b for a, b in pairwise(lags))
+        if grows and row.lag_bytes >= LAG_MIN_BYTES:
+            why = (
                 f"It lacks {size(row.lag_bytes)}, {size(row.lag_bytes - lags[0])} more than {LAG_GROWS_TIMES} samples "
-                "ago. Its network or CPU does not keep up with the writes.",
-            )  # fmt: skip
-        ]
+                "ago. Its network or CPU does not keep up with the writes."
+            )
+            yield Alert(WARNING, "lag", row.address, "Replication lag is growing", why)
 
-    def backlog(self, node: NodeSample, sample: Sample) -> list[Alert]:
+    def backlog(self, node: NodeSample, sample: Sample) -> Iterator[Alert]:
         """An alert if the primary's backlog is too short for what the replica missed without its link."""
         primary = sample.primary_of(node)
         is_linked = node.status.is_linked
-        if is_linked and node.address not in self.cuts:
-            self.offsets[node.address] = node.status.offset
-            return []
         if node.address not in self.cuts:
-            if node.address in self.offsets:
+            if is_linked:
+                self.offsets[node.address] = node.status.offset
+            elif node.address in self.offsets:
                 self.cuts[node.address] = Disconnection(sample.at, self.offsets[node.address])
-            return []
+            return
         if primary is None:
-            return []
+            return
         cut = self.cuts[node.address]
         missed = primary.status.offset - cut.offset
         kept = primary.number("repl_backlog_size")
         if is_linked:
             del self.cuts[node.address]
         if missed <= kept:
-            return []
+            return
         alert = Alert(
             WARNING, "backlog", node.address, "The backlog is too small for the last disconnection",
             f"In the {sample.at - cut.since:.0f} s without its primary it missed {size(missed)}; {primary.address} "
@@ -211,8 +174,8 @@ class AlertEvaluator:
         )  # fmt: skip
         if is_linked:
             self.events.append(alert)
-            return []
-        return [alert]
+        else:
+            yield alert
 
 
 def kind_of(node: NodeSample, sample: Sample) -> str:
@@ -220,56 +183,61 @@ def kind_of(node: NodeSample, sample: Sample) -> str:
     return next((system.kind for system in sample.systems if system.name == node.system), "single")
 
 
-def uncovered(sample: Sample) -> list[Alert]:
-    return [
-        Alert(
-            CRITICAL, "slots", system.name, f"{system.uncovered_slots} slots are not covered",
-            "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well.",
-        )
-        for system in sample.systems
-        if system.uncovered_slots
-    ]  # fmt: skip
+def uncovered(sample: Sample) -> Iterator[Alert]:
+    why = "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well."
+    for system in sample.systems:
+        if system.uncovered_slots:
+            yield Alert(
+                CRITICAL, "slots", system.name, f"{system.uncovered_slots} slots are not covered", why
+            )
 
 
-def memory(row: Row, node: NodeSample) -> list[Alert]:
+def two_primaries(sample: Sample) -> Iterator[Alert]:
+    def takes_writes(node: NodeSample) -> bool:
+        refuses_writes = node.status.quorum.is_unavailable or node.status.guard_refuses_writes
+        return node.role == PRIMARY and bool(node.fields) and not refuses_writes
+
+    for (system, shard), found in by_shard(filter(takes_writes, sample.nodes)).items():
+        if len(found) > 1 and kind_of(found[0], sample) != "single":
+            text = "Several servers claim to be the primary"
+            why = (
+                f"{' and '.join(node.address for node in found)} take writes that the other does not have. "
+                "What is written to the one that becomes a replica again is lost."
+            )
+            yield Alert(CRITICAL, "two-primaries", f"{system} shard {shard}", text, why)
+
+
+def memory(row: Row, node: NodeSample) -> Iterator[Alert]:
     """An alert for memory near its limit. For a cache that evicts this is normal: it gets only a notice."""
     if not row.max_memory_bytes or row.memory_bytes * 100 < row.max_memory_bytes * MEMORY_PERCENT:
-        return []
+        return
     share = row.memory_bytes * 100 / row.max_memory_bytes
     used = f"{size(row.memory_bytes)} of {size(row.max_memory_bytes)} are in use ({share:.0f} %)"
     policy = node.fields.get("maxmemory_policy", "noeviction")
     if policy != "noeviction":
-        why = f"{used}. The policy {policy} makes room by removing keys."
-        return [Alert(NOTICE, "memory", row.address, "Memory is near maxmemory", why)]
-    severity = CRITICAL if share >= MEMORY_CRITICAL_PERCENT else WARNING
-    why = f"{used}. The policy is noeviction: at the limit writes are refused with OOM."
-    return [Alert(severity, "memory", row.address, "Memory is near maxmemory", why)]
+        severity, why = NOTICE, f"{used}. The policy {policy} makes room by removing keys."
+    else:
+        severity = CRITICAL if share >= MEMORY_CRITICAL_PERCENT else WARNING
+        why = f"{used}. The policy is noeviction: at the limit writes are refused with OOM."
+    yield Alert(severity, "memory", row.address, "Memory is near maxmemory", why)
 
 
-def persistence(node: NodeSample) -> list[Alert]:
-    alerts = []
+def persistence(node: NodeSample) -> Iterator[Alert]:
+    why = (
+        "A crash now loses data, and the server may refuse writes (MISCONF). Its log says what failed; "
+        "most often the disk is full."
+    )
     for name, what in (("rdb_last_bgsave_status", "snapshot"), ("aof_last_write_status", "append-only file")):
         if node.fields.get(name, "ok") != "ok":
-            alerts.append(
-                Alert(
-                    CRITICAL,
-                    "persistence",
-                    node.address,
-                    f"The last write of the {what} failed",
-                    "A crash now loses data, and the server may refuse writes (MISCONF). Its log says what failed; "
-                    "most often the disk is full.",
-                )  # fmt: skip
-            )
-    return alerts
+            yield Alert(CRITICAL, "persistence", node.address, f"The last write of the {what} failed", why)
 
 
-def diverged(node: NodeSample) -> list[Alert]:
+def diverged(node: NodeSample) -> Iterator[Alert]:
     """Alerts for a replica that could not apply what its primary sent."""
-    alerts = []
     text = "The replica could not apply a write"
     if reason := node.status.divergence:
         why = f"{reason}. Its data differs from the primary's, so it will not be promoted."
-        alerts.append(Alert(CRITICAL, "diverged", node.address, text, why))
+        yield Alert(CRITICAL, "diverged", node.address, text, why)
     elif count := node.number("unexpected_error_replies"):
         has_healed = "gossamer_version" in node.fields  # Redis and Valkey continue without the write
         state = (
@@ -278,48 +246,44 @@ def diverged(node: NodeSample) -> list[Alert]:
             else "Unless it has resynchronized since, its data differs"
         )
         why = f"unexpected_error_replies is {count:.0f}. {state}."
-        alerts.append(Alert(NOTICE if has_healed else WARNING, "diverged", node.address, text, why))
+        yield Alert(NOTICE if has_healed else WARNING, "diverged", node.address, text, why)
     if error := node.status.sync_error:
-        alerts.append(
-            Alert(
-                CRITICAL, "sync-failed", node.address, "The replica cannot load its primary's snapshot", error
-            )
-        )
-    return alerts
+        text = "The replica cannot load its primary's snapshot"
+        yield Alert(CRITICAL, "sync-failed", node.address, text, error)
 
 
-def quorum(node: NodeSample, kind: str) -> list[Alert]:
+def quorum(node: NodeSample, kind: str) -> Iterator[Alert]:
     """Alerts for a server with `durability quorum`."""
     status = node.status.quorum
     offline = ", ".join(f"{member.address} is {member.state}" for member in status.offline())
     members = f"{status.online} of {len(status.members)} members are online" + (offline and f": {offline}")
-    alerts = []
 
-    def add(severity: str, name: str, text: str, why: str) -> None:
-        alerts.append(Alert(severity, f"quorum-{name}", node.address, text, f"{why[:1].upper()}{why[1:]}."))
+    def alert(severity: str, name: str, text: str, why: str) -> Alert:
+        return Alert(severity, f"quorum-{name}", node.address, text, f"{why[:1].upper()}{why[1:]}.")
 
     if status.state == "conflict":
-        add(CRITICAL, "conflict", "The primary conflicts with its replicas' quorum", status.problem)
+        yield alert(CRITICAL, "conflict", "The primary conflicts with its replicas' quorum", status.problem)
     elif status.is_unavailable:
         severity = WARNING if kind == "cluster" and not node.slots else CRITICAL
         why = f"{status.problem}. {members}" if status.group else status.problem
-        add(severity, "lost", "The primary has no quorum and refuses reads and writes", why)
+        yield alert(severity, "lost", "The primary has no quorum and refuses reads and writes", why)
     elif status.state == "pending":
-        add(WARNING, "pending", "A failover can still lose writes", status.problem)
+        yield alert(WARNING, "pending", "A failover can still lose writes", status.problem)
     elif status.is_follower and status.problem:
-        add(WARNING, "refused", "The replica cannot take part in its primary's quorum", status.problem)
+        yield alert(
+            WARNING, "refused", "The replica cannot take part in its primary's quorum", status.problem
+        )
     elif status.is_serving:
         if not status.failures_tolerated:
-            add(WARNING, "at-risk", "One more failure stops writes", members)
+            yield alert(WARNING, "at-risk", "One more failure stops writes", members)
         elif offline:
-            add(WARNING, "absent", "A member of the quorum is missing", members)
+            yield alert(WARNING, "absent", "A member of the quorum is missing", members)
         if status.lag_ms >= COMMIT_LAG_MS:
             why = f"a reply has waited for {status.lag_ms} ms, and {size(status.lag_bytes)} are not committed"
-            add(WARNING, "lag", "Commits are slow", why)
-    return alerts
+            yield alert(WARNING, "lag", "Commits are slow", why)
 
 
-def guarded(node: NodeSample) -> list[Alert]:
+def guarded(node: NodeSample) -> Iterator[Alert]:
     """An alert for a primary on which `safe-start-guard` has stopped writes or replication."""
     state = node.status.guard
     if state == "outdated":
@@ -333,39 +297,33 @@ def guarded(node: NodeSample) -> list[Alert]:
         text = "The primary accepts no writes until its replicas have reported"
         remedy = "Start its replicas"
     else:
-        return []
-    return [
-        Alert(severity, "guarded", node.address, text, f"safe-start-guard is in the state {state}. {remedy}.")
-    ]
+        return
+    yield Alert(
+        severity, "guarded", node.address, text, f"safe-start-guard is in the state {state}. {remedy}."
+    )
 
 
-def cut_off(node: NodeSample, sample: Sample) -> list[Alert]:
+def cut_off(node: NodeSample, sample: Sample) -> Iterator[Alert]:
     status = node.status
     if not status.is_replica or status.is_linked:
-        return []
-    if status.is_syncing:
-        return [
-            Alert(
-                NOTICE,
-                "cut-off",
-                node.address,
-                "The replica is loading the data set",
-                f"From {status.primary}.",
-            )
-        ]
+        return
     text = "The replica has no link to its primary"
     primary = sample.primary_of(node)
-    if status.refusal:
+    if status.is_syncing:
+        text = "The replica is loading the data set"
+        yield Alert(NOTICE, "cut-off", node.address, text, f"From {status.primary}.")
+    elif status.refusal:
         why = (
             f"safe-start-guard keeps its {status.copy.keys:,} keys, and refuses the data of {status.primary}: "
             f"{status.refusal}. `gossamer failover {node.address} --force` promotes the replica."
         )
-        return [Alert(CRITICAL, "sync-refused", node.address, text, why)]
-    if primary is not None and primary.status.guard_refuses_replicas:
+        yield Alert(CRITICAL, "sync-refused", node.address, text, why)
+    elif primary is not None and primary.status.guard_refuses_replicas:
         why = f"safe-start-guard on {primary.address} is in the state {primary.status.guard}."
-        return [Alert(WARNING, "guarded", node.address, text, why)]
-    why = f"{status.primary} has been unreachable for {status.unlinked_s} s. Reads return stale data."
-    return [Alert(WARNING, "cut-off", node.address, text, why)]
+        yield Alert(WARNING, "guarded", node.address, text, why)
+    else:
+        why = f"{status.primary} has been unreachable for {status.unlinked_s} s. Reads return stale data."
+        yield Alert(WARNING, "cut-off", node.address, text, why)
 
 
 def size(count: float) -> str:

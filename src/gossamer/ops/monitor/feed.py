@@ -2,8 +2,8 @@
 
 A sample is the servers' raw answers at one moment; a reading is the rates and alerts computed from it (`readings.py`).
 
-Owns the sampling interval, the last reading, and the history for charts. One thread makes the readings by running
-`readings()`; others wait for them with `after()`. Must not know the outputs.
+Owns the monitor, the sampling interval, the last reading, and the history for charts. One thread makes the readings
+by running `readings()`; others wait for them with `after()`. Must not know the outputs.
 """
 
 from __future__ import annotations
@@ -11,19 +11,43 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.monitor.key_samples import KeySampler
 from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import KeyFindings, Reading, Readings
+from gossamer.ops.monitor.readings import Reading, Readings
 from gossamer.ops.monitor.recording import Recorder, moment, read_recording
 from gossamer.ops.monitor.rows import Number
 from gossamer.ops.monitor.samples import Sample
 
 HISTORY: Final = 900  # readings
 CHARTED: Final = ("cmd/s", "hit%/s", "mem", "cl", "us", "sy", "in/s", "out/s")
+
+
+@dataclass
+class StatOptions:
+    """The options from the command line."""
+
+    targets: list[Target]
+    interval_s: float = 2.0
+    count: int = 0  # 0: without end
+    finds_others: bool = True
+    verbose: bool = False
+    csv_file: Path | None = None  # in addition to the lines
+    csv_output: bool = False  # instead of the lines
+    style: str = "unicode"
+    has_colours: bool = True
+    record: Path | None = None
+    replay: Path | None = None
+    start: str = ""  # where the replay begins
+    speed: float = 0.0  # 0: as fast as possible
+    keys_per_second: int = 0  # examined to find the biggest and hottest keys; 0: none
+    access: Access = Access()  # from the options alone, for switching to another target
 
 
 @dataclass
@@ -37,23 +61,36 @@ class Point:
 class Feed:
     """Turns samples into readings, keeps the last one, and wakes the threads that wait for the next."""
 
-    def __init__(self, samples: Iterator[Sample], stopped: threading.Event) -> None:
-        self.samples = samples
-        self.stopped = stopped
+    def __init__(self, options: StatOptions) -> None:
+        """Raises the original error if no system can be reached. Call `close` at the end."""
+        self.options = options
+        self.stopped = threading.Event()
         self.latest: Reading | None = None
         self.number = 0  # the number of `latest`
         self.history: deque[Point] = deque(maxlen=HISTORY)
         self.news = threading.Condition()  # notified for each new reading
-        self.keys: Callable[[], KeyFindings] | None = (
-            None  # returns the findings about keys, if keys are sampled
-        )
+        self.monitor: Monitor | None = None  # None in a replay
+        with ExitStack() as stack:
+            if options.replay is not None:
+                self.samples = replayed(options.replay, options.start, options.speed, self.stopped)
+            else:
+                timeout_s = min(2.0, max(0.2, options.interval_s))
+                self.monitor = Monitor(options.targets, timeout_s, options.finds_others)
+                stack.callback(self.monitor.close)
+                recorder = stack.enter_context(closing(Recorder(options.record))) if options.record else None
+                self.samples = live(self.monitor, options.interval_s, self.stopped, recorder)
+            self.resources = stack.pop_all()
 
     def readings(self) -> Iterator[Reading]:
-        """Make the readings, and yield each one."""
-        readings = Readings()
+        """Make the readings, and yield each one. Keys are sampled in another thread."""
+        readings, sampler = Readings(), None
+        if self.monitor is not None and self.options.keys_per_second:
+            sampler = KeySampler(self.monitor, self.options.keys_per_second)
+            arguments = (lambda: self.latest, self.stopped)
+            threading.Thread(target=sampler.run, args=arguments, name="keys", daemon=True).start()
         for sample in self.samples:
             reading = readings.add_sample(sample)
-            reading.keys = self.keys() if self.keys is not None else None
+            reading.keys = sampler.findings if sampler else None
             with self.news:
                 self.latest = reading
                 self.number += 1
@@ -73,9 +110,13 @@ class Feed:
         with self.news:
             self.news.notify_all()
 
+    def close(self) -> None:
+        self.stop()
+        self.resources.close()
+
 
 def live(
-    monitor: Monitor, interval_s: float, stopped: threading.Event, recorder: Recorder | None = None
+    monitor: Monitor, interval_s: float, stopped: threading.Event, recorder: Recorder | None
 ) -> Iterator[Sample]:
     """Take a sample every `interval_s`, at a steady pace."""
     due = time.monotonic()

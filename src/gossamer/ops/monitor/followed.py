@@ -29,6 +29,7 @@ from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample,
 
 FORGET_S: Final = 600.0  # a server is forgotten once no server has reported it for this long
 ABSENT: Final = frozenset(("noaddr", "handshake"))
+NOT_CONNECTED: Final = "no connection yet"
 
 
 @dataclass
@@ -66,7 +67,7 @@ class FollowedSystem:
         self.shards = system.shards
         self.sentinels = system.sentinels
         if system.kind == "cluster":
-            self.shards = shards_of([node for node in system.nodes() if is_present(node)])
+            self.shards = present_shards(system.nodes())
             self.witness = self.shards[0].primary.address if self.shards else None
         self.number_shards()
 
@@ -97,11 +98,9 @@ class FollowedSystem:
 
     def learn_cluster(self, answers: dict[Address, Answer]) -> None:
         seen = answers.get(self.witness) if self.witness is not None else None
-        if seen is not None and seen.cluster_nodes:
-            assert self.witness is not None
+        if self.witness is not None and seen is not None and seen.cluster_nodes:
             with contextlib.suppress(Unreachable):  # ignore an answer that makes no sense
-                nodes = parse_nodes(seen.cluster_nodes, self.witness)
-                self.shards = shards_of([node for node in nodes if is_present(node)])
+                self.shards = present_shards(parse_nodes(seen.cluster_nodes, self.witness))
                 self.number_shards()
         if seen is None or seen.fields.get("cluster_state") != "ok":
             healthy = [a for a, answer in answers.items() if answer.fields.get("cluster_state") == "ok"]
@@ -156,14 +155,7 @@ class FollowedSystem:
 
     def node_samples(self, answers: dict[Address, Answer]) -> list[NodeSample]:
         """The samples of all members, sorted by shard, with the primary first."""
-        samples = []
-        for node in self.nodes():
-            sample = self.node_sample(node.address, answers)
-            sample.shard = self.numbers[key_of(node)]
-            sample.role = role_in(answers.get(node.address), node.role)
-            sample.slots = node.slots
-            sample.moving_slots = len(node.migrating) + len(node.importing)
-            samples.append(sample)
+        samples = [self.node_sample(node, self.numbers[key_of(node)], answers) for node in self.nodes()]
         for sample in samples:
             replaced = any(
                 (other.shard, other.role) == (sample.shard, PRIMARY) and other.fields for other in samples
@@ -171,17 +163,15 @@ class FollowedSystem:
             if sample.role == PRIMARY and not sample.fields and replaced:
                 sample.role = REPLICA  # it will be a replica when it comes back
         samples.sort(key=lambda sample: (sample.shard, sample.role != PRIMARY))
-        for address in self.sentinels:
-            sample = self.node_sample(address, answers)
-            sample.role = SENTINEL
-            samples.append(sample)
-        return samples
+        sentinels = [DiscoveredNode(address, SENTINEL) for address in self.sentinels]
+        return samples + [self.node_sample(node, 0, answers) for node in sentinels]
 
-    def node_sample(self, address: Address, answers: dict[Address, Answer]) -> NodeSample:
-        answer = answers.get(address) or Answer(problem="no connection yet")
+    def node_sample(self, node: DiscoveredNode, shard: int, answers: dict[Address, Answer]) -> NodeSample:
+        answer = answers.get(node.address) or Answer(problem=NOT_CONNECTED)
+        role = SENTINEL if node.role == SENTINEL else role_in(answer, node.role)
         return NodeSample(
-            str(address), self.name, at=answer.at, answer_ms=answer.answer_ms, problem=answer.problem,
-            fields=answer.fields,
+            str(node.address), self.name, shard, role, answer.at, answer.answer_ms, node.slots, answer.problem,
+            answer.fields,
         )  # fmt: skip
 
     def system_sample(self) -> SystemSample:
@@ -189,9 +179,9 @@ class FollowedSystem:
         return SystemSample(self.name, self.kind, len(system.uncovered_slots()))
 
 
-def is_present(node: DiscoveredNode) -> bool:
-    """Whether a node from CLUSTER NODES can be asked at its address."""
-    return node.address.port != 0 and not node.flags & ABSENT
+def present_shards(nodes: list[DiscoveredNode]) -> list[Shard]:
+    """The shards of those nodes from CLUSTER NODES that can be asked at their address."""
+    return shards_of(node for node in nodes if node.address.port != 0 and not node.flags & ABSENT)
 
 
 def key_of(node: DiscoveredNode) -> str:

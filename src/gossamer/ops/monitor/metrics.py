@@ -149,8 +149,7 @@ def add_fields(metrics: Exposition, node: NodeSample, labels: Labels) -> None:
     for field, text in fields.items():
         name = GAUGES.get(field) or COUNTERS.get(field)
         if name is not None:
-            value = WORDS.get(text)
-            metrics.add(name, labels, number_of(text) if value is None else value)
+            metrics.add(name, labels, WORDS[text] if text in WORDS else number_of(text))
         elif field.startswith("db") and field[2:].isdigit():
             parts = subfields(text)
             database = {**labels, "db": field}
@@ -210,10 +209,11 @@ def add_server(metrics: Exposition, node: NodeSample, row: Row, labels: Labels) 
     metrics.add("instance_info", {**labels, **info, "redis_mode": mode}, 1)
     if "latest_fork_usec" in fields:
         metrics.add("latest_fork_seconds", labels, node.number("latest_fork_usec") / 1e6)
-    if "quorum_commit_lag_ms" in fields:
-        metrics.add("quorum_commit_lag_seconds", labels, node.number("quorum_commit_lag_ms") / 1000)
-    if node.status.quorum.state not in ("", "follower"):
-        metrics.add("quorum_serving", labels, node.status.quorum.is_serving)
+    quorum = node.status.quorum
+    if quorum.state and not quorum.is_follower:
+        if quorum.group:
+            metrics.add("quorum_commit_lag_seconds", labels, quorum.lag_ms / 1000)
+        metrics.add("quorum_serving", labels, quorum.is_serving)
     for setting in ("maxclients", "maxmemory"):
         if setting in fields:
             metrics.add(f"config_{setting}", labels, number_of(fields[setting]))

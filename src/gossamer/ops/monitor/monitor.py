@@ -16,7 +16,6 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.info import info_fields
@@ -35,7 +34,7 @@ from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, dis
 from gossamer.ops.common.passwords import RenewablePassword
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.monitor.followed import Answer, FollowedSystem
+from gossamer.ops.monitor.followed import NOT_CONNECTED, Answer, FollowedSystem
 from gossamer.ops.monitor.samples import OWN, Sample
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -58,7 +57,7 @@ def connect_leniently(address: Address, access: Access) -> Connection:
 
 
 class MonitorLink:
-    """The connection to one server, or the attempt to make one."""
+    """The connection to one server, or the attempt to make one, and the requests of the current round."""
 
     def __init__(self, access: Access) -> None:
         self.access = access
@@ -68,6 +67,9 @@ class MonitorLink:
         self.retry_at = 0.0
         self.has_slow_log = True
         self.own: Counter[str] = Counter()  # what key sampling added to the counters of INFO
+        self.requests: list[tuple[Word, ...]] = []
+        self.replies: list[Reply] = []
+        self.sent_at = 0.0
 
     def collect_connection(self, now: float) -> None:
         """Collect the result of an attempt to connect, if there is one."""
@@ -79,10 +81,8 @@ class MonitorLink:
             self.close()
             self.connection = connection
             self.problem = ""
-        except Unreachable as lost:
-            self.fail(lost.reason, now)
-        except LoginRefused as refused:
-            self.fail(refused.reason, now)
+        except (Unreachable, LoginRefused) as error:
+            self.fail(error.reason, now)
         except Refused as refused:
             self.fail(refused.error.message.decode("utf-8", "replace"), now)
         except OSError as error:  # for example, a certificate that cannot be read
@@ -97,6 +97,38 @@ class MonitorLink:
             return False
         return password.is_expiring() or password.latest != self.connection.sent_password
 
+    def send(self, requests: list[tuple[Word, ...]]) -> None:
+        """Begin a round. Raises Unreachable."""
+        assert self.connection is not None
+        for words in requests:
+            self.connection.send(words)
+        self.requests, self.replies, self.sent_at = requests, [], time.monotonic()
+
+    def receive(self) -> Answer | None:
+        """Read what has arrived. Returns the answer once it is complete. Raises Unreachable."""
+        assert self.connection is not None
+        self.replies += self.connection.receive_arrived()
+        if len(self.replies) < len(self.requests):
+            return None
+        answer = Answer(at=time.time(), answer_ms=(time.monotonic() - self.sent_at) * 1000)
+        for words, reply in zip(self.requests, self.replies, strict=True):
+            if isinstance(reply, ErrorReply):
+                if is_expired_login(reply):
+                    raise Unreachable(self.connection.address, f"{LOGIN_REFUSED}: {text_of(reply.message)}")
+                if words == SLOWLOG_LEN and is_denial(reply.message):
+                    self.has_slow_log = False
+                answer.problem = answer.problem or reply.message.decode("utf-8", "replace")
+            elif words == CLUSTER_NODES:
+                answer.cluster_nodes = text_of(reply)
+            elif words != SLOWLOG_LEN:
+                answer.fields.update(info_fields(text_of(reply)))
+            elif answer.fields:
+                answer.fields["slowlog_length"] = text_of(reply)
+        if answer.fields:
+            answer.problem = ""
+            answer.fields.update({OWN + name: str(count) for name, count in dict(self.own).items()})
+        return answer
+
     def fail(self, problem: str, now: float) -> None:
         self.problem = problem
         self.retry_at = now + RETRY_S
@@ -106,17 +138,6 @@ class MonitorLink:
         if self.connection is not None:
             self.connection.close()
             self.connection = None
-
-
-@dataclass
-class Pending:
-    """The requests to one server, and the replies that have arrived."""
-
-    address: Address
-    link: MonitorLink
-    requests: list[tuple[Word, ...]]
-    replies: list[Reply]
-    began: float
 
 
 class Monitor:
@@ -160,6 +181,13 @@ class Monitor:
 
     def knows(self, address: Address) -> bool:
         return any(address in system.addresses() for system in self.systems)
+
+    def find(self, address: str) -> tuple[Address, MonitorLink]:
+        """A server by the address that its sample has. Raises Unreachable."""
+        for each, link in list(self.links.items()):
+            if str(each) == address:
+                return each, link
+        raise Unreachable(Address(address), "it left the system")
 
     def close(self) -> None:
         for link in self.links.values():
@@ -205,9 +233,7 @@ class Monitor:
         now = time.monotonic()
         fresh = []
         for address, access in wanted.items():
-            link = self.links.get(address)
-            if link is None:
-                link = self.links[address] = MonitorLink(access)
+            link = self.links.setdefault(address, MonitorLink(access))
             link.collect_connection(now)
             if link.needs_connection() and link.attempt is None and now >= link.retry_at:
                 link.attempt = self.pool.submit(self.connect, address, access)
@@ -235,60 +261,24 @@ class Monitor:
         answers: dict[Address, Answer] = {}
         with selectors.DefaultSelector() as selector:
             for address, link in self.links.items():
-                if link.connection is None:
-                    answers[address] = Answer(problem=link.problem or "no connection yet")
-                    continue
-                requests = self.requests(address)
                 try:
-                    for words in requests:
-                        link.connection.send(words)
-                    pending = Pending(address, link, requests, [], time.monotonic())
-                    selector.register(link.connection.socket, selectors.EVENT_READ, pending)
+                    if link.connection is not None:
+                        link.send(self.requests(address))
+                        selector.register(link.connection.socket, selectors.EVENT_READ, address)
                 except Unreachable as error:
                     link.fail(error.reason, 0.0)
-                    answers[address] = Answer(problem=error.reason)
             while selector.get_map() and (left := deadline - time.monotonic()) > 0:
                 for key, _ in selector.select(left):
-                    pending = key.data
-                    answer = receive(pending)
-                    if answer is not None:
-                        selector.unregister(key.fileobj)
-                        answers[pending.address] = answer
-            for key in list(selector.get_map().values()):
-                key.data.link.fail("no answer in time", time.monotonic())
-                answers[key.data.address] = Answer(problem="no answer in time")
-        return answers
-
-
-def receive(pending: Pending) -> Answer | None:
-    """Read what has arrived. Returns the answer once it is complete or has failed, else None."""
-    connection = pending.link.connection
-    assert connection is not None
-    try:
-        pending.replies += connection.receive_arrived()
-    except Unreachable as error:
-        pending.link.fail(error.reason, 0.0)
-        return Answer(problem=error.reason)
-    if len(pending.replies) < len(pending.requests):
-        return None
-    answer = Answer(at=time.time(), answer_ms=(time.monotonic() - pending.began) * 1000)
-    for words, reply in zip(pending.requests, pending.replies, strict=True):
-        if isinstance(reply, ErrorReply):
-            if is_expired_login(reply):
-                pending.link.fail(f"{LOGIN_REFUSED}: {text_of(reply.message)}", 0.0)
-                return Answer(problem=pending.link.problem)
-            if words == SLOWLOG_LEN and is_denial(reply.message):
-                pending.link.has_slow_log = False
-            answer.problem = answer.problem or reply.message.decode("utf-8", "replace")
-            continue
-        if words == CLUSTER_NODES:
-            answer.cluster_nodes = text_of(reply)
-        elif words == SLOWLOG_LEN:
-            if answer.fields:
-                answer.fields["slowlog_length"] = text_of(reply)
-        else:
-            answer.fields.update(info_fields(text_of(reply)))
-    if answer.fields:
-        answer.problem = ""
-        answer.fields.update({OWN + name: str(count) for name, count in dict(pending.link.own).items()})
-    return answer
+                    try:
+                        if (answer := self.links[key.data].receive()) is None:
+                            continue
+                        answers[key.data] = answer
+                    except Unreachable as error:
+                        self.links[key.data].fail(error.reason, 0.0)
+                    selector.unregister(key.fileobj)
+            for key in selector.get_map().values():
+                self.links[key.data].fail("no answer in time", time.monotonic())
+        return {
+            address: answers.get(address) or Answer(problem=link.problem or NOT_CONNECTED)
+            for address, link in self.links.items()
+        }

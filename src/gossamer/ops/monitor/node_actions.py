@@ -17,14 +17,14 @@ from gossamer.ops.admin.doctor import examine, gather
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
-from gossamer.ops.common.discovery import SeveralPrimaries
+from gossamer.ops.common.discovery import SeveralPrimaries, as_list
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Address, LocationError
-from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample, number_of
+from gossamer.ops.monitor.monitor import Monitor, MonitorLink
+from gossamer.ops.monitor.samples import REPLICA, Sample, number_of
 
 SLOW_ENTRIES: Final = 50
 CLIENTS_SHOWN: Final = 200
@@ -41,9 +41,8 @@ Table = list[dict[str, str]]
 
 def slow_log(monitor: Monitor, address: str) -> Table:
     """The recent slow commands, the latest first."""
-    entries = ask(monitor, address, "SLOWLOG", "GET", SLOW_ENTRIES)
     table = []
-    for entry in entries if isinstance(entries, list) else []:
+    for entry in as_list(ask(monitor, address, "SLOWLOG", "GET", SLOW_ENTRIES)):
         match entry:
             case [_, int(second), int(microseconds), [*words], *client]:
                 text = " ".join(text_of(word) for word in words)
@@ -78,13 +77,15 @@ def clients(monitor: Monitor, address: str) -> Table:
 
 def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     """Make a replica the primary of its shard, without losing writes. Returns a text. Raises ActionError."""
-    node = node_of(sample, address)
+    node = next((node for node in sample.nodes if node.address == address), None)
+    if node is None:
+        raise no_member(address)
     system = next(system for system in monitor.systems if system.name == node.system)
     if system.target.read_only:
         raise ActionError(f"{system.name} is read-only in the targets file")
     if node.role != REPLICA:
         raise ActionError(f"{address} is not a replica: select the replica to promote")
-    node_address = address_of(monitor, address)
+    node_address, _ = member(monitor, address)
     target = replace(system.target, seeds=tuple(system.sentinels) or (node_address,))
     output = io.StringIO()
     try:
@@ -143,8 +144,8 @@ def backups(location: str) -> Table:
 
 def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str, str]]:
     """Arguments and environment for `gossamer cli`, with the monitor's login, TLS, route and restrictions."""
-    node_address = address_of(monitor, address)
-    access = monitor.links[node_address].access
+    node_address, link = member(monitor, address)
+    access = link.access
     user, password = access.user, access.password
     if access.sentinel_password and any(node_address in system.sentinels for system in monitor.systems):
         user, password = access.sentinel_user, access.sentinel_password
@@ -173,27 +174,22 @@ def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str
     }
 
 
-def node_of(sample: Sample, address: str) -> NodeSample:
-    for node in sample.nodes:
-        if node.address == address:
-            return node
-    raise ActionError(f"{printable(address)} is not a server of this system")
+def no_member(address: str) -> ActionError:
+    return ActionError(f"{printable(address)} is not a server of this system")
 
 
-def address_of(monitor: Monitor, address: str) -> Address:
-    node_address = next(
-        (node_address for node_address in list(monitor.links) if str(node_address) == address), None
-    )
-    if node_address is None:
-        raise ActionError(f"{printable(address)} is not a server of this system")
-    return node_address
+def member(monitor: Monitor, address: str) -> tuple[Address, MonitorLink]:
+    try:
+        return monitor.find(address)
+    except Unreachable:
+        raise no_member(address) from None
 
 
 def ask(monitor: Monitor, address: str, *words: bytes | str | int) -> object:
     """Send a request to one member over a new connection, and return the reply."""
-    node_address = address_of(monitor, address)
+    node_address, link = member(monitor, address)
     try:
-        with monitor.connect(node_address, monitor.links[node_address].access) as connection:
+        with monitor.connect(node_address, link.access) as connection:
             return connection.call(*words)
     except (Unreachable, Refused) as error:
         raise ActionError(printable(str(error))) from None

@@ -11,7 +11,6 @@ the same keys; a replica counts if no primary of its shard is seen.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -20,7 +19,16 @@ from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.monitor.alerts import Alert, AlertEvaluator
 from gossamer.ops.monitor.command_costs import CommandCost, costliest
 from gossamer.ops.monitor.rows import Number, Row
-from gossamer.ops.monitor.samples import OWN, PRIMARY, REPLICA, SENTINEL, NodeSample, Sample, SystemSample
+from gossamer.ops.monitor.samples import (
+    OWN,
+    PRIMARY,
+    REPLICA,
+    SENTINEL,
+    NodeSample,
+    Sample,
+    SystemSample,
+    by_shard,
+)
 
 
 @dataclass
@@ -105,13 +113,10 @@ class Readings:
     def add_sample(self, sample: Sample) -> Reading:
         rows = [self.row(node, sample) for node in sample.nodes]
         reading = Reading(sample.at, sample.systems, rows, self.columns(sample), sample=sample)
-        known = [
-            (self.before[node.address], node)
-            for node in sample.nodes
-            if self.rate(node, "total_commands_processed") is not None
-        ]
         reading.commands = costliest(
-            [(before, node, seconds_between(before, node)) for before, node in known]
+            (self.before[node.address], node, elapsed_s)
+            for node in sample.nodes
+            if (elapsed_s := self.elapsed_s(node))
         )
         reading.alerts = self.alert_evaluator.evaluate(sample, rows)
         for node in sample.nodes:
@@ -119,31 +124,37 @@ class Readings:
                 self.before[node.address] = node
         return reading
 
-    def rate(self, node: NodeSample, name: str) -> Number:
-        """The growth of a counter per second; None for the first sample and after a restart of the server."""
+    def elapsed_s(self, node: NodeSample) -> float:
+        """The time since a server's last answer; 0 for the first sample and after a restart of the server."""
         before = self.before.get(node.address)
         if before is None or not node.fields or before.fields.get("run_id") != node.fields.get("run_id"):
+            return 0.0
+        return max(0.0, seconds_between(before, node))
+
+    def rate(self, node: NodeSample, name: str) -> Number:
+        """The growth of a counter per second; None without an earlier answer to compare with."""
+        if not (elapsed_s := self.elapsed_s(node)):
             return None
-        elapsed_s = seconds_between(before, node)
+        before = self.before[node.address]
         # Subtract the monitor's own key-sampling requests.
         own = max(0.0, node.number(OWN + name) - before.number(OWN + name))
-        return max(0.0, node.number(name) - before.number(name) - own) / elapsed_s if elapsed_s > 0 else None
+        return max(0.0, node.number(name) - before.number(name) - own) / elapsed_s
 
     def columns(self, sample: Sample) -> dict[str, Number]:
         """The columns of redis-stat over all servers that hold data."""
         nodes = [node for node in sample.nodes if node.fields and node.role != SENTINEL]
 
-        def total(of: Callable[[NodeSample], Number]) -> Number:
-            known = [value for value in map(of, nodes) if value is not None]
+        def total_rate(name: str) -> Number:
+            known = [rate for node in nodes if (rate := self.rate(node, name)) is not None]
             return sum(known) if known else None
 
         columns: dict[str, Number] = {"time": sample.at}
         for label, name in GAUGES.items():
             columns[label] = sum(node.number(name) for node in nodes)
         for label, name in RATES.items():
-            columns[label] = total(lambda node, name=name: self.rate(node, name))  # type: ignore[misc]
+            columns[label] = total_rate(name)
         for label, name in CPU.items():
-            seconds = total(lambda node, name=name: self.rate(node, name))  # type: ignore[misc]
+            seconds = total_rate(name)
             columns[label] = None if seconds is None else round(seconds * 100)
         columns["keys"] = sum(keys_of(node) for node in holders(nodes))
         columns["hit%/s"] = percent(columns["hit/s"], columns["mis/s"])
@@ -201,12 +212,9 @@ def percent(part: Number, rest: Number) -> Number:
 
 def holders(nodes: list[NodeSample]) -> list[NodeSample]:
     """The servers whose keys count: the primaries of each shard, or one replica if no primary is seen."""
-    shards: dict[tuple[str, int], list[NodeSample]] = {}
-    for node in nodes:
-        shards.setdefault((node.system, node.shard), []).append(node)
     return [
         holder
-        for members in shards.values()
+        for members in by_shard(nodes).values()
         for holder in ([node for node in members if node.role == PRIMARY] or members[:1])
     ]
 

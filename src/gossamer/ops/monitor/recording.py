@@ -151,6 +151,7 @@ def sample_of(entry: dict[str, Any], fields: dict[str, dict[str, str]]) -> Sampl
         for name in node.pop("gone", []):
             known.pop(name, None)
         fields[node["address"]] = known
+        node.pop("moving_slots", None)  # only earlier releases write it
         node["slots"] = [(first, last) for first, last in node.get("slots", [])]
         sample.nodes.append(NodeSample(fields=known, **node))
     return sample

@@ -7,6 +7,7 @@ mean: `readings.py` does.
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -38,7 +39,6 @@ class NodeSample:
     at: float = 0.0  # when it answered, in seconds since the epoch
     answer_ms: float = 0.0  # how long the answer took
     slots: list[tuple[int, int]] = field(default_factory=list)  # first and last slot of each range
-    moving_slots: int = 0  # slots that are moving to or from another node
     problem: str = ""  # why it did not answer
     fields: dict[str, str] = field(default_factory=dict)
 
@@ -74,3 +74,11 @@ class Sample:
             if (other.system, other.shard, other.role) == (node.system, node.shard, PRIMARY) and other.fields:
                 return other
         return None
+
+
+def by_shard(nodes: Iterable[NodeSample]) -> dict[tuple[str, int], list[NodeSample]]:
+    """The servers by system and shard number."""
+    shards: dict[tuple[str, int], list[NodeSample]] = {}
+    for node in nodes:
+        shards.setdefault((node.system, node.shard), []).append(node)
+    return shards

@@ -1,7 +1,7 @@
-"""The line and CSV output of `gossamer stat`, in the format of redis-stat, and the startup shared by all outputs.
+"""The line and CSV output of `gossamer stat`, in the format of redis-stat.
 
 Owns the format of the lines. Must not know how the numbers are computed (`readings.py`), nor the other
-outputs: the caller passes in everything else that uses the feed, the stream of statistics from `feed.py`.
+outputs that use the feed, the stream of statistics from `feed.py`.
 """
 
 from __future__ import annotations
@@ -9,23 +9,17 @@ from __future__ import annotations
 import csv
 import os
 import sys
-import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass, field
-from pathlib import Path
+from itertools import islice
 from typing import Final, TextIO
 
 from gossamer.ops.common.console import drop_output, print_error, printable
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.monitor.alerts import Alert
-from gossamer.ops.monitor.feed import Feed, live, replayed
-from gossamer.ops.monitor.key_samples import KeySampler
-from gossamer.ops.monitor.monitor import Monitor
+from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.ops.monitor.readings import BYTES, COLUMNS, VERBOSE_COLUMNS, Reading
-from gossamer.ops.monitor.recording import Recorder
 from gossamer.ops.monitor.rows import Number
 
 HEADER_EVERY: Final = 20  # lines, if the height of the terminal is unknown
@@ -35,57 +29,6 @@ COLOURS: Final = {
     "cmd/s": "34;1", "exp/s": "31", "evt/s": "31;1", "hit%/s": "35;1", "hit/s": "35", "mis/s": "35", "aofcs": "36",
 }  # fmt: skip
 SEVERITY_COLOURS: Final = {"critical": "31;1", "warning": "33;1", "notice": "36"}
-
-
-@dataclass
-class StatOptions:
-    """The options from the command line."""
-
-    targets: list[Target]
-    interval_s: float = 2.0
-    count: int = 0  # 0: without end
-    finds_others: bool = True
-    verbose: bool = False
-    csv_file: Path | None = None  # in addition to the lines
-    csv_output: bool = False  # instead of the lines
-    style: str = "unicode"
-    has_colours: bool = True
-    record: Path | None = None
-    replay: Path | None = None
-    start: str = ""  # where the replay begins
-    speed: float = 0.0  # 0: as fast as possible
-    keys_per_second: int = 0  # examined to find the biggest and hottest keys; 0: none
-    access: Access = Access()  # from the options alone, for switching to another target
-    outputs: list[Callable[[Feed, Monitor | None], None]] = field(
-        default_factory=list
-    )  # functions that start other outputs, such as the web page, before the first sample
-
-
-def open_feed(options: StatOptions, stack: ExitStack) -> tuple[Feed, Monitor | None]:
-    """Open the feed that the options describe. The stack closes everything at the end."""
-    stopped = threading.Event()
-    if options.replay is not None:
-        return Feed(replayed(options.replay, options.start, options.speed, stopped), stopped), None
-    monitor = Monitor(options.targets, min(2.0, max(0.2, options.interval_s)), options.finds_others)
-    stack.callback(monitor.close)
-    recorder = None
-    if options.record is not None:
-        recorder = Recorder(options.record)
-        stack.callback(recorder.close)
-    feed = Feed(live(monitor, options.interval_s, stopped, recorder), stopped)
-    if options.keys_per_second:
-        options.outputs.append(lambda feed, monitor: look_for_keys(feed, monitor, options.keys_per_second))
-    return feed, monitor
-
-
-def look_for_keys(feed: Feed, monitor: Monitor | None, keys_per_second: int) -> None:
-    """Sample keys in another thread."""
-    assert monitor is not None
-    sampler = KeySampler(monitor, keys_per_second)
-    feed.keys = lambda: sampler.findings
-    threading.Thread(
-        target=sampler.run, args=(lambda: feed.latest, feed.stopped), name="keys", daemon=True
-    ).start()
 
 
 def guarded(tool: Callable[[], int]) -> int:
@@ -100,34 +43,28 @@ def guarded(tool: Callable[[], int]) -> int:
     return 1
 
 
-def run(options: StatOptions) -> int:
+def print_readings(feed: Feed) -> int:
     """Print lines until the count is reached, or until Ctrl-C."""
+    options = feed.options
     with ExitStack() as stack:
-        feed, monitor = open_feed(options, stack)
-        stack.callback(feed.stop)
-        for start in options.outputs:
-            start(feed, monitor)
-        printer = LinePrinter(sys.stdout, options)
-        table = None
+        printers: list[CsvPrinter | LinePrinter] = []
         if options.csv_file is not None:
             check_change(f"write {options.csv_file}")
-            table = CsvPrinter(stack.enter_context(options.csv_file.open("w", newline="")), options.verbose)
-        shown = CsvPrinter(sys.stdout, options.verbose) if options.csv_output else printer
-        for count, reading in enumerate(feed.readings(), 1):
-            shown.show(reading)
-            if table is not None:
-                table.show(reading)
-            if count == options.count:
-                break
+            file = stack.enter_context(options.csv_file.open("w", newline=""))
+            printers.append(CsvPrinter(file, options))
+        printers.insert(0, (CsvPrinter if options.csv_output else LinePrinter)(sys.stdout, options))
+        for reading in islice(feed.readings(), options.count or None):
+            for printer in printers:
+                printer.show(reading)
     return 0
 
 
 class CsvPrinter:
     """CSV for programs, as redis-stat writes it: the names first, then a line for each reading."""
 
-    def __init__(self, stream: TextIO, verbose: bool) -> None:
+    def __init__(self, stream: TextIO, options: StatOptions) -> None:
         self.stream = stream
-        self.names = VERBOSE_COLUMNS if verbose else COLUMNS
+        self.names = VERBOSE_COLUMNS if options.verbose else COLUMNS
         self.writer = csv.writer(stream, lineterminator="\n")
         self.writer.writerow(self.names)
 
@@ -161,11 +98,8 @@ class LinePrinter:
             self.lines = 0
         self.show_alerts(reading.alerts)
         self.show_keys(reading)
-        if (
-            self.lines
-            % (os.get_terminal_size(self.stream.fileno()).lines - 4 if self.colours else HEADER_EVERY)
-            == 0
-        ):
+        page_lines = os.get_terminal_size(self.stream.fileno()).lines - 4 if self.colours else HEADER_EVERY
+        if self.lines % page_lines == 0:
             names = " ".join(f"{name:>{width_of(name)}}" for name in self.names)
             self.print_line(names, "4")
         self.lines += 1

@@ -12,7 +12,6 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any, ClassVar, Final
 
@@ -27,20 +26,15 @@ from textual.widgets import DataTable, Footer, Input, Label, OptionList, Sparkli
 
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SeveralPrimaries
-from gossamer.ops.common.targets import (
-    TargetError,
-    names_file,
-    parse_target,
-    read_names,
-)
+from gossamer.ops.common.targets import TargetError, names_file, parse_target, read_names
 from gossamer.ops.monitor import node_actions
-from gossamer.ops.monitor.feed import Feed
+from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.readings import KeyRow, Reading
+from gossamer.ops.monitor.readings import KeyFindings, Reading
 from gossamer.ops.monitor.recording import RecordingError
 from gossamer.ops.monitor.rows import Number, Row
 from gossamer.ops.monitor.samples import Sample
-from gossamer.ops.monitor.stat import StatOptions, open_feed, short
+from gossamer.ops.monitor.stat import short
 
 ALERTS_SHOWN: Final = 5
 CHART_POINTS: Final = 120
@@ -207,13 +201,11 @@ class StatScreen(App[None]):
     ]
 
     def __init__(self, options: StatOptions, allows_actions: bool, shell: list[str]) -> None:
+        """Opens the feed before the screen opens, so that its errors stay visible."""
         super().__init__()
-        self.options = options
+        self.feed = open_feed(options)
         self.allows_actions = allows_actions
         self.shell = shell
-        self.stack = ExitStack()
-        self.feed: Feed | None = None
-        self.monitor: Monitor | None = None
         self.reading: Reading | None = None
         self.order = 0
         self.is_unpaused = threading.Event()  # cleared while the display is paused
@@ -223,10 +215,10 @@ class StatScreen(App[None]):
     def compose(self) -> ComposeResult:
         yield Static(id="head")
         with Horizontal(id="charts"):
-            for name, _, _ in CHARTS:
+            for index in range(len(CHARTS)):
                 with Vertical(classes="chart"):
-                    yield Static(id=f"chart-{CHARTS_IDS[name]}")
-                    yield Sparkline([], id=f"line-{CHARTS_IDS[name]}")
+                    yield Static(id=f"chart-{index}")
+                    yield Sparkline([], id=f"line-{index}")
         yield Static(id="alerts")
         yield Input(placeholder="part of an address, role, state, shard3", id="filter")
         yield DataTable[Text](id="servers", cursor_type="row", zebra_stripes=True)
@@ -247,7 +239,6 @@ class StatScreen(App[None]):
     def watch_feed(self) -> None:
         """Follow the open feed in a separate thread."""
         feed = self.feed
-        assert feed is not None
         try:
             for reading in feed.readings():
                 if feed is not self.feed or not self.is_running:
@@ -257,14 +248,12 @@ class StatScreen(App[None]):
         except (RecordingError, ValueError) as error:
             self.call_from_thread(self.exit, message=f"gossamer stat: {error}")
 
-    def start_feed(self) -> None:
-        """Open the feed that the options name. Raises the original error if a system cannot be reached."""
-        self.feed, self.monitor = open_feed(self.options, self.stack)
-        self.stack.callback(self.feed.stop)
-        if self.monitor is not None:
-            self.monitor.collects_command_stats = True
-        for start in self.options.outputs:
-            start(self.feed, self.monitor)
+    def close_feed(self) -> None:
+        self.is_unpaused.set()
+        self.feed.close()
+
+    def show_error(self, error: Exception) -> None:
+        self.notify(str(error), severity="error", markup=False)
 
     def show_reading(self, reading: Reading) -> None:
         self.reading = reading
@@ -278,17 +267,15 @@ class StatScreen(App[None]):
         self.show_alerts(reading)
         self.show_rows()
         if reading.keys is not None:
-            self.show_keys(
-                [("big", row) for row in reading.keys.biggest], [("hot", row) for row in reading.keys.hottest]
-            )
+            self.show_keys(reading.keys)
 
     def show_charts(self, reading: Reading) -> None:
-        assert self.feed is not None
         points = list(self.feed.history)[-CHART_POINTS:]
-        for name, title, form in CHARTS:
-            key = CHARTS_IDS[name]
-            self.query_one(f"#chart-{key}", Static).update(Text(f"{title}  {form(reading.columns[name])}"))
-            self.query_one(f"#line-{key}", Sparkline).data = [point.columns[name] or 0.0 for point in points]
+        for index, (name, title, form) in enumerate(CHARTS):
+            self.query_one(f"#chart-{index}", Static).update(Text(f"{title}  {form(reading.columns[name])}"))
+            self.query_one(f"#line-{index}", Sparkline).data = [
+                point.columns[name] or 0.0 for point in points
+            ]
 
     def show_alerts(self, reading: Reading) -> None:
         text = Text()
@@ -321,7 +308,7 @@ class StatScreen(App[None]):
         table = self.query_one("#servers", DataTable)
         lines = [line_of(row) for row in self.rows()]
         if [line[1] for line in lines] != [line[1] for line in self.shown]:
-            chosen = self.shown[table.cursor_row][1] if 0 <= table.cursor_row < len(self.shown) else ""
+            chosen = self.chosen()
             table.clear()
             for line in lines:
                 table.add_row(*(cell_text(value) for value in line))
@@ -336,13 +323,12 @@ class StatScreen(App[None]):
                         )
         self.shown = lines
 
-    def show_keys(self, *groups: list[tuple[str, KeyRow]]) -> None:
+    def show_keys(self, keys: KeyFindings) -> None:
         table = self.query_one("#keys", DataTable)
         table.clear()
-        for group in groups:
-            for what, row in group:
-                amount = size(row.number) if what == "big" else number(row.number)
-                table.add_row(*(Text(value) for value in (what, row.name, row.kind, amount, row.address)))
+        for what, rows, form in (("big", keys.biggest, size), ("hot", keys.hottest, number)):
+            for row in rows:
+                table.add_row(*map(Text, (what, row.name, row.kind, form(row.number), row.address)))
 
     # -- key bindings -------------------------------------------------------------------------------------
 
@@ -417,19 +403,19 @@ class StatScreen(App[None]):
 
     @work(thread=True)
     def ask_server(self, title: str, tool: Callable[[Monitor, str], node_actions.Table]) -> None:
-        address = self.chosen()
-        if self.monitor is None:
+        address, monitor = self.chosen(), self.feed.monitor
+        if monitor is None:
             self.call_from_thread(self.notify, "Not available in a replay.")
             return
         try:
-            table = tool(self.monitor, address)
+            table = tool(monitor, address)
         except node_actions.ActionError as error:
-            self.call_from_thread(self.notify, str(error), severity="error", markup=False)
+            self.call_from_thread(self.show_error, error)
             return
         self.call_from_thread(self.push_screen, TableScreen(f"{address}: {title}", table))
 
     def action_fail_over(self) -> None:
-        address, monitor, reading = self.chosen(), self.monitor, self.reading
+        address, monitor, reading = self.chosen(), self.feed.monitor, self.reading
         if not self.allows_actions or monitor is None or reading is None or reading.sample is None:
             self.notify("Actions are disabled: start with --allow-actions to fail over.")
             return
@@ -446,19 +432,19 @@ class StatScreen(App[None]):
         try:
             self.call_from_thread(self.notify, node_actions.fail_over(monitor, sample, address), markup=False)
         except node_actions.ActionError as error:
-            self.call_from_thread(self.notify, str(error), severity="error", markup=False)
+            self.call_from_thread(self.show_error, error)
 
     def action_shell(self) -> None:
         """Open a shell for the selected server. It replaces the screen until it ends."""
-        if self.monitor is None or not self.shell:
+        if self.feed.monitor is None or not self.shell:
             self.notify("No shell is available in a replay.")
             return
         try:
-            arguments, environment = node_actions.shell_arguments(self.monitor, self.chosen())
+            arguments, environment = node_actions.shell_arguments(self.feed.monitor, self.chosen())
             with self.suspend():
                 subprocess.run([*self.shell, *arguments], env=environment, check=False)
         except node_actions.ActionError as error:
-            self.notify(str(error), severity="error", markup=False)
+            self.show_error(error)
         except SuspendNotSupported:
             self.notify("This terminal cannot be suspended for a shell.")
 
@@ -466,7 +452,7 @@ class StatScreen(App[None]):
         try:
             names = sorted(read_names(names_file()))
         except TargetError as error:
-            self.notify(str(error), severity="error", markup=False)
+            self.show_error(error)
             return
         if not names:
             self.notify(f"There are no targets in {names_file()}.", markup=False)
@@ -477,15 +463,12 @@ class StatScreen(App[None]):
         """Switch to another system from the targets file."""
         if not name:
             return
-        former, self.stack = self.stack, ExitStack()
+        former = self.feed
         try:
-            self.options = replace(
-                self.options, targets=[parse_target(f"@{name}", self.options.access)], outputs=[]
-            )
-            self.start_feed()
+            target = parse_target(f"@{name}", former.options.access)
+            self.feed = open_feed(replace(former.options, targets=[target]))
         except (TargetError, Unreachable, Refused, SeveralPrimaries, RecordingError) as error:
-            self.notify(str(error), severity="error", markup=False)
-            self.stack = former
+            self.show_error(error)
             return
         former.close()
         self.shown = []
@@ -493,7 +476,11 @@ class StatScreen(App[None]):
         self.watch_feed()
 
 
-CHARTS_IDS: Final = {"cmd/s": "commands", "hit%/s": "hits", "mem": "memory", "cl": "clients"}
+def open_feed(options: StatOptions) -> Feed:
+    feed = Feed(options)
+    if feed.monitor is not None:
+        feed.monitor.collects_command_stats = True
+    return feed
 
 
 def line_of(row: Row) -> list[str]:
@@ -516,9 +503,7 @@ def run(options: StatOptions, allows_actions: bool, shell: list[str]) -> int:
         os.environ["NO_COLOR"] = "1"  # Textual reads it
     app = StatScreen(options, allows_actions, shell)
     try:
-        app.start_feed()  # before the screen opens, so that errors stay visible
         app.run()
     finally:
-        app.is_unpaused.set()
-        app.stack.close()
+        app.close_feed()
     return 0

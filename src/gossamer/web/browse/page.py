@@ -29,8 +29,7 @@ from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation
 from gossamer.ops.browse.values import string_chunks
 from gossamer.ops.browse.workspace import Workspace
 from gossamer.ops.common.guard import Blocked
-from gossamer.ops.monitor.feed import Feed
-from gossamer.ops.monitor.stat import StatOptions, open_feed
+from gossamer.ops.monitor.feed import Feed, StatOptions
 from gossamer.web.browse import changes, console, keys, recovery, values
 from gossamer.web.browse.parameters import Parameters, Route
 from gossamer.web.monitor import MonitorRequest, Page, page_document
@@ -100,8 +99,8 @@ class BrowsePage(Page):
 
         with self.feed_lock:
             if self.feed is None:
-                feed, monitor = open_feed(StatOptions([self.workspace.main.target]), self.resources)
-                self.attach(feed, monitor)
+                feed = self.resources.enter_context(closing(Feed(StatOptions([self.workspace.main.target]))))
+                self.attach(feed)
                 thread = threading.Thread(target=sample, args=(feed,), name="monitor", daemon=True)
                 thread.start()
                 self.resources.callback(thread.join, 5)
