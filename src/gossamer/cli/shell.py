@@ -318,13 +318,11 @@ def pattern_of(given: Words) -> bytes:
 def sample_keys(connection: Connection, given: Words, options: ShellOptions) -> int:
     from gossamer.ops.shell.key_sampling import biggest_keys, hottest_keys
 
-    def print_line(text: str) -> None:
-        print(text, flush=True)
-
     if given.mode == "--hotkeys":
-        return hottest_keys(connection, print_line, pattern_of(given), options.interval_s)
-    samples = given.number("--memkeys-samples") if given.mode == "--memkeys" else -1
-    biggest_keys(connection, print_line, pattern_of(given), options.interval_s, samples)
+        hottest_keys(connection, pattern_of(given), options.interval_s)
+    else:
+        samples = given.number("--memkeys-samples") if given.mode == "--memkeys" else -1
+        biggest_keys(connection, pattern_of(given), options.interval_s, samples)
     return 0
 
 

@@ -5,7 +5,7 @@ The output matches redis-cli's. `gossamer rdb` reports more, and needs only a sn
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -30,8 +30,6 @@ PAUSE_EVERY: Final = 100  # SCAN requests
 REPORT_EVERY: Final = 1_000_000  # keys
 HOT_KEYS: Final = 16
 
-PrintLine = Callable[[str], None]
-
 
 @dataclass
 class TypeTotals:
@@ -47,6 +45,10 @@ def key_text(key: bytes) -> str:
     return quote(key).decode("ascii")
 
 
+def print_line(text: str) -> None:
+    print(text, flush=True)
+
+
 def sizes_of(
     connection: Connection, keys: Sequence[bytes], types: Sequence[str], samples: int
 ) -> list[Reply]:
@@ -60,13 +62,7 @@ def sizes_of(
     return connection.call_each(requests)
 
 
-def biggest_keys(
-    connection: Connection,
-    print_line: PrintLine,
-    pattern: bytes = b"",
-    interval_s: float = 0.0,
-    samples: int = -1,
-) -> None:
+def biggest_keys(connection: Connection, pattern: bytes, interval_s: float, samples: int) -> None:
     """Print each key that is the biggest of its type so far, and totals at the end."""
     print_line(INTRODUCTION.format(what="biggest"))
     whole = max(1, connection.call_integer("DBSIZE"))
@@ -92,16 +88,14 @@ def biggest_keys(
                 print_line(f"[{part:05.2f}%] {found} with {amount} {unit_of(kind, samples)}")
             if sampled % REPORT_EVERY == 0:
                 print_line(f"[{part:05.2f}%] Sampled {sampled} keys so far")
-    report_sums(print_line, seen, sampled, key_bytes, samples)
+    report_sums(seen, sampled, key_bytes, samples)
 
 
 def unit_of(kind: str, samples: int) -> str:
     return "bytes" if samples >= 0 else SIZES[kind][1] if kind in SIZES else "?"
 
 
-def report_sums(
-    print_line: PrintLine, seen: dict[str, TypeTotals], sampled: int, key_bytes: int, samples: int
-) -> None:
+def report_sums(seen: dict[str, TypeTotals], sampled: int, key_bytes: int, samples: int) -> None:
     print_line(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
     print_line(f"Total key length in bytes is {key_bytes} (avg len {key_bytes / max(1, sampled):.2f})\n")
     for kind, sums in seen.items():
@@ -118,19 +112,16 @@ def report_sums(
         )
 
 
-def hottest_keys(
-    connection: Connection, print_line: PrintLine, pattern: bytes = b"", interval_s: float = 0.0
-) -> int:
-    """Print the most frequently used keys. Needs an LFU policy. Returns the exit status."""
+def hottest_keys(connection: Connection, pattern: bytes, interval_s: float) -> None:
+    """Print the most frequently used keys. Raises LookupError without an LFU policy."""
     print_line(INTRODUCTION.format(what="hot"))
     whole = max(1, connection.call_integer("DBSIZE"))
     hot: list[tuple[int, str]] = []
     sampled = 0
     for keys in scan(connection, pattern, 0, interval_s, PAUSE_EVERY):
         part = 100 * sampled / whole
-        for key, counter in zip(
-            keys, connection.call_each([["OBJECT", "FREQ", key] for key in keys]), strict=True
-        ):
+        counters = connection.call_each([["OBJECT", "FREQ", key] for key in keys])
+        for key, counter in zip(keys, counters, strict=True):
             if isinstance(counter, ErrorReply) and b"LFU" in counter.message:
                 raise LookupError(counter.message.decode("utf-8", "replace"))
             sampled += 1
@@ -141,4 +132,3 @@ def hottest_keys(
     print_line(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
     for counter, name in hot:
         print_line(f"hot key found with counter: {counter}\tkeyname: {name}")
-    return 0

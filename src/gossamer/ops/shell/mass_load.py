@@ -15,12 +15,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.base.text_files import UTF8_MARK
-from gossamer.ops.common.client import Connection, encode, reason_of
+from gossamer.ops.common.client import REPLY_LIMIT_BYTES, Connection, encode, reason_of
 from gossamer.ops.shell.reply_text import ERROR
 from gossamer.resp.reply_reader import KindReply, ReplyReader
 
 READ_BYTES: Final = 1 << 18
-REPLY_LIMIT_BYTES: Final = 1 << 30
 SLOW_KINDS: Final = (b"$", b"-", b"*", b"%", b"~", b">", b"|", b"_", b"#", b",", b"(", b"=", b"!")
 NOT_READY: Final = frozenset(("BlockingIOError", "SSLWantReadError", "SSLWantWriteError"))
 

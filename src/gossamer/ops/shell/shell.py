@@ -24,7 +24,7 @@ from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted
 from gossamer.ops.common.read_commands import READING_SUBCOMMANDS, is_read
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.shell.reply_text import ERROR, NULL, PUSH, RAW, STANDARD, formatted
+from gossamer.ops.shell.reply_text import ERROR, NULL, PUSH, RAW, STANDARD, formatted, items_of
 from gossamer.resp.reply_reader import KindReply, ReplyReader
 
 CONNECT_TIMEOUT_S: Final = 60.0
@@ -136,12 +136,7 @@ class Shell:
 
     def prepare_by(self, error_message: str, *words: str) -> bool:
         """Send a setup command; return whether it succeeded. An error is printed if `error_message` is not empty."""
-        assert self.connection is not None
-        try:
-            self.connection.send(words)
-            reply = self.receive()
-        except Unreachable as error:
-            raise self.lost(error) from None
+        reply = self.ask(*words)
         if reply.kind == ERROR and error_message:
             print_error(f"{error_message}: {reply.text.decode('utf-8', 'surrogateescape')}")
         return reply.kind != ERROR
@@ -289,15 +284,10 @@ class Shell:
 
     def ask_whether_read(self, connection: Connection, name: bytes) -> None:
         """Ask COMMAND INFO whether a command, such as JSON.GET, is read-only; if so, allow it on this connection."""
-        entries = self.ask("COMMAND", "INFO", name).items
-        entry = entries[0].items if entries and isinstance(entries[0], KindReply) else []
-        flags = entry[2].items if len(entry) > 2 and isinstance(entry[2], KindReply) else []
-        known = {flag.text for flag in flags if isinstance(flag, KindReply)}
-        if (
-            b"readonly" in known
-            and known.isdisjoint((b"write", b"admin"))
-            and name not in READING_SUBCOMMANDS
-        ):
+        entries = items_of(self.ask("COMMAND", "INFO", name))
+        entry = items_of(entries[0]) if entries else []
+        flags = {flag.text for flag in items_of(entry[2])} if len(entry) > 2 else set()
+        if flags & {b"readonly", b"write", b"admin"} == {b"readonly"} and name not in READING_SUBCOMMANDS:
             connection.other_reads.add(name)
 
     # -- output ---------------------------------------------------------------------------------------------
@@ -336,7 +326,7 @@ class Shell:
         if not words:
             return True
         repeat = 1
-        if len(words) > 1 and is_number(words[0]):
+        if len(words) > 1 and re.fullmatch(rb"[+-]?[0-9]+", words[0]):
             repeat = int(words[0])
             if repeat <= 0:
                 self.write(b"Invalid %b repeat command option value.\n" % self.name())
@@ -390,19 +380,10 @@ def is_subscription(reply: KindReply) -> bool:
     return isinstance(first, KindReply) and first.text.endswith(b"subscribe")
 
 
-def is_number(word: bytes) -> bool:
-    return word.lstrip(b"+-").isdigit() and len(word) - len(word.lstrip(b"+-")) <= 1
-
-
 def leading_number(text: str) -> int:
     """The number at the beginning of a text, else 0. redis-cli reads its options in this way."""
-    digits = text.strip()
-    sign = -1 if digits.startswith("-") else 1
-    digits = digits.lstrip("+-")
-    count = 0
-    while count < len(digits) and digits[count] in "0123456789":
-        count += 1
-    return sign * int(digits[:count] or 0)
+    found = re.match(r"\s*([+-]?)[+-]*([0-9]+)", text)
+    return int(found[1] + found[2]) if found else 0
 
 
 def run_lines(shell: Shell) -> int:
