@@ -1,5 +1,6 @@
 """The sources of `gossamer browse`: files, backups, directories, moving clusters; and recovery from a backup."""
 
+import itertools
 import os
 import re
 import subprocess
@@ -235,6 +236,51 @@ def test_recovery_finds_a_lost_field_ttl_and_does_not_link_a_truncated_name(tmp_
             ]
             ((field, saved, present),) = api("recovery/key", key="small")["differences"]
             assert (field["text"], saved["text"][:10], present["text"]) == ("0", "expires at", "no TTL")
+
+
+def test_recovery_compare_and_rdb_diff_find_the_same_keys(tmp_path):
+    before, after = tmp_path / "before.rdb", tmp_path / "dump.rdb"
+    with ServerProcess("redis-server-8.8", ["--dir", str(tmp_path)]) as server:
+        later_ms = int(time.time() * 1000) + 5_000_000
+        changes = {
+            "same:untouched": ("EXISTS",),
+            "same:ttl-within-tolerance": ("PEXPIREAT", later_ms + 200),
+            "same:field-ttl-within-tolerance": ("HPEXPIREAT", later_ms + 200, "FIELDS", 1, 0),
+            "same:field-expired": ("EXISTS",),
+            "differs:value": ("HSET", 2, "other"),
+            "differs:field-removed": ("HDEL", 2),
+            "differs:field-ttl": ("HPEXPIREAT", later_ms + 60_000, "FIELDS", 1, 0),
+            "differs:ttl-shorter": ("PEXPIREAT", later_ms - 60_000),
+            "differs:ttl-longer": ("PEXPIREAT", later_ms + 3_600_000),
+            "differs:ttl-removed": ("PERSIST",),
+            "differs:deleted": ("DEL",),
+        }
+        sizes = {"small": 1, "large": 360_000}  # recovery reads a large value without DUMP
+        for name, size in itertools.product(changes, sizes):
+            server.value(
+                "HSET", f"{name}:{size}", *(each for n in range(3) for each in (n, "x" * sizes[size]))
+            )
+            server.value("PEXPIREAT", f"{name}:{size}", later_ms)
+            server.value("HPEXPIREAT", f"{name}:{size}", later_ms, "FIELDS", 1, 0)
+        expiring = [f"same:field-expired:{size}" for size in sizes]
+        for key in expiring:
+            server.value("HPEXPIRE", key, 2000, "FIELDS", 1, 1)
+        server.value("SAVE")
+        after.rename(before)
+        wait_until(lambda: not any(server.value("HEXISTS", key, 1) for key in expiring), WAIT_S, "the expiry")
+        for (name, (command, *arguments)), size in itertools.product(changes.items(), sizes):
+            server.value(command, f"{name}:{size}", *arguments)
+        server.value("SAVE")
+        expected = {f"{name}:{size}" for name in changes for size in sizes if name.startswith("differs")}
+        with Browse(f"127.0.0.1:{server.port}", "--backup", before) as api:
+            assert {row["key"] for row in api.until_done("recovery")["rows"]} == expected
+        _, listed, _ = run_tool(
+            ["compare", str(before), f"127.0.0.1:{server.port}", "--list", "--rechecks", "0"]
+        )
+        assert set(re.findall(r"(?:same|differs):[\w:-]+", listed)) == expected
+        # `rdb diff` reports every change between two files: it has no tolerance for times, and no clock.
+        changed = set(re.findall(r"(?:same|differs):[\w:-]+", succeed(f"rdb diff {before} {after} --csv")))
+        assert expected <= changed and not any("untouched" in key for key in changed)
 
 
 def test_a_change_does_not_go_to_a_primary_that_sentinel_has_replaced():

@@ -179,9 +179,7 @@ def remove(key: Key, kind: str, name: bytes, version: str) -> None:
 
 def call_once(key: Key, *words: Word) -> Any:
     key.type()  # replaces a connection that the server has closed
-    request = Request(key.db_index, key.name, [words])
-    key.router.run([request], is_repeatable=False)
-    return checked(key.router.owner_of(key.name), request.replies)[0]
+    return key.call_each([words], is_repeatable=False)[0]
 
 
 def rename(key: Key, name: bytes) -> None:

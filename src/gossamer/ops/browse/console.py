@@ -18,6 +18,7 @@ from gossamer.ops.browse.elements import BLOCKING_BYTES, EXACT_MAX_ELEMENTS, siz
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, NeedsConfirmation, encoded, escape, size_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable
+from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.read_commands import command_name, is_read
 from gossamer.ops.common.targets import Address
@@ -117,7 +118,7 @@ def keys_of(router: SourceRouter, words: Sequence[bytes]) -> list[bytes]:
             if [each["name"] for each in record.get("arguments", [])[:1]] == ["key"]:
                 return list(words[count : count + 1])
         return []
-    return [key for key in found if isinstance(key, bytes)] if isinstance(found, list) else []
+    return [key for key in as_list(found) if isinstance(key, bytes)]
 
 
 def integer(word: bytes) -> int | None:

@@ -12,7 +12,7 @@ from gossamer.ops.browse.decoding import Node, TooLarge, TreeBuilder, parse_json
 from gossamer.ops.browse.elements import Collection, Element, as_bytes, is_unread, size_of_key
 from gossamer.ops.browse.source import Key
 from gossamer.ops.browse.text import Clipped, Document, NeedsConfirmation, cell, size_of
-from gossamer.ops.browse.values import JSON_TYPE, flat_text, string_chunks, version_of
+from gossamer.ops.browse.values import JSON_TYPE, flat_text, string_chunks, summary, version_of
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 
 SHOWN_DIFFERENCES: Final = 100
@@ -35,13 +35,16 @@ class Difference(NamedTuple):
     live: bytes | None
 
 
-def differences(backup: Key, live: Key, kind: str) -> Iterator[Difference | None]:
-    """Yield the elements that differ, and None after each step, so the caller can pause. Raises NotComparable."""
+def differences(backup: Key, live: Key, kind: str, at_ms: int = 0) -> Iterator[Difference | None]:
+    """Yield the elements that differ, and None after each step, so the caller can pause. Raises NotComparable.
+
+    A hash field that expires by `at_ms` may be absent from the live side.
+    """
     try:
         if kind == "string":
             yield from string_differences(backup, live)
         elif kind in ("hash", "set", "zset"):
-            yield from unordered_differences(backup, live, kind)
+            yield from unordered_differences(backup, live, kind, at_ms)
         elif kind in ("list", "stream", "array", "TSDB-TYPE"):
             yield from ordered_differences(in_order(backup, kind), in_order(live, kind))
         elif kind == JSON_TYPE:
@@ -112,17 +115,27 @@ def expiry_differences(backup: Key, live: Key, fields: list[bytes]) -> Iterator[
             yield Difference(field, *texts)
 
 
-def unordered_differences(backup: Key, live: Key, kind: str) -> Iterator[Difference | None]:
+def expired_fields(key: Key, fields: list[bytes], at_ms: int) -> set[bytes]:
+    times = key.call_if_available("HPEXPIRETIME", "FIELDS", len(fields), *fields)
+    return {field for field, time_ms in zip(fields, times or (), strict=False) if 0 <= time_ms <= at_ms}
+
+
+def unordered_differences(backup: Key, live: Key, kind: str, at_ms: int) -> Iterator[Difference | None]:
     ours, theirs = (Collection(key, kind, size_of_key(key, kind), key is backup) for key in (backup, live))
     ours.read_bytes = theirs.read_bytes = math.inf
     for elements in ours.pages():
-        for element, found in zip(elements, lookup(theirs, [each.name for each in elements]), strict=True):
+        names = [each.name for each in elements]
+        present = lookup(theirs, names)
+        expired = expired_fields(backup, names, at_ms) if kind == "hash" and None in present else set()
+        for element, found in zip(elements, present, strict=True):
+            if found is None and element.name in expired:
+                continue
             value = value_of(element, kind)
             # Releases print the same score differently.
             if not (float(value) == float(found) if kind == "zset" and found else is_same(value, found)):
                 yield Difference(element.name, value, found)
         if kind == "hash" and elements:
-            yield from expiry_differences(backup, live, [each.name for each in elements])
+            yield from expiry_differences(backup, live, names)
         yield None
     for elements in theirs.pages():
         for element, found in zip(elements, lookup(ours, [each.name for each in elements]), strict=True):
@@ -197,15 +210,7 @@ def json_differences(path: str, ours: Node | None, theirs: Node | None) -> Itera
 
 
 def side_document(key: Key, kind: str) -> Document | None:
-    if kind == "none":
-        return None
-    ttl_ms, size = key.call("PTTL"), size_of_key(key, kind)
-    return {
-        "type": flat_text(kind),
-        "ttl_ms": None if ttl_ms < 0 else ttl_ms,
-        "length": size.length,
-        "memory_bytes": size.memory_bytes,
-    }
+    return None if kind == "none" else summary(key, kind, size_of_key(key, kind)) | {"type": flat_text(kind)}
 
 
 def key_differences(backup: Key, live: Key) -> Document:

@@ -14,8 +14,9 @@ from gossamer.ops.browse.memory import MemoryReport, ttl_group
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.walk import KeyWalk
-from gossamer.ops.common.client import Refused, Word
+from gossamer.ops.common.client import Refused
 from gossamer.ops.common.targets import Address
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.data.router import Request
 from gossamer.resp.pipelines import key_requests
@@ -48,6 +49,16 @@ class ScanFilter:
     def __post_init__(self) -> None:
         if self.ttl not in TTL_FILTERS:
             raise BrowseError(f"The TTL filter must be one of {', '.join(filter(None, TTL_FILTERS))}.")
+
+
+def key_document(key: bytes, db_index: int, kind: str) -> Document:
+    """What every list of keys shows."""
+    return {
+        "key": escape(key[:NAME_MAX_BYTES]),
+        "too_long": len(key) > NAME_MAX_BYTES,
+        "db": db_index,
+        "type": kind,
+    }
 
 
 class KeyScan(Job):
@@ -140,10 +151,8 @@ class KeyScan(Job):
             self.walk.busy_s += time.monotonic() - started_s
             if replies and all(each.code() == b"NOPERM" for each in replies if isinstance(each, ErrorReply)):
                 return replies
-        lines: list[list[list[Word]]] = [[[*command.split(), key] for command in commands] for key in keys]
-        requests = [Request(db_index, key, each) for key, each in zip(keys, lines, strict=True)]
-        if requests:
-            router.run(requests)
+        requests = [Request(db_index, key, [(*each.split(), key) for each in commands]) for key in keys]
+        router.run(requests)
         return [reply for request in requests for reply in request.replies]
 
     def is_outdated(self) -> bool:
@@ -154,9 +163,9 @@ class KeyScan(Job):
         return self.source.kind == "live" and age_s > RENEWAL_FACTOR * duration_s
 
     def wait_for_rows(self) -> None:
-        deadline_s = time.monotonic() + FIRST_ROWS_WAIT_S
-        while not self.index.depths and time.monotonic() < deadline_s and not self.ended.wait(0.005):
-            pass
+        for _ in attempts(FIRST_ROWS_WAIT_S, 0.005):
+            if self.index.depths or self.ended.is_set():
+                break
         self.ended.wait(0.02)  # a small data set is then complete in the first answer
 
     def status(self) -> Document:
@@ -196,10 +205,7 @@ class KeyScan(Job):
 
     def row_document(self, row: KeyRow) -> Document:
         return {
-            "key": escape(row.key[:NAME_MAX_BYTES]),
-            "too_long": len(row.key) > NAME_MAX_BYTES,
-            "db": row.db,
-            "type": row.type,
+            **key_document(row.key, row.db, row.type),
             "ttl_ms": None if row.expire_at_ms < 0 else max(row.expire_at_ms - self.source.now_ms(), 0),
             "memory_bytes": row.memory_bytes or None,
         }

@@ -1,7 +1,8 @@
 """Compares the keys of a pattern between a backup and a live system, and restores chosen ones.
 
-Small values are compared by content, as `gossamer compare` does; large ones piece by piece. A restore never deletes
-a key, and replaces one only if that was asked for.
+The rules are those of `gossamer compare`: its digest, its tolerance for expiry times, and no regard for hash fields
+that have expired. Large values are compared piece by piece, because DUMP would block the server. A restore never
+deletes a key, and replaces one only if that was asked for.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from gossamer.ops.browse.connections import STRING_MAX_BYTES
 from gossamer.ops.browse.differences import NotComparable, differences
 from gossamer.ops.browse.elements import EXACT_MAX_ELEMENTS, LENGTH_COMMANDS
 from gossamer.ops.browse.jobs import Job
-from gossamer.ops.browse.key_scan import NAME_MAX_BYTES, PAGE_ROWS
+from gossamer.ops.browse.key_scan import PAGE_ROWS, key_document
 from gossamer.ops.browse.source import DataSource, Key, SourceRouter, checked, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document, escape, literal_of
 from gossamer.ops.browse.walk import KeyWalk
@@ -26,11 +27,13 @@ from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import TemporaryDatabase
 from gossamer.ops.data.router import NoDatabase, Request
+from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
+from gossamer.ops.data.server_info import expiring_hashes, info_of
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.entries import Entry
 from gossamer.resp.reply_reader import ErrorReply
 
-# The verdicts. EXPIRED: missing, but its TTL has run out since the backup. TTL: only one side expires.
+# The verdicts. EXPIRED: missing, but its TTL has run out since the backup. TTL: only the expiry differs.
 SAME, MISSING, EXPIRED, CHANGED, TTL, ADDED, UNKNOWN = (
     "same missing expired changed ttl added unknown".split()
 )
@@ -43,8 +46,7 @@ STEP_KEYS: Final = 100  # for the scan rate, one step through a large value coun
 def query(router: SourceRouter, db_index: int, commands: Iterable[tuple[bytes, Sequence[Word]]]) -> list[Any]:
     """The reply to one command for each key."""
     requests = [Request(db_index, key, [words]) for key, words in commands]
-    if requests:
-        router.run(requests)
+    router.run(requests)
     return [request.replies[0] for request in requests]
 
 
@@ -129,9 +131,9 @@ class Comparison(Job):
                 (missing if live_kind == b"none" else on_both)[key] = backup_kind.decode("latin-1")
             else:
                 yield key, CHANGED, backup_kind.decode("latin-1")
-        for key, ttl_ms in zip(missing, self.ttls(self.backup, db_index, missing), strict=True):
-            age_ms = self.live.now_ms(key) - self.backup.source.now_ms()
-            yield key, EXPIRED if 0 <= ttl_ms <= age_ms else MISSING, missing[key]
+        ttls = query(self.backup, db_index, ((key, ("PTTL", key)) for key in missing))
+        for key, ttl_ms in zip(missing, ttls, strict=True):
+            yield key, EXPIRED if 0 <= ttl_ms <= self.age_ms(key) else MISSING, missing[key]
         small = small_keys(self.live, db_index, on_both)
         small = small_keys(self.backup, db_index, {key: on_both[key] for key in small})
         names = [(db_index, key) for key in small]
@@ -139,29 +141,50 @@ class Comparison(Job):
             KeyReader(self.backup).read(names), KeyReader(self.live).read(names), strict=True
         ):
             if saved is not None:
-                yield name[1], verdict_of(saved, present, self.live.now_ms(name[1])), on_both.pop(name[1])
+                yield name[1], self.small_verdict(saved, present), on_both.pop(name[1])
         for key, kind in on_both.items():
             yield key, self.large_verdict(db_index, key, kind), kind
 
-    def ttls(self, router: SourceRouter, db_index: int, keys: Iterable[bytes]) -> list[int]:
-        return query(router, db_index, ((key, ("PTTL", key)) for key in keys))
+    def age_ms(self, key: bytes) -> int:
+        """The backup's age, by the clock of the key's node."""
+        return self.live.now_ms(key) - self.backup.source.now_ms()
+
+    def moment_ms(self, key: bytes) -> int:
+        """The time of the comparison. A hash field that expires by then may be absent from either side."""
+        return self.live.now_ms(key) + CLOCK_TOLERANCE_MS
+
+    def expiry_verdict(self, key: bytes, saved_ms: int, present_ms: int) -> str:
+        """Compare two expiry times; -1: never. A restore postpones the time by up to the backup's age."""
+        if saved_ms < 0 or present_ms < 0:
+            return SAME if saved_ms == present_ms else TTL
+        least_ms, most_ms = sorted((0, self.age_ms(key)))
+        is_same = least_ms - CLOCK_TOLERANCE_MS <= present_ms - saved_ms <= most_ms + CLOCK_TOLERANCE_MS
+        return SAME if is_same else TTL
+
+    def small_verdict(self, saved: Entry, present: Entry | None) -> str:
+        if present is None:
+            return MISSING
+        if not same_value(saved, present, self.moment_ms(saved.key), CLOCK_TOLERANCE_MS):
+            return CHANGED
+        return self.expiry_verdict(saved.key, saved.expire_at_ms, present.expire_at_ms)
 
     def large_verdict(self, db_index: int, name: bytes, kind: str) -> str:
         with self.backup.source.key(db_index, name) as backup, self.live.source.key(db_index, name) as live:
-            if kind in LENGTH_COMMANDS and backup.call(LENGTH_COMMANDS[kind]) != live.call(
-                LENGTH_COMMANDS[kind]
-            ):
+            length = LENGTH_COMMANDS.get(kind)
+            lost = backup.call(length) - live.call(length) if length else 0
+            if lost < 0 or (lost and not (kind == "hash" and has_expiring_fields(self.backup))):
                 return CHANGED
             try:
-                for difference in differences(backup, live, kind):
+                for difference in differences(backup, live, kind, self.moment_ms(name)):
                     if difference is not None:
                         return CHANGED
                     self.pause(self.live.source.scan_delay_s(STEP_KEYS))
             except NotComparable:
-                return UNKNOWN
+                return CHANGED if lost else UNKNOWN
             if kind == "stream" and group_positions(backup) != group_positions(live):
                 return CHANGED
-            return SAME if (backup.call("PTTL") < 0) == (live.call("PTTL") < 0) else TTL
+            saved_ms = expiry_of(backup, self.backup.source.now_ms())
+            return self.expiry_verdict(name, saved_ms, expiry_of(live, self.live.now_ms(name)))
 
     def rows(self, verdict: str, start: tuple[bytes, int], limit: int) -> list[Any]:
         select = (
@@ -178,23 +201,19 @@ class Comparison(Job):
         )
         return {
             "rows": [
-                {
-                    "key": escape(key[:NAME_MAX_BYTES]),
-                    "too_long": len(key) > NAME_MAX_BYTES,
-                    "db": db,
-                    "type": kind,
-                    "verdict": verdict,
-                }
+                {**key_document(key, db, kind), "verdict": verdict}
                 for key, db, kind, verdict in rows[:PAGE_ROWS]
             ],
             "next": [escape(rows[PAGE_ROWS][0]), rows[PAGE_ROWS][1]] if len(rows) > PAGE_ROWS else None,
         }
 
-    def names(self, verdict: str) -> Iterator[list[Name]]:
-        start = (b"", 0)
-        while rows := self.rows(verdict, start, BATCH_KEYS):
-            yield sorted((db, key) for key, db, _ in rows)
-            start = (rows[-1][0], rows[-1][1] + 1)
+    def batches(self, verdicts: Sequence[str]) -> Iterator[tuple[list[Name], str]]:
+        """The keys that have one of the verdicts, in batches of one verdict."""
+        for verdict in verdicts:
+            start = (b"", 0)
+            while rows := self.rows(verdict, start, BATCH_KEYS):
+                yield sorted((db, key) for key, db, _ in rows), verdict
+                start = (rows[-1][0], rows[-1][1] + 1)
 
     def status(self) -> Document:
         status = super().status()
@@ -215,12 +234,13 @@ def group_positions(key: Key) -> list[Any]:
     return sorted(group[1:8:2] for group in key.call("XINFO GROUPS"))
 
 
-def verdict_of(saved: Entry, present: Entry | None, at_ms: int) -> str:
-    if present is None:
-        return MISSING
-    if not same_value(saved, present, at_ms):
-        return CHANGED
-    return SAME if (saved.expire_at_ms < 0) == (present.expire_at_ms < 0) else TTL
+def has_expiring_fields(backup: SourceRouter) -> bool:
+    return expiring_hashes(info_of(backup.link(backup.addresses[0]), "keyspace")) > 0
+
+
+def expiry_of(key: Key, now_ms: int) -> int:
+    ttl_ms: int = key.call("PTTL")
+    return -1 if ttl_ms < 0 else min(now_ms + ttl_ms, TIME_MAX_MS)
 
 
 class Restore(Job):
@@ -314,8 +334,3 @@ class Restore(Job):
             "restored": self.tally.written + self.tally.identical,
             "problems": self.problems,
         }
-
-
-def chosen_batches(comparison: Comparison, verdicts: Sequence[str]) -> Iterator[tuple[list[Name], str]]:
-    for verdict in verdicts:
-        yield from ((names, verdict) for names in comparison.names(verdict))

@@ -7,11 +7,11 @@ memory is limited to a share of what the machine has available.
 from __future__ import annotations
 
 import io
+import math
 import os
 import re
 import shutil
 import threading
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from itertools import chain, islice
@@ -26,6 +26,7 @@ from gossamer.ops.browse.source import DataSource
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError, KeyTally, Part, Scope, loss_lines, now_ms
 from gossamer.ops.data.destination import load_libraries
 from gossamer.ops.data.indexes import carry_indexes
@@ -38,7 +39,6 @@ from gossamer.resp.reply_reader import ErrorReply
 AOF_DIRECTORY: Final = "appendonlydir"
 LARGE_BYTES: Final = 1 << 16  # such a value is sent alone, and perhaps in pieces
 MEMORY_SHARE: Final = 0.75
-POLL_S: Final = 0.05
 
 
 def write_entries(writer: KeyWriter, entries: list[Entry]) -> None:
@@ -134,11 +134,12 @@ class SnapshotSource(DataSource):
             directives = ["--dir", copy, "--appendonly", "yes", "--appendfilename", manifests[0].stem]
             server = self.start_server(now_ms(), *directives, "--auto-aof-rewrite-percentage", "0")
             try:
-                while server.info("persistence").get("loading") != "0":
+                for _ in attempts(math.inf):
+                    if server.info("persistence").get("loading") == "0":
+                        break
                     memory = server.info("memory")  # loading ignores maxmemory
                     if 0 < int(memory["maxmemory"]) < int(memory["used_memory"]):
                         raise DataError("it does not fit into memory")
-                    time.sleep(POLL_S)
                 self.loaded_keys = key_count(server.info("keyspace"))
             except (Unreachable, Refused):
                 server.process.wait()

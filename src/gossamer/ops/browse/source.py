@@ -31,6 +31,16 @@ WAIT_LIMIT_S: Final = 15.0
 FAILURES: Final = (BrowseError, DataError, Refused, Unreachable)
 
 
+@contextmanager
+def unless_denied() -> Iterator[None]:
+    """Skip the rest of a block if the server lacks one of its commands or denies it."""
+    try:
+        yield
+    except Refused as error:
+        if not error.is_denial():
+            raise
+
+
 def system_of(target: Target) -> System:
     """The system of a target, also for a user who may not run INFO."""
     try:
@@ -39,22 +49,15 @@ def system_of(target: Target) -> System:
         if not error.is_denial() or target.sentinel_name:
             raise
         address = error.address
-    with Connection(address, target.access) as connection:
-        try:
-            return read_cluster(connection)
-        except Refused as error:
-            if not error.is_denial():
-                raise
+    with Connection(address, target.access) as connection, unless_denied():
+        return read_cluster(connection)
     return System("single", [Shard(DiscoveredNode(address))])
 
 
 def info_if_allowed(connection: Connection, section: str) -> dict[str, str]:
-    try:
+    with unless_denied():
         return info_of(connection, section)
-    except Refused as error:
-        if not error.is_denial():
-            raise
-        return {}
+    return {}
 
 
 class DataSource:
@@ -218,7 +221,7 @@ class SourceRouter(SystemRouter):
 
 
 class Key:
-    """One key, with methods that send it commands that are safe to retry."""
+    """One key, with methods that send it commands. By default these must be safe to retry."""
 
     def __init__(self, router: SourceRouter, db_index: int, name: bytes) -> None:
         self.router = router
@@ -231,19 +234,16 @@ class Key:
 
     def call_if_available(self, command: str, *arguments: Word) -> Any:
         """Like `call`, but returns None if the server lacks the command or denies it."""
-        try:
+        with unless_denied():
             return self.call(command, *arguments)
-        except Refused as error:
-            if not error.is_denial():
-                raise
-            return None
+        return None
 
-    def call_each(self, commands: Sequence[Sequence[Word]]) -> list[Any]:
+    def call_each(self, commands: Sequence[Sequence[Word]], is_repeatable: bool = True) -> list[Any]:
         """Send commands as given, without inserting the key, and return the replies. Raises Refused for an error."""
         if not commands:
             return []
         request = Request(self.db_index, self.name, commands)
-        self.router.run([request])
+        self.router.run([request], is_repeatable)
         return checked(self.router.owner_of(self.name), request.replies)
 
     def type(self) -> str:

@@ -73,6 +73,16 @@ def element_version(kind: str, value: bytes) -> str:
     return version_of(repr(float(value)).encode() if kind == "zset" else value)
 
 
+def summary(key: Key, kind: str, size: Size) -> Document:
+    ttl_ms = key.call("PTTL")
+    return {
+        "type": kind,
+        "ttl_ms": None if ttl_ms < 0 else ttl_ms,
+        "length": size.length,
+        "memory_bytes": size.memory_bytes,
+    }
+
+
 def describe(key: Key, request: PageRequest) -> Document:
     """The key's type, TTL and size, and the requested page.
 
@@ -81,12 +91,9 @@ def describe(key: Key, request: PageRequest) -> Document:
     kind = key.type()
     if kind == "none":
         return {"type": kind}
-    ttl_ms, size = key.call("PTTL"), size_of_key(key, kind)
+    size = size_of_key(key, kind)
     document: Document = {
-        "type": kind,
-        "ttl_ms": None if ttl_ms < 0 else ttl_ms,
-        "length": size.length,
-        "memory_bytes": size.memory_bytes,
+        **summary(key, kind, size),
         "encoding": flat_text(key.call_if_available("OBJECT ENCODING") or b""),
         "node": str(key.router.owner_of(key.name)) if key.router.is_cluster() else "",
     }

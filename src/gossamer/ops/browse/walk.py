@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.browse.jobs import Job
-from gossamer.ops.browse.source import SourceRouter, info_if_allowed
+from gossamer.ops.browse.source import SourceRouter, info_if_allowed, unless_denied
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.replication import status_in
@@ -172,12 +172,9 @@ class KeyWalk:
             self.note(
                 f"This user may not run INFO, so only database {db_index} of {shard.address} was scanned."
             )
-        try:
+        with unless_denied():
             return {db_index: self.router.link(shard.address).select(db_index).call_integer("DBSIZE")}
-        except Refused as error:
-            if not error.is_denial():
-                raise
-            return {db_index: 0}
+        return {db_index: 0}
 
     def note(self, text: str) -> None:
         if text not in self.notes:

@@ -85,11 +85,11 @@ def ends_ms(entry: Entry) -> int:
     return digest_of(entry).ends_ms() if entry.value_type in WITH_FIELD_EXPIRY else int(entry.expire_at_ms)
 
 
-def same_value(one: Entry, other: Entry, at_ms: int = 0) -> bool:
+def same_value(one: Entry, other: Entry, at_ms: int = 0, tolerance_ms: int = 0) -> bool:
     """Whether the values are equal, apart from fields that have expired by `at_ms`."""
     if one.value_type == other.value_type and one.value == other.value:
         return True
-    return digest_of(one).has_value_of(digest_of(other), at_ms)
+    return digest_of(one).has_value_of(digest_of(other), at_ms, tolerance_ms)
 
 
 def same_payload(one: bytes, other: bytes) -> bool:

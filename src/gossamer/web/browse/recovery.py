@@ -8,15 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.ops.browse.differences import key_differences
-from gossamer.ops.browse.recovery import (
-    ADDED,
-    CHANGED,
-    MISSING,
-    RESTORABLE,
-    Comparison,
-    Restore,
-    chosen_batches,
-)
+from gossamer.ops.browse.recovery import ADDED, CHANGED, MISSING, RESTORABLE, Comparison, Restore
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.web.browse.parameters import Parameters, Route
 
@@ -57,7 +49,7 @@ def restore(given: Parameters) -> Document:
             raise BrowseError("The comparison is not complete.")
         verdicts = verdicts_of(given, RESTORABLE)
         total = sum(comparison.counts[each] for each in verdicts)
-        job = Restore(backup, live, chosen_batches(comparison, verdicts), total, workspace.keys_changed)
+        job = Restore(backup, live, comparison.batches(verdicts), total, workspace.keys_changed)
     else:
         batch = [(given.database(), given.name("key"))], CHANGED if given.flag("replaces") else MISSING
         job = Restore(backup, live, [batch], 1, workspace.keys_changed)
