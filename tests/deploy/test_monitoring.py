@@ -29,7 +29,7 @@ def exported() -> set[str]:
     """The names in an exposition of a primary with everything, its replica, and an alert."""
     fields = dict.fromkeys([*GAUGES, *COUNTERS], "1")
     fields |= {"db0": "keys=1,expires=0,avg_ttl=0", "cmdstat_get": "calls=1,usec=1", "role": "master"}
-    fields |= {"quorum_state": "serving", "quorum_commit_lag_ms": "0"}
+    fields |= {"quorum_state": "serving", "quorum_group": "g", "quorum_commit_lag_ms": "0"}
     fields["slave0"] = "ip=1.1.1.1,port=1,state=online,offset=0,lag=0"
     primary = NodeSample("a:1", "s", 1, fields=fields)
     replica = NodeSample("b:1", "s", 1, REPLICA, fields={"role": "slave", "slave_repl_offset": "0"})
@@ -194,6 +194,7 @@ def test_the_fork_time_has_the_name_and_unit_of_redis_exporter():
 def test_each_state_of_a_quorum_fires_one_rule(tmp_path, state, members, online, lag_ms, alert):
     values = {"state": state, "members": members, "members_online": online, "commit_lag_ms": lag_ms}
     values["failures_tolerated"] = max(online - members // 2 - 1, 0)
+    values["group"] = "g"
     node = NodeSample("a:1", "s", 1, fields={f"quorum_{name}": str(value) for name, value in values.items()})
     text = exposition(Readings().add_sample(Sample(1.0, [SystemSample("s", "single")], [node])))
     found = re.findall(r"^(redis_quorum.*) (\S+)$", text, re.MULTILINE)
