@@ -12,11 +12,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from gossamer.base.info import copy_in, info_fields
+from gossamer.base.info import info_fields
 from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
-from gossamer.ops.common.replication import counts_stream_readers, status_in
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import candidates, with_nodes
@@ -106,12 +106,13 @@ class Primaries:
         views = []
         for shard in shards_to_save(self.system):
             connection, fields = self.ask(shard)
-            history = copy_in(fields)
+            status = status_in(fields)
+            history = status.stream
             stream = asked[shard.primary.node_id] = history.replication_id
             positions.offsets[stream] = history.offset
             if fields.get(TRIMMING, "0") == "0":
                 positions.keys[stream] = history.keys
-            if counts_stream_readers(fields):
+            if status.requires_replicas and status.stream_readers:
                 positions.counting.add(stream)
             if self.system.kind == "cluster":
                 views.append(read_cluster(connection))

@@ -29,9 +29,6 @@ class ReplicationStatus:
     stream: Copy  # like `copy`, but with the offset of the stream that it sends, which a failed sync does not reset
     promoted_from: str  # its replication ID before its last promotion; empty if there was none
     has_lost_replicas: bool
-    tool_offsets: frozenset[
-        int
-    ]  # acknowledged by its online replicas without a port, such as `backup follow`
     has_answered: bool  # false for the status of an empty INFO
     quorum: QuorumStatus
     guard: str  # a primary's state under `safe-start-guard`: waiting, outdated, conflict or serving
@@ -39,6 +36,8 @@ class ReplicationStatus:
     is_handing_over: bool  # a FAILOVER that it was sent has not ended
     connected_replicas: int
     stream_readers: int  # those of them that listen on no port, such as `backup follow`
+    reader_offsets: frozenset[int]  # acknowledged by the stream readers that are online
+    requires_replicas: bool  # `min-replicas-to-write` applies, and counts stream readers
     backlog_bytes: int  # the configured size
     # The rest describes a replica.
     primary: Address | None
@@ -82,25 +81,25 @@ class ReplicationStatus:
 def status_in(fields: dict[str, str]) -> ReplicationStatus:
     copy = copy_in(fields)
     copy.offset = number_in(fields, "slave_repl_offset", copy.offset)
-    replicas = [subfields(value) for name, value in fields.items() if name.startswith("slave")]
+    replicas = [subfields(value) for name, value in fields.items() if is_numbered(name, "slave")]
+    readers = [each for each in replicas if each.get("port") == "0"]
     return ReplicationStatus(
         role=fields.get("role", ""),
         copy=copy,
         stream=copy_in(fields),
         promoted_from=fields.get("master_replid2", "").replace(NO_HISTORY, ""),
         has_lost_replicas=fields.get("connected_slaves") == "0" and fields.get("repl_backlog_active") == "1",
-        tool_offsets=frozenset(
-            number_in(each, "offset")
-            for each in replicas
-            if each.get("port") == "0" and each.get("state") == "online"
-        ),
         has_answered=bool(fields),
         quorum=quorum_in(fields),
         guard=fields.get("safe_start_state", ""),
         is_loading=fields.get("loading") == "1",
         is_handing_over=fields.get("master_failover_state", "no-failover") != "no-failover",
         connected_replicas=number_in(fields, "connected_slaves"),
-        stream_readers=sum(",port=0," in text for name, text in fields.items() if is_numbered(name, "slave")),
+        stream_readers=len(readers),
+        reader_offsets=frozenset(
+            number_in(each, "offset") for each in readers if each.get("state") == "online"
+        ),
+        requires_replicas="min_slaves_good_slaves" in fields,
         backlog_bytes=number_in(fields, "repl_backlog_size"),
         primary=primary_in(fields),
         priority=number_in(fields, "slave_priority", 100),
@@ -122,11 +121,6 @@ def status_in(fields: dict[str, str]) -> ReplicationStatus:
 
 def status_of(server: ServerInfo) -> ReplicationStatus:
     return status_in(info_fields(text_of(server.call("INFO"))))
-
-
-def counts_stream_readers(fields: dict[str, str]) -> bool:
-    """Whether a primary counts a tool that reads its stream as a replica for min-replicas-to-write."""
-    return "min_slaves_good_slaves" in fields and any(",port=0," in text for text in fields.values())
 
 
 def would_lose(candidate: Copy, existing: Copy) -> str:

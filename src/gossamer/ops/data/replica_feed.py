@@ -177,7 +177,7 @@ class ReplicaFeed:
             with self.connect(self.node.address, self.access) as connection:
                 status = status_in(replication_fields(connection))
                 # A tool has no port, so we recognise ourselves by the offset that we have acknowledged.
-                if not self.has_started and self.acknowledged in status.tool_offsets:
+                if not self.has_started and self.acknowledged in status.reader_offsets:
                     self.has_started = True
                     self.acknowledge(True)
                     status = status_in(replication_fields(connection))
