@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from gossamer.ops.backup.primaries import Primaries
 from gossamer.ops.cluster.view import open_view
-from gossamer.ops.common.client import Connection
-from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.client import Connection, Refused
+from gossamer.ops.common.discovery import DiscoveredNode, discover
 from gossamer.ops.common.session import Session, SessionOptions
 from gossamer.ops.common.system_nodes import open_system
 from gossamer.ops.common.targets import Access, parse_target
@@ -82,3 +83,23 @@ def test_a_node_of_another_cluster_is_not_used():
             assert [node.address for node, _ in opened.absent] == [address(ours.nodes[1])]
         with open_view(Session(SessionOptions(target.seeds), connect)) as view:
             assert [node.address for node in view.absent] == [address(ours.nodes[1])]
+
+
+def without_offset(address, access):
+    """A connection through a proxy that removes the replication offset from INFO."""
+
+    class Filtered(Connection):
+        def call(self, *words):
+            reply = super().call(*words)
+            return reply.replace(b"master_repl_offset:", b"hidden:") if words[0] == "INFO" else reply
+
+    return Filtered(address, access)
+
+
+def test_an_offset_that_info_omits_does_not_count_as_reached(servers):
+    primary = address(servers[0])
+    with pytest.raises(Refused, match="INFO has no master_repl_offset"):
+        ReplicaFeed(lambda: [DiscoveredNode(primary)], Access(), without_offset).begin()
+    target = parse_target(at(servers[0]))
+    with pytest.raises(Refused, match="INFO has no master_repl_offset"):
+        Primaries(target, discover(target), without_offset).positions()

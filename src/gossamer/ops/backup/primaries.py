@@ -16,7 +16,7 @@ from gossamer.base.info import info_fields
 from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import status_in, stream_status
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import candidates, with_nodes
@@ -106,7 +106,7 @@ class Primaries:
         views = []
         for shard in shards_to_save(self.system):
             connection, fields = self.ask(shard)
-            status = status_in(fields)
+            status = stream_status(fields, connection.address)
             history = status.stream
             stream = asked[shard.primary.node_id] = history.replication_id
             positions.offsets[stream] = history.offset

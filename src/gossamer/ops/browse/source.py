@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from gossamer.ops.browse.connections import ClippingConnection
 from gossamer.ops.browse.text import BrowseError, Document
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, unless_denied
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, now_ms
@@ -29,16 +29,6 @@ from gossamer.resp.reply_reader import ErrorReply
 ROUTERS_MAX: Final = 6
 WAIT_LIMIT_S: Final = 15.0
 FAILURES: Final = (BrowseError, DataError, Refused, Unreachable)
-
-
-@contextmanager
-def unless_denied() -> Iterator[None]:
-    """Skip the rest of a block if the server lacks one of its commands or denies it."""
-    try:
-        yield
-    except Refused as error:
-        if not error.is_denial():
-            raise
 
 
 def system_of(target: Target) -> System:

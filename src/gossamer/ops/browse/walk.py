@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.browse.jobs import Job
-from gossamer.ops.browse.source import SourceRouter, info_if_allowed, unless_denied
+from gossamer.ops.browse.source import SourceRouter, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document
-from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable, unless_denied
 from gossamer.ops.common.replication import status_in
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes
 from gossamer.ops.common.targets import Address

@@ -23,6 +23,7 @@ from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted, renewed
 from gossamer.ops.common.read_commands import first_write
 from gossamer.ops.common.refusals import is_denial, is_login_error
+from gossamer.ops.common.suppress import SuppressIf
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
 from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
@@ -75,6 +76,11 @@ class Refused(Exception):
     def is_denial(self) -> bool:
         """Whether the command is not available to us at all, as opposed to a temporary failure."""
         return is_denial(self.error.message)
+
+
+def unless_denied() -> SuppressIf[Refused]:
+    """Skip the rest of a block if the server lacks one of its commands or denies it."""
+    return SuppressIf(Refused, Refused.is_denial)
 
 
 class LoginRefused(Refused):

@@ -8,10 +8,11 @@ from typing import Protocol, TypeVar
 
 from gossamer.base.copies import Copy, has_collapsed, objection
 from gossamer.base.info import copy_in, info_fields, is_numbered, number_in, subfields
-from gossamer.ops.common.client import Reply, Word, text_of
+from gossamer.ops.common.client import Refused, Reply, Word, text_of
 from gossamer.ops.common.discovery import NO_HISTORY, divergence_in, primary_in
 from gossamer.ops.common.quorum import QuorumStatus, quorum_in
 from gossamer.ops.common.targets import Address
+from gossamer.resp.reply_reader import ErrorReply
 
 T = TypeVar("T")
 
@@ -117,6 +118,15 @@ def status_in(fields: dict[str, str]) -> ReplicationStatus:
         divergence=divergence_in(fields),
         rejected_writes=0 if "gossamer_version" in fields else number_in(fields, "unexpected_error_replies"),
     )
+
+
+def stream_status(fields: dict[str, str], address: Address) -> ReplicationStatus:
+    """For a tool that waits until it has reached a server's offset, which therefore must not default to 0."""
+    if not fields.get("master_repl_offset", "").isdecimal():
+        raise Refused(
+            address, ErrorReply(b"its INFO has no master_repl_offset, which following writes needs")
+        )
+    return status_in(fields)
 
 
 def status_of(server: ServerInfo) -> ReplicationStatus:

@@ -25,7 +25,7 @@ from typing import Final
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, replication_fields
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import status_in, stream_status
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import (
     ReplicaSnapshot,
@@ -102,7 +102,7 @@ class ReplicaFeed:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect(node.address, self.access))
             self.info = info_of(connection)
-            status = status_in(self.info)
+            status = stream_status(self.info, node.address)
             if status.divergence:
                 raise SnapshotRefused(f"{node.address} differs from its primary: {status.divergence}")
             if node is not primary and has_other_history(
@@ -175,12 +175,12 @@ class ReplicaFeed:
         assert self.node is not None
         try:
             with self.connect(self.node.address, self.access) as connection:
-                status = status_in(replication_fields(connection))
+                status = stream_status(replication_fields(connection), self.node.address)
                 # A tool has no port, so we recognise ourselves by the offset that we have acknowledged.
                 if not self.has_started and self.acknowledged in status.reader_offsets:
                     self.has_started = True
                     self.acknowledge(True)
-                    status = status_in(replication_fields(connection))
+                    status = stream_status(replication_fields(connection), self.node.address)
         except Refused as error:
             raise Unreachable(self.node.address, str(error)) from None
         if self.has_started:

@@ -21,6 +21,7 @@ from typing import IO, Final, TypeVar
 
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.suppress import SuppressIf
 from gossamer.ops.stores.retries import Retries, TemporaryFailure
 
 INIT, VERSION = 1, 2
@@ -61,14 +62,9 @@ class ConnectionLost(TemporaryFailure):
     """The connection ended; the last requests may or may not have been carried out."""
 
 
-@contextmanager
-def ignoring(code: int) -> Iterator[None]:
+def ignoring(code: int) -> SuppressIf[SftpFailure]:
     """Leave the block without an error if the server answers with this status."""
-    try:
-        yield
-    except SftpFailure as error:
-        if error.code != code:
-            raise
+    return SuppressIf(SftpFailure, lambda error: error.code == code)
 
 
 def permissions(mode: int) -> bytes:
