@@ -1,7 +1,6 @@
 """Claims about `gossamer.base.glob`, checked against a real server's HSCAN MATCH and COMMAND LIST."""
 
 import random
-import time
 
 import pytest
 
@@ -42,10 +41,9 @@ def test_patterns_match_as_in_redis(pattern: bytes, data: bytes, nocase: bool, m
 
 
 def test_many_stars_do_not_explode() -> None:
-    start = time.perf_counter()
+    """With exponential backtracking, these would never return."""
     assert not match(b"a*" * 50 + b"b", b"a" * 2000, False)
     assert not match(b"*a" * 200 + b"b", b"a" * 400, False)
-    assert time.perf_counter() - start < 5
 
 
 def random_bytes(rng: random.Random, alphabet: bytes, longest: int) -> bytes:

@@ -54,7 +54,7 @@ def test_random_lines_are_split_as_the_real_server_splits_them(servers: ServerPo
     rng = random.Random(22)
     for _ in range(500):
         line = bytes(rng.choice(b"aab\"' \\\\xn1f\t\v\fr\"'tb@") for _ in range(rng.randrange(14)))
-        with socket.create_connection(("127.0.0.1", port), timeout=10) as connection:
+        with socket.create_connection(("127.0.0.1", port), timeout=60) as connection:
             connection.sendall(
                 b"DEL quoting:list\nRPUSH quoting:list x " + line + b"\nLRANGE quoting:list 1 -1\n"
             )

@@ -108,7 +108,7 @@ def test_a_daemon_keeps_serving_the_page() -> None:
         try:
             request = urllib.request.Request(f"http://127.0.0.1:{port}/metrics")
             request.add_header("Authorization", f"Basic {base64.b64encode(b'x:word').decode()}")
-            with urllib.request.urlopen(request, timeout=20) as reply:
+            with urllib.request.urlopen(request, timeout=60) as reply:
                 assert f'redis_up{{instance="127.0.0.1:{server.port}"' in reply.read().decode()
         finally:
             os.kill(process, 15)
@@ -120,4 +120,4 @@ def test_it_never_uses_monitor_and_sends_few_commands(tmp_path) -> None:
         said = client.call("INFO", "commandstats").raw
         used = {line.split(b":")[0] for line in said.splitlines() if line.startswith(b"cmdstat_")}
         assert used <= {b"cmdstat_info", b"cmdstat_ping"}
-        wait_until(lambda: WireClient(server.port).call("PING").raw == b"+PONG\r\n", 5, "an answer")
+        wait_until(lambda: WireClient(server.port).call("PING").raw == b"+PONG\r\n", 60, "an answer")

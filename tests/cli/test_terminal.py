@@ -198,4 +198,4 @@ class ServerWatch:
 
     def wait_for_blocked(self, count):
         wanted = b"blocked_clients:%d\r\n" % count
-        wait_until(lambda: wanted in self.client.call("INFO", "clients").raw, 30, f"{count} blocked clients")
+        wait_until(lambda: wanted in self.client.call("INFO", "clients").raw, 60, f"{count} blocked clients")

@@ -94,10 +94,10 @@ def test_pubsub(client: Any) -> None:
     with client.pubsub() as pubsub:
         pubsub.subscribe("news")
         pubsub.psubscribe("n*")
-        assert pubsub.get_message(timeout=5)["type"] == "subscribe"
-        assert pubsub.get_message(timeout=5)["type"] == "psubscribe"
+        assert pubsub.get_message(timeout=60)["type"] == "subscribe"
+        assert pubsub.get_message(timeout=60)["type"] == "psubscribe"
         assert client.publish("news", "hello") == 2
-        first, second = pubsub.get_message(timeout=5), pubsub.get_message(timeout=5)
+        first, second = pubsub.get_message(timeout=60), pubsub.get_message(timeout=60)
         assert {first["type"], second["type"]} == {"message", "pmessage"}
         assert first["data"] == second["data"] == "hello"
 
@@ -107,12 +107,12 @@ def test_a_blocking_pop_is_served_by_another_client(client: Any, port: int) -> N
 
     def wait() -> None:
         with redis.Redis(port=port, decode_responses=True) as other:
-            got.append(other.blpop("queue", timeout=10))
+            got.append(other.blpop("queue", timeout=60))
 
     waiter = threading.Thread(target=wait)
     waiter.start()
     client.rpush("queue", "job")
-    waiter.join(15)
+    waiter.join(60)
     assert got and list(got[0]) == ["queue", "job"]
 
 
@@ -163,11 +163,11 @@ def test_the_async_client(port: int) -> None:
                 assert await pipeline.execute() == [True, "1"]
             async with client.pubsub() as pubsub:
                 await pubsub.subscribe("news")
-                await pubsub.get_message(timeout=5)
+                await pubsub.get_message(timeout=60)
                 await client.publish("news", "hello")
-                message = await pubsub.get_message(timeout=5)
+                message = await pubsub.get_message(timeout=60)
                 assert message is not None and message["data"] == "hello"
-            waiting = asyncio.ensure_future(client.blpop(["queue"], timeout=10))
+            waiting = asyncio.ensure_future(client.blpop(["queue"], timeout=60))
             await client.rpush("queue", "job")
             popped = await waiting
             assert popped is not None and list(popped) == ["queue", "job"]

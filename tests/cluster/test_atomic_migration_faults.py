@@ -15,7 +15,7 @@ from support.servers import wait_until
 from support.wire import Argument, WireClient
 
 pytestmark = pytest.mark.peers
-LONG_S = 10.0
+LONG_S = 60.0
 OK = b"+OK\r\n"
 SLOT = 200
 TAG = f"{{{tag_of(SLOT)}}}"

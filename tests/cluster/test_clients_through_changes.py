@@ -76,5 +76,5 @@ def test_a_primary_that_loads_for_longer_than_the_node_timeout_is_not_failed_ove
             wait_until(lambda: not client.call("BGSAVE").is_error, what="the start of a save")
             wait_until(lambda: b"rdb_bgsave_in_progress:0" in client.call("INFO").raw, what="the save")
             assert client.call("DEBUG", "RELOAD", "NOSAVE").raw == b"+OK\r\n"
-        wait_until(cluster.agrees, 30.0, "a cluster that is whole")
+        wait_until(cluster.agrees, 60, "a cluster that is whole")
         assert cluster.primary_of(0) == 0

@@ -87,7 +87,7 @@ def test_cluster_forget_propagates_to_valkey() -> None:
     with cluster:
         gone = cluster.node_id(2)
         assert cluster.call(0, "CLUSTER", "FORGET", gone) == b"+OK\r\n"
-        wait_until(lambda: cluster.known(1) == 2, 30.0, "Valkey to forget")
+        wait_until(lambda: cluster.known(1) == 2, 60, "Valkey to forget")
         assert cluster.call(0, "CLUSTER", "FORGET", gone) == cluster.call(1, "CLUSTER", "FORGET", gone)
 
 

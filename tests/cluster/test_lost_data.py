@@ -24,7 +24,7 @@ def test_a_replica_that_restarted_keeps_the_data_that_its_primary_lost() -> None
             file.unlink()
         replica.start()
         primary.start()
-        wait_until(lambda: cluster.call(3, "GET", KEY) == b"$1\r\n1\r\n", 30.0, "the data at its new primary")
+        wait_until(lambda: cluster.call(3, "GET", KEY) == b"$1\r\n1\r\n", 60, "the data at its new primary")
 
 
 def test_a_primary_that_is_reset_no_longer_waits_for_its_former_replica() -> None:
@@ -34,7 +34,7 @@ def test_a_primary_that_is_reset_no_longer_waits_for_its_former_replica() -> Non
             assert client.call("WAIT", 1, 5000).raw == b":1\r\n"
         cluster.nodes[0].crash()
         cluster.nodes[0].start()
-        wait_until(lambda: cluster.call(0, "PING") != b"+PONG\r\n", 30.0, "a primary that waits")
+        wait_until(lambda: cluster.call(0, "PING") != b"+PONG\r\n", 60, "a primary that waits")
         assert cluster.call(0, "CLUSTER", "RESET", "HARD") == b"+OK\r\n"
         assert cluster.call(0, "PING") == b"+PONG\r\n"
 
@@ -50,7 +50,7 @@ def test_a_replica_does_not_copy_another_node_that_has_its_primarys_address() ->
         for file in [*primary.directory.glob("*.rdb"), primary.directory / "nodes.conf"]:
             file.unlink()
         primary.start()
-        wait_until(lambda: b"master_port:0\r" in cluster.call(1, "INFO"), 30.0, "the end of the link")
+        wait_until(lambda: b"master_port:0\r" in cluster.call(1, "INFO"), 60, "the end of the link")
         assert cluster.call(1, "DBSIZE") == b":1\r\n"
 
 
@@ -76,7 +76,7 @@ def test_a_replica_refuses_another_server_at_that_address_without_the_cluster_bu
         primary.start()
         wait_until(
             lambda: refusal in replica.log_tail() or cluster.call(1, "DBSIZE") == b":0\r\n",
-            30.0,
+            60,
             "the refusal",
         )
         assert cluster.call(1, "DBSIZE") == b":1\r\n"

@@ -28,7 +28,7 @@ def node_id(server):
 
 
 def await_reply(server, words, wanted):
-    wait_until(lambda: server.value(*words) == wanted, 30, f"{words} -> {wanted}", 0.05)
+    wait_until(lambda: server.value(*words) == wanted, 60, f"{words} -> {wanted}", 0.05)
 
 
 def first_answer(server, *words):
@@ -39,7 +39,7 @@ def first_answer(server, *words):
         replies.append(server.value(*words))
         return not str(replies[-1]).startswith(("b'-CLUSTERDOWN", "b'-TRYAGAIN"))
 
-    wait_until(has_answered, 30, f"an answer to {words}")
+    wait_until(has_answered, 60, f"an answer to {words}")
     return replies[-1]
 
 
@@ -77,7 +77,7 @@ def test_a_key_by_key_move_continues_after_both_sides_promote_a_member_that_miss
         assert first_answer(source[2], "GET", "{b}1").startswith(b"-ASK ")
         promote_absent_member(target)
         assert first_answer(source[2], "DEL", "{b}2") == 1
-        wait_until(lambda: asking(target[2], "GET", "{b}1") == b"one", 30, "the importing slot")
+        wait_until(lambda: asking(target[2], "GET", "{b}1") == b"one", 60, "the importing slot")
         assert asking(target[2], "GET", "{b}2") is None
 
 
@@ -198,7 +198,7 @@ def test_a_target_at_maxclients_still_has_to_discard_its_copies():
         assert b"BUSYKEY" in first_answer(
             source[0], "MIGRATE", "127.0.0.1", target[0].port, "{b}1", 0, 10_000
         )
-        wait_until(lambda: b"rejected_connections:0" not in admin.call("INFO").plain(), 30, "a refusal")
+        wait_until(lambda: b"rejected_connections:0" not in admin.call("INFO").plain(), 60, "a refusal")
         assert admin.call("CONFIG", "SET", "maxclients", 1000).plain() == b"OK"
         assert first_answer(source[0], "DEL", "{b}1") == 1
         assert asking(target[0], "GET", "{b}1") is None
@@ -229,7 +229,7 @@ def test_a_cancelled_move_leaves_no_copy_for_a_later_move_to_revive(compat, firs
         assert set_stable(source[0]) == b"OK"
         assert source[0].value("DEL", "{b}1") == 1
         for server in (*source, *target):
-            wait_until(lambda: b"[" not in server.value("CLUSTER", "NODES"), 30, "a closed slot")  # noqa: B023
+            wait_until(lambda: b"[" not in server.value("CLUSTER", "NODES"), 60, "a closed slot")  # noqa: B023
         open_slot(source[0], target[0])
         assert asking(target[0], "GET", "{b}1") is None
         assert first_answer(source[0], "GET", "{b}2") == b"two"

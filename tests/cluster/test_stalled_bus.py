@@ -73,7 +73,7 @@ def test_the_last_copy_survives_a_node_that_restarts_empty(victim, stage):
         cluster.call(0, "SET", key, "kept")
         cluster.stall(1, 2, b",target,%b," % stage)
         cluster.call(0, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, 0, "NODE", cluster.node_id(1))
-        wait_until(lambda: cluster.until_s, 30, "the stage")
+        wait_until(lambda: cluster.until_s, 60, "the stage")
         cluster.nodes[victim].crash()
         cluster.nodes[victim].start()
         wait_until(

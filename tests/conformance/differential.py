@@ -215,7 +215,7 @@ def stepwise(target: Target, clients: Sequence[Client], steps: Sequence[Step]) -
         target.settle()
         flushed = flushed or step.argv[0].upper().startswith(b"FLUSH")
         if flushed:  # now, or when its client is unblocked
-            wait_until(lambda: not is_flushing(target), 30, "the end of a flush")
+            wait_until(lambda: not is_flushing(target), 60, "the end of a flush")
             target.settle()
         received = [client.available() for client in clients]
         for _ in range(LOOKS_AGAIN):

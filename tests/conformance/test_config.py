@@ -412,7 +412,7 @@ def peer_complaint(program: str, arguments: list[str], directory: Path, stdin: b
         cwd=directory,
         input=stdin,
         capture_output=True,
-        timeout=20,
+        timeout=60,
         check=False,
     )
     said = (result.stdout + result.stderr).decode("utf-8", "replace")

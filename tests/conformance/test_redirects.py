@@ -44,7 +44,7 @@ def test_a_failover_redirects_blocked_clients_and_ends_a_running_wait(start):
         writer.send("WAIT", 1, 0)
         popper.send("BLPOP", "list", 0)
         reader.send("XREAD", "BLOCK", 0, "STREAMS", "s", 0)
-        wait_until(lambda: b"blocked_clients:3" in admin.call("INFO", "clients").raw, 30)
+        wait_until(lambda: b"blocked_clients:3" in admin.call("INFO", "clients").raw, 60)
         assert admin.call("FAILOVER").value == b"OK"
         replica.resume()
         assert writer.read().value == 1

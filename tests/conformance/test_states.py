@@ -57,7 +57,7 @@ class Subject:
             self.put("REPLICAOF", "NO", "ONE")
             return
         self.put("REPLICAOF", "127.0.0.1", str(self.other.port))
-        wait_until(lambda: b"link_status:up" in self.operator.call("INFO", "replication").raw, 20, "the link")
+        wait_until(lambda: b"link_status:up" in self.operator.call("INFO", "replication").raw, 60, "the link")
 
     def stale(self, on: bool) -> None:
         self.put("CONFIG", "SET", "replica-serve-stale-data", "no" if on else "yes")
@@ -79,7 +79,7 @@ class Subject:
             shutil.rmtree(place)
         self.operator.call("BGSAVE")
         wanted = b"rdb_last_bgsave_status:" + (b"err" if on else b"ok")
-        wait_until(lambda: wanted in self.operator.call("INFO", "persistence").raw, 20, "the end of the save")
+        wait_until(lambda: wanted in self.operator.call("INFO", "persistence").raw, 60, "the end of the save")
         if not on:
             self.put("CONFIG", "SET", "save", "")
 

@@ -66,7 +66,7 @@ class Prometheus:
 
     def ask(self, path: str, **words: str) -> Any:
         address = f"http://127.0.0.1:{self.port}/api/v1/{path}?{urllib.parse.urlencode(words)}"
-        with urllib.request.urlopen(address, timeout=20) as reply:
+        with urllib.request.urlopen(address, timeout=60) as reply:
             return json.load(reply)["data"]
 
     def answers(self) -> bool:

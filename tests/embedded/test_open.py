@@ -66,12 +66,12 @@ def test_a_client_survives_forks_and_a_crash_and_may_be_dropped(tmp_path):
     worker.join(60)
     assert server_id(client) == first
     os.kill(first, signal.SIGKILL)
-    wait_until(lambda: not is_served(tmp_path), 30, "the crash")
+    wait_until(lambda: not is_served(tmp_path), 60, "the crash")
     client.connection_pool.disconnect()  # the kernel may close the listener before our connection
     assert client.get("n") == b"1"
     del client
     gc.collect()
-    wait_until(lambda: not is_served(tmp_path), 30, "the end of the server")
+    wait_until(lambda: not is_served(tmp_path), 60, "the end of the server")
 
 
 def test_serve_takes_over_the_directory_and_releases_it(tmp_path):

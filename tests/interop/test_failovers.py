@@ -54,10 +54,10 @@ def test_no_sentinel_promotes_a_diverged_replica(no_modules):
             catch_up(client)
             client.call(*VECTOR)
             assert client.call("WAIT", 1, 500).value == 0
-        wait_until(lambda: b"vectorset" in replica.call("INFO").raw, 30, "the refused snapshot")
+        wait_until(lambda: b"vectorset" in replica.call("INFO").raw, 60, "the refused snapshot")
         for each in group.sentinels:
             wait_until(
-                lambda each=each: each.states("SENTINEL", "REPLICAS", NAME)[0]["slave-priority"] == "0", 30
+                lambda each=each: each.states("SENTINEL", "REPLICAS", NAME)[0]["slave-priority"] == "0", 60
             )
             assert each.call("SENTINEL", "FAILOVER", NAME).raw.startswith(b"-NOGOOD")
         assert replica.call("GET", "k").value == b"v"
@@ -73,9 +73,9 @@ def shard(*kinds):
         primary.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         replica.call("CLUSTER", "MEET", "127.0.0.1", primary.port)
         primary_id = primary.call("CLUSTER", "MYID").value
-        wait_until(lambda: not replica.call("CLUSTER", "REPLICATE", primary_id).is_error, 30)
-        wait_until(lambda: b"master_link_status:up" in replica.call("INFO").raw, 30)
-        wait_until(lambda: not primary.call("SET", "kept", 1).is_error, 30)
+        wait_until(lambda: not replica.call("CLUSTER", "REPLICATE", primary_id).is_error, 60)
+        wait_until(lambda: b"master_link_status:up" in replica.call("INFO").raw, 60)
+        wait_until(lambda: not primary.call("SET", "kept", 1).is_error, 60)
         yield primary, replica
 
 
@@ -94,14 +94,14 @@ def test_the_writes_of_cluster_mode_replicate(kind, from_gossamer):
             else:
                 client.call("CLUSTER", "DELSLOTS", slot)
                 assert client.call("TRIMSLOTS", "RANGES", 1, slot, slot).value == b"OK"
-        wait_until(lambda: replica.call("DBSIZE").value == primary.call("DBSIZE").value == 1, 30)
+        wait_until(lambda: replica.call("DBSIZE").value == primary.call("DBSIZE").value == 1, 60)
         assert "CRITICAL" not in replica.log_tail()
 
 
 def test_a_diverged_cluster_replica_starts_no_election(no_modules):
     with shard("redis-server-8.8", "gossamer") as (primary, replica):
         primary.call(*VECTOR)
-        wait_until(lambda: b"replica_diverged:1" in replica.call("INFO").raw, 30)
+        wait_until(lambda: b"replica_diverged:1" in replica.call("INFO").raw, 60)
         assert b"diverged" in replica.call("CLUSTER", "FAILOVER", "FORCE").raw
 
 
@@ -112,7 +112,7 @@ def test_an_election_skips_a_diverged_replica_that_has_restarted(no_modules):
         primary, replica = cluster.nodes[0], cluster.nodes[3]
         wait_until(lambda: b"master_link_status:up" in replica.call("INFO").raw, 60)
         assert not primary.call("VADD", "b", *VECTOR[2:]).is_error
-        wait_until(lambda: b"replica_diverged:1" in replica.call("INFO").raw, 30)
+        wait_until(lambda: b"replica_diverged:1" in replica.call("INFO").raw, 60)
         replica.crash()
         primary.crash()
         replica.start()

@@ -67,7 +67,7 @@ def test_aof_directory(route, preamble, tmp_path):
     with source.client() as client:
         client.call("CONFIG", "SET", "aof-use-rdb-preamble", preamble, "appendonly", "yes")
         done = b"aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0"
-        wait_until(lambda: done in client.call("INFO", "persistence").raw, 30)
+        wait_until(lambda: done in client.call("INFO", "persistence").raw, 60)
         client.call("INCR", "after the rewrite")
         client.call("CONFIG", "SET", "appendonly", "no")
     shutil.copytree(source.directory / "appendonlydir", tmp_path / "appendonlydir")

@@ -71,7 +71,7 @@ def test_the_aof(preamble):
             "TS.CREATERULE {b}ts sums AGGREGATION sum 10",
         )
         do(server, "TS.ADD {b}ts 3000 8", "BGREWRITEAOF")
-        wait_until(lambda: b"aof_rewrite_in_progress:0" in do(server, "INFO persistence"), 30)
+        wait_until(lambda: b"aof_rewrite_in_progress:0" in do(server, "INFO persistence"), 60)
         do(server, *CHANGES)
         before = view(server), do(server, "DEBUG DIGEST")
         server.crash()
@@ -234,8 +234,8 @@ def test_slots_move_with_their_values_and_queries_are_never_partial():
             assert b"serves all slots" in cluster.call(0, *query.split())
         move_slot(cluster)
         assert values(last) == wanted and do(first, "DBSIZE") == 0
-        wait_until(cluster.agrees, 30)
+        wait_until(cluster.agrees, 60)
         do(last, f"CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {cluster.node_id(0)}")
-        wait_until(lambda: cluster.call(0, "EXISTS", "{b}bf") == b":1\r\n", 30)
+        wait_until(lambda: cluster.call(0, "EXISTS", "{b}bf") == b":1\r\n", 60)
         assert values(first) == wanted
         assert do(first, "TS.MADD {b}ts 3000 8 {b}ts 4000 1", "TS.GET {b}sums") == [3000, b"8"]

@@ -168,4 +168,4 @@ def test_a_safe_shutdown_is_refused_while_the_node_owns_slots(tmp_path: Path) ->
         assert client.call("SHUTDOWN", "SAFE").is_error
         client.call("CLUSTER", "DELSLOTS", 1)
         client.send("SHUTDOWN", "SAFE")
-        assert server.process.wait(30) == 0
+        assert server.process.wait(60) == 0

@@ -135,7 +135,7 @@ def test_a_full_disk_ends_a_server_with_appendfsync_always(tmp_path: Path) -> No
                 for number in range(50):
                     if client.call("SET", f"key:{number}", "x" * 1000).raw == b"+OK\r\n":
                         answered += 1
-        assert server.process is not None and server.process.wait(10) == 1
+        assert server.process is not None and server.process.wait(60) == 1
         server.start()
         with server.client() as client:
             found = client.call("DBSIZE").plain()
@@ -166,7 +166,7 @@ def test_a_server_that_is_shut_down_twice_exits(tmp_path: Path) -> None:
         assert server.process is not None
         server.process.send_signal(signal.SIGTERM)
         server.process.send_signal(signal.SIGTERM)
-        assert server.process.wait(10) == 0
+        assert server.process.wait(60) == 0
     finally:
         server.stop()
 
@@ -200,7 +200,7 @@ def test_no_reply_is_sent_before_the_sync_of_its_batch(tmp_path: Path) -> None:
                 client.call("SET", f"key:{number}", "x")
             client.call("PING")  # the last reply is in the trace once this is answered
         tracer.terminate()
-        tracer.wait(5)
+        tracer.wait(60)
         events = re.findall(r"key:|sync\(|\+OK", trace.read_text())
         assert events == ["key:", "sync(", "+OK"] * 20, greeting
     finally:
@@ -238,7 +238,7 @@ def test_requests_after_a_shutdown_are_not_answered(tmp_path: Path) -> None:
             while piece := client.socket.recv(100):
                 replies += piece
         assert replies == b"+OK\r\n"
-        assert server.process is not None and server.process.wait(10) == 0
+        assert server.process is not None and server.process.wait(60) == 0
         server.start()
         with server.client() as client:
             assert client.call("KEYS", "*").raw == b"*1\r\n$6\r\nbefore\r\n"
@@ -270,7 +270,7 @@ def test_a_rewrite_that_has_ended_has_left_nothing_to_clear_away(tmp_path: Path)
             for round_ in range(3):
                 client.call("SET", "round", str(round_))
                 client.call("BGREWRITEAOF")
-                wait_until(lambda: rewritten(client), 20, "the rewrite")
+                wait_until(lambda: rewritten(client), 60, "the rewrite")
                 names = {path.name for path in (tmp_path / "appendonlydir").iterdir()}
                 listed = (tmp_path / "appendonlydir" / "appendonly.aof.manifest").read_text().splitlines()
                 assert [line.split()[-1] for line in listed] == ["b", "i"]

@@ -121,7 +121,7 @@ def test_a_slow_script_on_a_replica_holds_the_stream_and_loses_none_of_it(slow: 
     with ServerProcess("gossamer", options) as above, ServerProcess("gossamer", options) as below:
         with above.client() as primary, below.client(timeout_s=60.0) as client, below.client() as other:
             client.call("REPLICAOF", "127.0.0.1", str(above.port))
-            wait_until(lambda: b"link_status:up" in client.call("INFO", "replication").raw, 20, "the link")
+            wait_until(lambda: b"link_status:up" in client.call("INFO", "replication").raw, 60, "the link")
             primary.call("SET", "k", "before")
             assert primary.call("WAIT", "1", "10000").plain() == 1
             steps = slow_steps(client, work)
@@ -131,7 +131,7 @@ def test_a_slow_script_on_a_replica_holds_the_stream_and_loses_none_of_it(slow: 
                 client.send("EXEC")
             else:
                 client.send("EVAL_RO", work, "0", steps)
-            wait_until(lambda: other.call("GET", "k").raw.startswith(b"-BUSY"), 20, "the script to be slow")
+            wait_until(lambda: other.call("GET", "k").raw.startswith(b"-BUSY"), 60, "the script to be slow")
             primary.call("SET", "k", "v")
             primary.call("SELECT", "7")
             for _ in range(100):
@@ -155,7 +155,7 @@ LOOKS_TWICE = (
 def begin_slow_script(client: WireClient, other: WireClient) -> None:
     """Other clients get -BUSY when this returns."""
     client.send("EVAL_RO", LOOKS_TWICE, "0", slow_steps(client, LOOKS_TWICE))
-    wait_until(lambda: other.call("GET", "k").raw.startswith(b"-BUSY"), 20, "the script to be slow")
+    wait_until(lambda: other.call("GET", "k").raw.startswith(b"-BUSY"), 60, "the script to be slow")
 
 
 @pytest.mark.parametrize("mode", ["disabled", "on-empty-db", "swapdb"])

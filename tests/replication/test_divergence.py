@@ -84,7 +84,7 @@ def test_a_lower_proto_max_bulk_len_does_not_apply_to_the_primary():
         synced(server) as (primary, client),
     ):
         primary.send_raw(stream_of(["SET", "k", large], ["APPEND", "k", "y"], ["SET", "later", "1"]))
-        wait_until(lambda: client.get("later"), 30)
+        wait_until(lambda: client.get("later"), 60)
         assert client.strlen("k") == len(large) + 1
 
 
@@ -117,7 +117,7 @@ def test_writes_of_a_newer_primary_mean_the_same_after_a_partial_sync_and_in_the
         other.await_psync()
         other.send_raw(b"+CONTINUE\r\n")
         client.config_set("appendonly", "yes")
-        wait_until(lambda: not client.info()["aof_rewrite_in_progress"], 30)
+        wait_until(lambda: not client.info()["aof_rewrite_in_progress"], 60)
         stream = stream_of(*map(str.split, ["XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD 9", "ARSET a 0 x"]))
         other.send_raw(stream)
         other.await_acknowledgement(len(stream))
@@ -190,7 +190,7 @@ def test_panic_ends_the_replica(behavior):
         synced(server) as (primary, _),
     ):
         primary.send_raw(stream_of(("LPUSH", "k", "x")))
-        assert server.process.wait(30) == 1
+        assert server.process.wait(60) == 1
         assert "propagation-error-behavior" in server.log_tail() and "Traceback" not in server.log_tail()
 
 
@@ -206,4 +206,4 @@ def test_a_replica_that_cannot_persist_continues_only_if_configured_to():
         assert "unable to write to disk" in server.log_tail()
         client.config_set("replica-ignore-disk-write-errors", "no")
         primary.send_raw(stream_of(("SET", "k", "newer")))
-        assert server.process.wait(30) == 1
+        assert server.process.wait(60) == 1

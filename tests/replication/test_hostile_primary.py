@@ -74,7 +74,7 @@ def test_a_snapshot_that_cannot_be_loaded_ends_nothing_but_the_attempt(
     answer = full_answer(snapshot_sent)
     begun = len(answer) - half
     primary.send_raw(answer[:begun])
-    wait_until(lambda: "sync: receiving" in replica.log_tail(), 20, "the beginning of the snapshot")
+    wait_until(lambda: "sync: receiving" in replica.log_tail(), 60, "the beginning of the snapshot")
     with contextlib.suppress(OSError):  # it may have seen enough, and left
         primary.send_raw(answer[begun:])
     serve_well(primary, replica)
@@ -97,7 +97,7 @@ def test_a_function_library_that_does_not_compile_ends_nothing_but_the_attempt(
     primary.await_acknowledgement(len(told))
     primary.await_psync()
     primary.send_raw(full_answer(snapshot(0, functions=(LIBRARY,)), 0, b"6" * 40))
-    wait_until(lambda: "Failed trying to load" in replica.log_tail(), 20, "the refusal")
+    wait_until(lambda: "Failed trying to load" in replica.log_tail(), 60, "the refusal")
     with replica.client() as client:
         assert client.call("EXISTS", "old").plain() == 1
         assert client.call("FCALL_RO", "f", "0").plain() == 7
@@ -137,7 +137,7 @@ def test_a_file_with_an_invalid_history_loads_without_one(stack: ExitStack, tmp_
     with replica.client() as client:
         assert client.call("DBSIZE").plain() == 3
     primary.send_raw(full_answer(snapshot(1), 5) + stream_of(("SET", "k", "v")))
-    wait_until(lambda: REPLICATION_ID.decode() in replica.log_tail(), 20, "the honest history")
+    wait_until(lambda: REPLICATION_ID.decode() in replica.log_tail(), 60, "the honest history")
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])

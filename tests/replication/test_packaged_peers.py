@@ -55,7 +55,7 @@ def fill(client: WireClient, mark: str, streams: bool = True) -> None:
 def follow(replica: ServerProcess, primary: ServerProcess) -> None:
     with replica.client() as client:
         assert client.call("REPLICAOF", "127.0.0.1", str(primary.port)).value == b"OK"
-        wait_until(lambda: b"master_link_status:up" in info(client), 30, "the link")
+        wait_until(lambda: b"master_link_status:up" in info(client), 60, "the link")
 
 
 def content(client: WireClient) -> dict[bytes, Any]:
@@ -86,7 +86,7 @@ def offset(client: WireClient) -> str:
 
 def agree(primary: ServerProcess, replica: ServerProcess) -> None:
     with primary.client() as above, replica.client() as below:
-        wait_until(lambda: offset(above) == offset(below), 30, "equal offsets")
+        wait_until(lambda: offset(above) == offset(below), 60, "equal offsets")
         upper, lower = content(above), content(below)
         assert upper == lower and len(upper) > 200
 
@@ -134,7 +134,7 @@ def test_gossamer_is_its_replica(stack: ExitStack, kind: str, load: str) -> None
         agree(primary, replica)
     with replica.client() as client:
         client.call("CLIENT", "KILL", "TYPE", "master")
-        wait_until(lambda: b"master_link_status:up" in info(client), 30, "the link")
+        wait_until(lambda: b"master_link_status:up" in info(client), 60, "the link")
     agree(primary, replica)
     with primary.client() as client:
         assert b"sync_full:1\r\n" in info(client)

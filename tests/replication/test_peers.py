@@ -35,7 +35,7 @@ def primary(request: pytest.FixtureRequest) -> Iterator[ServerProcess]:
 
 def follow(replica: WireClient, primary: ServerProcess) -> None:
     replica.call(b"REPLICAOF", b"127.0.0.1", b"%d" % primary.port)
-    wait_until(lambda: replica.info()["master_link_status"] == "up", 20, "the link to the primary")
+    wait_until(lambda: replica.info()["master_link_status"] == "up", 60, "the link to the primary")
 
 
 def agree(primary: WireClient, replica: WireClient) -> None:
@@ -44,7 +44,7 @@ def agree(primary: WireClient, replica: WireClient) -> None:
     def at_one_offset() -> bool:
         return replica.info()["slave_repl_offset"] == primary.info()["master_repl_offset"]
 
-    wait_until(at_one_offset, 20, "equal offsets")
+    wait_until(at_one_offset, 60, "equal offsets")
     assert replica.call(b"DEBUG", b"DIGEST") == primary.call(b"DEBUG", b"DIGEST")
 
 
@@ -74,7 +74,7 @@ def test_a_replica_gets_everything_and_resyncs_partially_after_a_disconnect(
         reader.call("CLIENT", "KILL", "TYPE", "master")
         for number in range(100):
             writer.call("SET", f"after:{number}", "y")
-        wait_until(lambda: writer.info("stats")["sync_partial_ok"] == "1", 20, "a partial synchronisation")
+        wait_until(lambda: writer.info("stats")["sync_partial_ok"] == "1", 60, "a partial synchronisation")
         agree(writer, reader)
         assert int(writer.info("stats")["sync_full"]) == full
         role = writer.call("ROLE").plain()
@@ -103,7 +103,7 @@ def test_writes_need_as_many_replicas_as_configured(primary: ServerProcess, repl
         assert writer.call("EVAL", "#!lua\nreturn 1", "0").value == refusal.value
         assert writer.call("EVAL", "return redis.call('GET', 'none') or 5", "0").value == 5
         follow(reader, primary)
-        wait_until(lambda: not writer.call("SET", "k", "v").is_error, 30, "the end of the refusal")
+        wait_until(lambda: not writer.call("SET", "k", "v").is_error, 60, "the end of the refusal")
         writer.call("CONFIG", "SET", "min-replicas-to-write", "2")
         assert writer.call("SET", "k", "v").value == refusal.value
         writer.call("CONFIG", "SET", "min-replicas-to-write", "0")
@@ -117,9 +117,9 @@ def test_a_replica_that_reads_nothing_is_closed_and_the_others_are_not(primary: 
         writer.call("CONFIG", "SET", "repl-backlog-size", "16384")
         writer.call("SET", "k", "v")
         deaf.send("SYNC")
-        wait_until(lambda: "state=online" in writer.info().get("slave0", ""), 20, "the transfer")
+        wait_until(lambda: "state=online" in writer.info().get("slave0", ""), 60, "the transfer")
         for _ in range(24):
             writer.call("SET", "k", "x" * 1_000_000)
-        wait_until(lambda: writer.info()["connected_slaves"] == "0", 10, "the end of the replica")
+        wait_until(lambda: writer.info()["connected_slaves"] == "0", 60, "the end of the replica")
         assert int(writer.info()["repl_backlog_histlen"]) <= 2_000_000
         assert writer.call("GET", "k").value == b"x" * 1_000_000

@@ -33,7 +33,7 @@ class Pair:
         self.target = ProcessTarget(self.primary, compat)
         self.below = ProcessTarget(self.replica, compat)
         self.below.control().call("REPLICAOF", "127.0.0.1", str(self.primary.port))
-        wait_until(lambda: b"master_link_status:up" in text_of(self.below.control()), 20, "the link")
+        wait_until(lambda: b"master_link_status:up" in text_of(self.below.control()), 60, "the link")
 
     def close(self) -> None:
         self.primary.stop()
@@ -44,7 +44,7 @@ class Pair:
         if cut:
             below.call("CLIENT", "KILL", "TYPE", "master")
         wait_until(
-            lambda: offset(above, b"master_repl_offset") == offset(below, b"slave_repl_offset"), 20, "offsets"
+            lambda: offset(above, b"master_repl_offset") == offset(below, b"slave_repl_offset"), 60, "offsets"
         )
         if above.call("DEBUG", "DIGEST") != below.call("DEBUG", "DIGEST"):
             story = content_differences(content_of(self.target), content_of(self.below))

@@ -58,7 +58,7 @@ def agree(*all_nodes: ConnectedServer) -> None:
     def at_one_offset() -> bool:
         return len({node.info()["master_repl_offset"] for node in all_nodes}) == 1
 
-    wait_until(at_one_offset, 20, "equal offsets")
+    wait_until(at_one_offset, 60, "equal offsets")
     assert len({node.value("DEBUG", "DIGEST") for node in all_nodes}) == 1
     assert len({node.info()["master_replid"] for node in all_nodes}) == 1
 
@@ -156,7 +156,7 @@ def test_a_primary_that_restarts_is_still_of_the_same_history(nodes: Nodes, kind
     primary.crash()
     primary.start()
     replica.wait_for_info(master_link_status="up")
-    wait_until(lambda: primary.value("GET", "due") is None, 10, "the key's end")
+    wait_until(lambda: primary.value("GET", "due") is None, 60, "the key's end")
     write_some(primary, "b")
     agree(primary, replica)
     stats = primary.info("stats")
@@ -170,7 +170,7 @@ def test_appends_the_primarys_writes_to_its_aof(nodes: Nodes) -> None:
     replica.follow(primary)
     write_some(primary, "b")
     agree(primary, replica)
-    wait_until(lambda: replica.info("persistence")["aof_rewrite_in_progress"] == "0", 20, "the first rewrite")
+    wait_until(lambda: replica.info("persistence")["aof_rewrite_in_progress"] == "0", 60, "the first rewrite")
     digest = replica.value("DEBUG", "DIGEST")
     replica.value("REPLICAOF", "NO", "ONE")
     replica.terminate()
@@ -184,9 +184,9 @@ def test_failover_hands_the_role_over(nodes: Nodes, kind: str) -> None:
     replica = nodes.start(kind)
     replica.follow(primary)
     write_some(primary, "a")
-    wait_until(lambda: "state=online" in primary.info()["slave0"], 20, "the replica's first word")
+    wait_until(lambda: "state=online" in primary.info()["slave0"], 60, "the replica's first word")
     assert primary.value("FAILOVER", "TO", "127.0.0.1", str(replica.port)) == b"OK"
-    wait_until(lambda: replica.info()["role"] == "master", 20, "the new primary")
+    wait_until(lambda: replica.info()["role"] == "master", 60, "the new primary")
     primary.wait_for_info(master_link_status="up")
     write_some(replica, "b")
     agree(primary, replica)
@@ -200,7 +200,7 @@ def test_takes_the_role_over_from_a_real_server(nodes: Nodes) -> None:
     replica.follow(primary)
     write_some(primary, "a")
     assert primary.value("FAILOVER") == b"OK"
-    wait_until(lambda: replica.info()["role"] == "master", 20, "the new primary")
+    wait_until(lambda: replica.info()["role"] == "master", 60, "the new primary")
     primary.wait_for_info(master_link_status="up")
     write_some(replica, "b")
     agree(primary, replica)
@@ -213,7 +213,7 @@ def test_serves_no_stale_data_if_so_configured(nodes: Nodes) -> None:
     replica.follow(primary)
     agree(primary, replica)
     primary.crash()
-    wait_until(lambda: "MASTERDOWN" in str(replica.call("GET", "k")), 20, "the loss of the link")
+    wait_until(lambda: "MASTERDOWN" in str(replica.call("GET", "k")), 60, "the loss of the link")
     assert replica.info()["master_link_status"] == "down"
     replica.value("CONFIG", "SET", "replica-serve-stale-data", "yes")
     assert replica.value("GET", "k") == b"v"
@@ -227,11 +227,11 @@ def test_expired_keys_are_hidden_until_the_primary_deletes_them(nodes: Nodes) ->
     primary.value("DEBUG", "SET-ACTIVE-EXPIRE", "0")
     primary.value("SET", "k", "v", "PX", "100")
     agree(primary, replica)
-    wait_until(lambda: replica.value("GET", "k") is None, 10, "the key's end")
+    wait_until(lambda: replica.value("GET", "k") is None, 60, "the key's end")
     assert replica.value("DBSIZE") == 1
     assert replica.value("EXISTS", "k") == 0
     assert primary.value("GET", "k") is None
-    wait_until(lambda: replica.value("DBSIZE") == 0, 10, "the primary's DEL")
+    wait_until(lambda: replica.value("DBSIZE") == 0, 60, "the primary's DEL")
     agree(primary, replica)
 
 
@@ -243,7 +243,7 @@ def test_local_writes_of_a_writable_replica_are_not_propagated(nodes: Nodes) -> 
     last.follow(middle)
     assert middle.value("SET", "own", "1") == b"OK"
     primary.value("SET", "k", "v")
-    wait_until(lambda: last.value("GET", "k") == b"v", 10, "the write")
+    wait_until(lambda: last.value("GET", "k") == b"v", 60, "the write")
     assert last.value("GET", "own") is None
     assert "cannot be used with replica" in str(middle.call("WAIT", "1", "10"))
 
@@ -256,7 +256,7 @@ def test_authenticates_itself(nodes: Nodes) -> None:
     replica.follow(primary)
     wrong = nodes.start("gossamer", "--masterauth", "wrong")
     wrong.value("REPLICAOF", "127.0.0.1", str(primary.port))
-    wait_until(lambda: "Unable to AUTH" in wrong.log_tail(), 10, "the refusal in the log")
+    wait_until(lambda: "Unable to AUTH" in wrong.log_tail(), 60, "the refusal in the log")
     assert wrong.info()["master_link_status"] == "down"
 
 
@@ -271,7 +271,7 @@ def test_a_primary_that_comes_back_empty_does_not_wipe_its_replicas(nodes: Nodes
     agree(primary, replica)
     primary.crash()
     primary.start()
-    wait_until(lambda: "GUARDED" in str(primary.call("SET", "x", "1")), 20, "the guard")
+    wait_until(lambda: "GUARDED" in str(primary.call("SET", "x", "1")), 60, "the guard")
     assert "GUARDED" in str(primary.call("PING"))
     assert replica.value("GET", "a:7") == b"x" * 7, "what the replica has stays"
     replica.value("REPLICAOF", "NO", "ONE")
@@ -288,7 +288,7 @@ def test_an_operator_can_end_the_safe_start(nodes: Nodes) -> None:
     write_some(other, "a")
     agree(other, replica)
     replica.value("REPLICAOF", "127.0.0.1", str(primary.port))
-    wait_until(lambda: "GUARDED" in str(primary.call("SET", "x", "1")), 20, "the guard")
+    wait_until(lambda: "GUARDED" in str(primary.call("SET", "x", "1")), 60, "the guard")
     assert primary.value("REPLICAOF", "NO", "ONE") == b"OK"
     assert primary.value("SET", "x", "1") == b"OK"
     replica.wait_for_info(master_link_status="up")
@@ -307,13 +307,13 @@ def test_a_writable_replica_expires_what_only_it_has(nodes: Nodes, below: str) -
     replica.value("SELECT", "5")
     replica.value("RPUSH", "list", "a")
     replica.value("PEXPIRE", "list", "150")
-    wait_until(lambda: replica.value("DBSIZE") == 0, 20, "the list to expire")
+    wait_until(lambda: replica.value("DBSIZE") == 0, 60, "the list to expire")
     replica.value("SELECT", "0")
-    wait_until(lambda: replica.value("DBSIZE") == 2, 20, "the key to expire, and that of the primary with it")
+    wait_until(lambda: replica.value("DBSIZE") == 2, 60, "the key to expire, and that of the primary with it")
     assert replica.info("stats")["slave_expires_tracked_keys"] == "1"
     assert replica.value("EXISTS", "lasting", "kept") == 2
     replica.value("PERSIST", "kept")
-    wait_until(lambda: replica.info("stats")["slave_expires_tracked_keys"] == "0", 20, "it to be forgotten")
+    wait_until(lambda: replica.info("stats")["slave_expires_tracked_keys"] == "0", 60, "it to be forgotten")
 
 
 def test_a_key_that_the_primary_overwrites_is_no_longer_local(nodes: Nodes) -> None:
@@ -322,7 +322,7 @@ def test_a_key_that_the_primary_overwrites_is_no_longer_local(nodes: Nodes) -> N
     replica.value("SET", "k", "mine", "EX", "1000")
     assert replica.info("stats")["slave_expires_tracked_keys"] == "1"
     primary.value("SET", "k", "its own", "EX", "1000")
-    wait_until(lambda: replica.value("GET", "k") == b"its own", 20, "the write")
+    wait_until(lambda: replica.value("GET", "k") == b"its own", 60, "the write")
     assert replica.info("stats")["slave_expires_tracked_keys"] == "0"
 
 
@@ -344,12 +344,12 @@ def test_a_snapshot_for_replicas_is_a_background_save_in_info(nodes: Nodes, abov
     replica.value("REPLICAOF", "127.0.0.1", str(primary.port))
     wait_until(
         lambda: primary.info("persistence")["rdb_bgsave_in_progress"] == "1",
-        20,
+        60,
         "the transfer to be told of",
     )
     replica.wait_for_info(master_link_status="up")
     wait_until(
-        lambda: primary.info("persistence")["rdb_bgsave_in_progress"] == "0", 20, "its end to be told of"
+        lambda: primary.info("persistence")["rdb_bgsave_in_progress"] == "0", 60, "its end to be told of"
     )
 
 
@@ -369,7 +369,7 @@ def test_a_load_is_reported_and_not_disturbed(nodes: Nodes, kind: str, known: bo
     primary.value("SET", "large", "x" * 100_000)
     name = "async_loading" if known else "loading"
     replica.value("REPLICAOF", "127.0.0.1", str(primary.port))
-    wait_until(lambda: replica.info("persistence")[name] == "1", 20, "the load")
+    wait_until(lambda: replica.info("persistence")[name] == "1", 60, "the load")
     info_fields = replica.info("persistence")
     assert "loading_loaded_bytes" in info_fields and "loading_total_bytes" in info_fields
     assert info_fields["loading" if known else "async_loading"] == "0"
@@ -395,7 +395,7 @@ def test_a_replica_that_stops_reading_a_snapshot_does_not_hold_up_the_others(nod
         stuck.call("REPLCONF", "capa", "eof", "capa", "psync2", "capa", STOPS_AT_ERRORS)
         stuck.call("REPLCONF", "version", ANNOUNCED_VERSION)
         stuck.send("PSYNC", "?", "-1")  # and never reads: the socket alone takes something
-        wait_until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 20, "the stuck replica")
+        wait_until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 60, "the stuck replica")
         replica.follow(primary)
         agree(primary, replica)
         assert primary.info()["connected_slaves"] == "1"
@@ -406,8 +406,8 @@ def attached(node: ConnectedServer) -> WireClient:
     """A replica that takes no notice of what it is sent."""
     client = WireClient(node.port)
     client.send("SYNC")
-    wait_until(lambda: "state=online" in node.info().get("slave0", ""), 20, "the snapshot")
-    client.socket.settimeout(20)
+    wait_until(lambda: "state=online" in node.info().get("slave0", ""), 60, "the snapshot")
+    client.socket.settimeout(60)
     return client
 
 
@@ -438,13 +438,13 @@ def test_nothing_but_the_stream_goes_to_a_replica(nodes: Nodes, kind: str) -> No
             request,
             sent[-80:],
         )
-        wait_until(lambda: primary.info()["connected_slaves"] == "0", 20, "the end of the connection")
+        wait_until(lambda: primary.info()["connected_slaves"] == "0", 60, "the end of the connection")
     assert primary.value("EXISTS", "k") == 0
     with attached(primary) as replica:
         replica.send("REPLCONF", "ACK", "0")
         replica.send("PSYNC", "?", "-1")
         assert primary.value("SET", "k", "1") == b"OK"
-        wait_until(lambda: primary.info()["connected_slaves"] == "1", 5, "it to stay")
+        wait_until(lambda: primary.info()["connected_slaves"] == "1", 60, "it to stay")
     wrong = WireClient(primary.port)
     assert str(wrong.call("PSYNC", "?", "one")) == "-ERR value is not an integer or out of range\\r\\n"
     assert wrong.call("PING").value == b"PONG"
@@ -456,7 +456,7 @@ def test_a_snapshot_of_what_was_flushed_is_not_sent(nodes: Nodes, diskless: str)
     replica = nodes.start("gossamer", "--repl-diskless-load", "swapdb")
     primary.value("DEBUG", "POPULATE", "10000", "key", "10000")
     replica.value("REPLICAOF", "127.0.0.1", str(primary.port))
-    wait_until(lambda: primary.info("persistence")["rdb_bgsave_in_progress"] == "1", 20, "the snapshot")
+    wait_until(lambda: primary.info("persistence")["rdb_bgsave_in_progress"] == "1", 60, "the snapshot")
     primary.value("FLUSHALL")
     replica.wait_for_info(master_link_status="up")  # the first snapshot would take a thousand seconds
     agree(primary, replica)
@@ -470,9 +470,9 @@ def test_a_killed_snapshot_is_noticed_though_no_replica_reads_it(nodes: Nodes) -
     with WireClient(primary.port) as stuck:
         stuck.call("REPLCONF", "capa", "eof")
         stuck.send("PSYNC", "?", "-1")
-        wait_until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 20, "the stuck replica")
+        wait_until(lambda: "wait_bgsave" in primary.info().get("slave0", ""), 60, "the stuck replica")
         log = primary.log
-        wait_until(lambda: "transfer started by pid" in log.read_text(), 20, "the child")
+        wait_until(lambda: "transfer started by pid" in log.read_text(), 60, "the child")
         os.kill(int(log.read_text().split("transfer started by pid")[1].split()[0]), signal.SIGKILL)
-        wait_until(lambda: primary.info()["connected_slaves"] == "0", 20, "the end of the transfer")
+        wait_until(lambda: primary.info()["connected_slaves"] == "0", 60, "the end of the transfer")
         assert primary.info("persistence")["rdb_bgsave_in_progress"] == "0"

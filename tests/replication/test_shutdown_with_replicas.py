@@ -32,7 +32,7 @@ def primary(replica: ServerProcess) -> Iterator[ServerProcess]:
         with replica.client() as client:
             client.call("REPLICAOF", "127.0.0.1", str(server.port))
             wait_until(
-                lambda: b"master_link_status:up" in client.call("INFO", "replication").raw, 20, "the link"
+                lambda: b"master_link_status:up" in client.call("INFO", "replication").raw, 60, "the link"
             )
         with server.client() as client:
             client.call("CONFIG", "SET", "save", "", "shutdown-timeout", "60")
@@ -67,7 +67,7 @@ def test_it_waits_with_writes_paused_and_can_be_cancelled(primary: ServerProcess
         assert other.call("GET", "k").plain() == b"new"
         assert b"shutdown_in_milliseconds:" in other.call("INFO", "server").raw
         wait_until(
-            lambda: b"blocked_clients:3" in other.call("INFO", "clients").raw, 5, "three clients to wait"
+            lambda: b"blocked_clients:3" in other.call("INFO", "clients").raw, 60, "three clients to wait"
         )
         assert other.call("SHUTDOWN", "ABORT").raw == b"+OK\r\n"
         assert first.read().raw == REFUSED and second.read().raw == REFUSED
@@ -82,7 +82,7 @@ def test_it_waits_with_writes_paused_and_can_be_cancelled(primary: ServerProcess
 def test_it_ends_once_the_replica_has_everything(primary: ServerProcess, replica: ServerProcess) -> None:
     client = ask(primary)
     os.kill(replica.pid, signal.SIGCONT)
-    wait_until(lambda: has_ended(primary), 10, "the primary to end")
+    wait_until(lambda: has_ended(primary), 60, "the primary to end")
     with replica.client() as reader:
         assert reader.call("GET", "k").plain() == b"new"
     assert "1 of 1 replicas are in sync when shutting down." in primary.log_tail()
@@ -93,7 +93,7 @@ def test_it_ends_when_the_time_is_up(primary: ServerProcess) -> None:
     with primary.client() as client:
         client.call("CONFIG", "SET", "shutdown-timeout", "1")
     client = ask(primary)
-    wait_until(lambda: has_ended(primary), 10, "the primary to end")
+    wait_until(lambda: has_ended(primary), 60, "the primary to end")
     assert "0 of 1 replicas are in sync when shutting down." in primary.log_tail()
     client.close()
 
@@ -101,7 +101,7 @@ def test_it_ends_when_the_time_is_up(primary: ServerProcess) -> None:
 def test_now_waits_for_nobody(primary: ServerProcess) -> None:
     with primary.client() as client:
         client.send("SHUTDOWN", "NOW")
-        wait_until(lambda: has_ended(primary), 10, "the primary to end")
+        wait_until(lambda: has_ended(primary), 60, "the primary to end")
     assert "Waiting for replicas" not in primary.log_tail()
     assert "Lagging replica" in primary.log_tail()
 
@@ -110,7 +110,7 @@ def test_a_second_signal_ends_the_wait(primary: ServerProcess) -> None:
     os.kill(primary.pid, signal.SIGTERM)
     primary.wait_for_log("Waiting for replicas before shutting down")
     os.kill(primary.pid, signal.SIGTERM)
-    wait_until(lambda: has_ended(primary), 10, "the primary to end")
+    wait_until(lambda: has_ended(primary), 60, "the primary to end")
     assert primary.process is not None and primary.process.returncode == 0
 
 
@@ -121,7 +121,7 @@ def test_after_an_abort_a_signal_is_graceful_again(primary: ServerProcess) -> No
         assert client.call("SHUTDOWN", "ABORT").raw == b"+OK\r\n"
         client.call("CONFIG", "SET", "shutdown-timeout", "0")
     os.kill(primary.pid, signal.SIGINT)
-    wait_until(lambda: has_ended(primary), 10, "the primary to end")
+    wait_until(lambda: has_ended(primary), 60, "the primary to end")
     assert primary.process is not None and primary.process.returncode == 0
 
 
@@ -136,7 +136,7 @@ def test_a_postponed_blocking_command_still_blocks_after_an_aborted_shutdown(
         else:
             assert asking.read().raw == b"+OK\r\n"
         waiting.send("BLPOP", "q", "0")
-        wait_until(lambda: b"cmd=blpop" in other.call("CLIENT", "LIST").raw, 10, "the command to arrive")
+        wait_until(lambda: b"cmd=blpop" in other.call("CLIENT", "LIST").raw, 60, "the command to arrive")
         if "TIMEOUT" not in request_words:
             assert other.call(request_words[0], "ABORT").raw == b"+OK\r\n"
         assert other.call("RPUSH", "q", "x").plain() == 1

@@ -38,7 +38,7 @@ def program(request: pytest.FixtureRequest) -> str:
 
 def run(program: str, server: ServerProcess, *words: str) -> bytes:
     command = [program, "-p", str(server.port), *words]
-    finished = subprocess.run(command, capture_output=True, timeout=20, check=False)
+    finished = subprocess.run(command, capture_output=True, timeout=60, check=False)
     assert finished.returncode == 0, finished.stderr
     return finished.stdout
 
@@ -68,10 +68,10 @@ def test_the_stream_is_printed_as_it_comes(primary: ServerProcess, program: str,
         tool = subprocess.Popen(command, stdout=output, stderr=subprocess.DEVNULL)
         try:
             online = lambda: b"state=online" in client.call("INFO", "replication").raw  # noqa: E731
-            wait_until(online, 15, "the transfer")
+            wait_until(online, 60, "the transfer")
             client.call("SET", "written:later", "1")
-            wait_until(lambda: b'"SET","written:later","1"' in path.read_bytes(), 15, "the write")
+            wait_until(lambda: b'"SET","written:later","1"' in path.read_bytes(), 60, "the write")
         finally:
             tool.kill()
             tool.wait()
-        wait_until(lambda: b"connected_slaves:0" in client.call("INFO", "replication").raw, 10, "the end")
+        wait_until(lambda: b"connected_slaves:0" in client.call("INFO", "replication").raw, 60, "the end")

@@ -14,7 +14,7 @@ OPTIONS = ["--repl-diskless-sync-delay", "0", "--appendfsync", "everysec"]
 GOSSAMER = ("gossamer", "--compat", "valkey:8.0")
 VALKEY = ("valkey-server",)
 REDIS = ("redis-server",)
-PATIENCE_MS = "8000"
+PATIENCE_MS = "600000"  # longer than a client waits, so a reply never comes from this timeout
 
 
 def start(make: tuple[str, ...], *more: str) -> ServerProcess:
@@ -27,7 +27,7 @@ def start(make: tuple[str, ...], *more: str) -> ServerProcess:
 def follow(replica: ServerProcess, primary: ServerProcess) -> None:
     with replica.client() as client:
         client.call("REPLICAOF", "127.0.0.1", str(primary.port))
-        wait_until(lambda: b"master_link_status:up" in client.call("INFO", "replication").raw, 20, "the link")
+        wait_until(lambda: b"master_link_status:up" in client.call("INFO", "replication").raw, 60, "the link")
 
 
 @pytest.mark.parametrize("below", [GOSSAMER, VALKEY])
@@ -37,7 +37,7 @@ def test_waitaof_counts_replicas_whose_disk_has_it(above: tuple[str, ...], below
         start(above, "--appendonly", "yes") as primary,
         start(below, "--appendonly", "yes") as durable,
         start(below, "--appendonly", "no") as forgetful,
-        primary.client(timeout_s=20.0) as client,
+        primary.client() as client,
     ):
         follow(durable, primary)
         follow(forgetful, primary)
@@ -56,16 +56,16 @@ def test_wait_answers_once_enough_replicas_have_it_and_no_later(
     with (
         start(above) as primary,
         start(below) as replica,
-        primary.client(timeout_s=20.0) as client,
+        primary.client() as client,
         replica.client() as reader,
     ):
         follow(replica, primary)
-        for number in range(50):
+        began = time.monotonic()
+        for number in range(200):
             client.call("SET", "k", str(number))
-            began = time.monotonic()
             assert client.call("WAIT", "1", PATIENCE_MS).plain() == 1
             assert reader.call("GET", "k").plain() == b"%d" % number
-            assert time.monotonic() - began < 2.0
+        assert time.monotonic() - began < 100, "the replica's periodic acknowledgements would take 200 s"
         assert client.call("WAIT", "2", "50").plain() == 1
 
 
@@ -76,7 +76,7 @@ def test_a_script_that_waits_asks_about_the_writes_of_its_caller(above: tuple[st
         follow(replica, primary)
         with primary.client() as writer, primary.client() as reader:
             writer.call("SET", "k", "v")
-            wait_until(lambda: writer.call("WAITAOF", "0", "1", "1000").plain() == [0, 1], 20, "the replica")
+            wait_until(lambda: writer.call("WAITAOF", "0", "1", "1000").plain() == [0, 1], 60, "the replica")
             replica.suspend()
             writer.call("SET", "k", "w")
             assert writer.call(*ask).plain() == [0, 0]

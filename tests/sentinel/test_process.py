@@ -133,7 +133,7 @@ def test_a_simulated_failure_ends_the_process() -> None:
             client.send("SENTINEL", "FAILOVER", NAME)
             process = sentinel.process
             assert process is not None
-            assert process.wait(10.0) == 99
+            assert process.wait(60) == 99
         assert sentinel.has_logged("+elected-leader")
         assert not sentinel.has_logged("+promoted-slave")
 

@@ -26,7 +26,7 @@ def group() -> Iterator[SentinelGroup]:
 
 def test_a_client_finds_the_primary_and_follows_it(group: SentinelGroup) -> None:
     places = [("127.0.0.1", each.port) for each in group.sentinels]
-    finder = redis_sentinel.Sentinel(places, socket_timeout=2.0)
+    finder = redis_sentinel.Sentinel(places, socket_timeout=60)
     old, new = (each.port for each in group.servers)
     assert finder.discover_master(NAME) == ("127.0.0.1", old)
     assert finder.discover_slaves(NAME) == [("127.0.0.1", new)]

@@ -73,7 +73,7 @@ class Stage:
         connection = Connection(self.instance.link, self.instance, purpose, 0)
         self.links.open(connection)
         peer, _ = self.listener.accept()
-        peer.settimeout(5.0)
+        peer.settimeout(60)
         return connection, peer
 
     def iterate_until(self, condition: Callable[[], bool]) -> None:

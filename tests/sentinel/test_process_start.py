@@ -19,7 +19,7 @@ def gossamer(*words: str) -> subprocess.CompletedProcess[str]:
         [sys.executable, "-m", "gossamer", *words],
         capture_output=True,
         text=True,
-        timeout=20,
+        timeout=60,
         env=environment,
     )
 

@@ -50,10 +50,10 @@ def test_a_renewed_certificate_is_loaded_and_a_broken_one_is_not(tmp_path):
     server, port = start(tmp_path, "--tls-auto-reload-interval", "1", "--log-format", "json")
     with server:
         (tmp_path / "server.pem").write_text("half written")
-        wait_until(lambda: "were not reloaded" in server.log_tail(), 30)
+        wait_until(lambda: "were not reloaded" in server.log_tail(), 60)
         assert visit(port)[1] == "first.example"
         issue_server_certificate(tmp_path, "second.example")
-        wait_until(lambda: visit(port)[1] == "second.example", 30, pause_s=0.2)
+        wait_until(lambda: visit(port)[1] == "second.example", 60, pause_s=0.2)
         lines = [json.loads(line) for line in server.log.read_text().splitlines()]
         assert ("primary", "TLS certificates reloaded") in [(line["role"], line["message"]) for line in lines]
 

@@ -31,10 +31,10 @@ def test_a_snapshot_that_is_cancelled_is_no_failure_and_begun_again(kind: str) -
     with start(kind, "--save", "1 1", "--rdb-key-save-delay", "1000000") as server, server.client() as client:
         client.call("DEBUG", "POPULATE", "100")
         client.call("SET", "k", "v")
-        wait_until(lambda: len(savers(server)) == 1, 20, "the first snapshot")
-        wait_until(lambda: bool(list(server.directory.glob("temp-*.rdb"))), 20, "the child to be at work")
+        wait_until(lambda: len(savers(server)) == 1, 60, "the first snapshot")
+        wait_until(lambda: bool(list(server.directory.glob("temp-*.rdb"))), 60, "the child to be at work")
         os.kill(int(savers(server)[0]), signal.SIGUSR1)
-        wait_until(lambda: len(savers(server)) == 2, 20, "the second")
+        wait_until(lambda: len(savers(server)) == 2, 60, "the second")
         assert "terminated by signal 10" in server.log.read_text()
         assert b"rdb_last_bgsave_status:ok" in client.call("INFO", "persistence").raw
         assert client.call("SET", "k", "w").plain() == b"OK"
@@ -46,7 +46,7 @@ def test_a_rewrite_does_not_wait_for_the_cron(kind: str) -> None:
         client.call("SET", "k", "v")
         client.call("DEBUG", "PAUSE-CRON", "1")
         assert b"started" in client.call("BGREWRITEAOF").raw
-        wait_until(lambda: "rewriting started by pid" in server.log.read_text(), 20, "the child")
+        wait_until(lambda: "rewriting started by pid" in server.log.read_text(), 60, "the child")
 
 
 @pytest.mark.parametrize("kind", KINDS)

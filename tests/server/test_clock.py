@@ -124,7 +124,7 @@ def test_a_sentinel_whose_wall_clock_is_set_finds_a_dead_primary(
         sentinel = group.sentinels[0]
         group.servers[0].crash()
         set_wall_clock(tmp_path, moved_s)
-        wait_until(lambda: sentinel.has_logged("+odown"), 20.0, "the primary to be found dead")
+        wait_until(lambda: sentinel.has_logged("+odown"), 60, "the primary to be found dead")
         assert not sentinel.has_logged("+tilt")
         assert 2000 <= int(sentinel.state("SENTINEL", "MASTER", NAME)["last-ok-ping-reply"]) < 60_000
         told_us = sentinel.info("server")["server_time_usec"]

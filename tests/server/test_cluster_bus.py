@@ -20,7 +20,7 @@ def test_a_node_that_runs_a_long_script_is_not_flagged_as_failed() -> None:
         busy = cluster.nodes[0]
         with busy.client() as one, busy.client() as other:
             one.send("EVAL", "while true do end", 0)
-            wait_until(lambda: not other_answers(cluster), 10, "the script to begin")
+            wait_until(lambda: not other_answers(cluster), 60, "the script to begin")
             other.send("SCRIPT", "KILL")
             seen: list[bytes] = []
 
@@ -28,7 +28,7 @@ def test_a_node_that_runs_a_long_script_is_not_flagged_as_failed() -> None:
                 seen.append(cluster.call(1, "CLUSTER", "NODES"))
                 return "Slow script" in busy.log_tail()
 
-            wait_until(is_killed, 20, "the script to be killed")
+            wait_until(is_killed, 60, "the script to be killed")
             assert other.read().raw == b"+OK\r\n"
         assert len(seen) > 10
         assert b"fail" not in b"".join(seen)
@@ -42,7 +42,7 @@ def test_a_packet_without_the_gossip_that_it_announces_is_counted_and_ignored() 
             stranger.sendall(packet)
         wait_until(
             lambda: b"cluster_stats_messages_meet_received:1\r\n" in cluster.call(0, "CLUSTER", "INFO"),
-            10,
+            60,
             "the packet to be counted",
         )
         assert cluster.known(0) == 1

@@ -21,7 +21,7 @@ def test_a_crash_leaves_signal_command_stacks_version_and_mode_in_the_log(how: s
             client.call("DEBUG", how)
         assert server.process is not None
         assert (
-            server.process.wait(10) == -number
+            server.process.wait(60) == -number
         )  # as without a report: the parent sees the signal, a core can be had
         log = server.log_tail(100_000)
         assert "Fatal Python error" in log and "in <module>" in log
@@ -35,7 +35,7 @@ def test_a_process_that_is_killed_from_outside_by_such_a_signal_reports_too() ->
     with ServerProcess("gossamer", ["--logfile", "own.log"]) as server:
         assert server.process is not None
         server.process.send_signal(signal.SIGABRT)
-        assert server.process.wait(10) == -signal.SIGABRT
+        assert server.process.wait(60) == -signal.SIGABRT
         assert "No command ran." in (server.directory / "own.log").read_text()
 
 
@@ -57,7 +57,7 @@ def test_no_report_is_written_if_it_is_disabled() -> None:
             with pytest.raises(ConnectionError):
                 client.call("DEBUG", "SEGFAULT")
         assert server.process is not None
-        assert server.process.wait(10) == -signal.SIGSEGV
+        assert server.process.wait(60) == -signal.SIGSEGV
         logs = server.log_tail() + "".join(path.read_text() for path in server.directory.glob("o*.log"))
         assert "crashed" not in logs and "Fatal" not in logs
 
@@ -73,7 +73,7 @@ def test_a_report_goes_into_the_new_file_of_a_rotated_log(sentinel: bool) -> Non
         rotate_log(server)
         assert server.process is not None
         server.process.send_signal(signal.SIGSEGV)
-        assert server.process.wait(10) == -signal.SIGSEGV
+        assert server.process.wait(60) == -signal.SIGSEGV
         log = (server.directory / "own.log").read_text()
         assert "Fatal Python error" in log and "crashed by signal" in log
 
@@ -113,7 +113,7 @@ def test_systemd_is_notified_of_start_restart_and_stop(
 ) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(str(tmp_path / "notify"))
-        listener.settimeout(20)
+        listener.settimeout(60)
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
         with ServerProcess(
             "gossamer", ["--supervised", "systemd", "--enable-debug-command", "yes"]

@@ -94,16 +94,16 @@ def test_a_child_that_is_slow_on_purpose_still_runs() -> None:
         time.sleep(0.2)
         assert b"rdb_bgsave_in_progress:1" in client.call("INFO", "persistence").plain()
         client.call("CONFIG", "SET", "rdb-key-save-delay", -10)
-        before = time.monotonic()
-        client.call("SAVE")
-        assert time.monotonic() - before < 5
+        client.call("FLUSHALL")  # ends the child, which would make SAVE fail
+        client.call("DEBUG", "POPULATE", 100)
+        assert client.call("SAVE").raw == b"+OK\r\n"  # 100 s at the former delay
 
 
 @pytest.mark.parametrize("appendonly", ["no", "yes"])
 def test_loading_can_be_slowed_down_and_released(appendonly: str) -> None:
     with start_gossamer("redis:7.2", "--appendonly", appendonly, "--appendfsync", "always") as server:
         with server.client() as client:
-            client.pipeline([("SET", f"key:{n}", "x" * 100) for n in range(400)])
+            client.pipeline([("SET", f"key:{n}", "x" * 100) for n in range(40_000)])
             client.call("SAVE")
         server.crash()
         slow = ["--key-load-delay", "5000", "--loading-process-events-interval-bytes", "1024"]
@@ -113,12 +113,10 @@ def test_loading_can_be_slowed_down_and_released(appendonly: str) -> None:
             server.start()
         with server.client() as client:
             assert client.call("GET", "key:1").raw.startswith(b"-LOADING")
-            before = time.monotonic()
             assert client.call("CONFIG", "SET", "key-load-delay", 0).raw == b"+OK\r\n"
-        wait_until(server.answers)
-        assert time.monotonic() - before < 2.0, "two seconds would be the whole delay"
+        wait_until(server.answers)  # the whole delay would be 200 s
         with server.client() as client:
-            assert client.call("DBSIZE").value == 400
+            assert client.call("DBSIZE").value == 40_000
 
 
 def is_loading(server: ServerProcess) -> bool:

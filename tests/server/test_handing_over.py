@@ -25,7 +25,7 @@ def pair(request: pytest.FixtureRequest) -> Iterator[ClusterOfProcesses]:
     with cluster:
         for number in range(KEYS):
             assert cluster.call(0, "SET", f"k{number}", number) == b"+OK\r\n"
-        wait_until(lambda: cluster.call(1, "DBSIZE") == b":%d\r\n" % KEYS, 20, "the replica")
+        wait_until(lambda: cluster.call(1, "DBSIZE") == b":%d\r\n" % KEYS, 60, "the replica")
         yield cluster
 
 
@@ -45,6 +45,6 @@ def test_a_primary_that_comes_back_without_its_data_does_not_wipe_its_replica(
 ) -> None:
     pair.nodes[0].crash()
     pair.nodes[0].start()
-    wait_until(lambda: leads(pair, 1) and not leads(pair, 0), 20, "the replica to take over")
+    wait_until(lambda: leads(pair, 1) and not leads(pair, 0), 60, "the replica to take over")
     assert pair.call(1, "DBSIZE") == b":%d\r\n" % KEYS
-    wait_until(lambda: pair.call(0, "DBSIZE") == b":%d\r\n" % KEYS, 20, "the data to come back")
+    wait_until(lambda: pair.call(0, "DBSIZE") == b":%d\r\n" % KEYS, 60, "the data to come back")

@@ -16,7 +16,7 @@ def reply_of(client, *words):
 
 def answers(port, host="127.0.0.1"):
     try:
-        with socket.create_connection((host, port), timeout=2) as connection:
+        with socket.create_connection((host, port), timeout=60) as connection:
             connection.sendall(b"PING\r\n")
             return connection.recv(100) == b"+PONG\r\n"
     except OSError:
@@ -104,7 +104,7 @@ def tls_connection(directory, port, with_certificate=True):
     context.load_verify_locations(directory / "a.crt")
     if with_certificate:
         context.load_cert_chain(directory / "a.crt", directory / "a.key")
-    return context.wrap_socket(socket.create_connection(("127.0.0.1", port), timeout=10))
+    return context.wrap_socket(socket.create_connection(("127.0.0.1", port), timeout=60))
 
 
 def read_exactly(connection, size):
@@ -185,7 +185,7 @@ def test_redis_cli_speaks_tls_with_it(certificate):
         said = subprocess.run(
             ["redis-cli", "--tls", "-p", str(port), *options, "PING"],
             capture_output=True,
-            timeout=20,
+            timeout=60,
             check=False,
         )
     assert said.stdout == b"PONG\n"

@@ -55,7 +55,7 @@ class World:
 
     def connect(self) -> tuple[socket.socket, Loop]:
         ours, theirs = socket.socketpair()
-        theirs.settimeout(5)
+        theirs.settimeout(60)
         self.connection = adopt(self.loop, ours, b"peer", b"local")
         return theirs, self.loop
 

@@ -23,7 +23,7 @@ def serve(*arguments, **options):
         capture_output=True,
         text=True,
         env=environment,
-        timeout=30,
+        timeout=60,
         check=False,
         **options,
     )
@@ -114,7 +114,7 @@ def test_a_signal_ends_it_with_status_0_and_removes_the_pid_file(tmp_path, numbe
     with ServerProcess("gossamer", ["--pidfile", str(pid_file)]) as server:
         assert pid_file.read_text() == f"{server.pid}\n"
         os.kill(server.pid, number)
-        assert server.process is not None and server.process.wait(10) == 0
+        assert server.process is not None and server.process.wait(60) == 0
         assert not pid_file.exists()
         assert f"Received {number.name} scheduling shutdown" in server.log_tail()
 
@@ -146,11 +146,11 @@ def test_a_daemon_leaves_the_terminal_and_writes_its_pid(tmp_path):
         "--logfile", str(log), "--save", "",
     )  # fmt: skip
     assert result.returncode == 0
-    wait_until(lambda: log.exists() and "Ready to accept connections" in log.read_text(), 15, "the daemon")
+    wait_until(lambda: log.exists() and "Ready to accept connections" in log.read_text(), 60, "the daemon")
     pid = int(pid_file.read_text())
     assert os.getsid(pid) == pid
     os.kill(pid, signal.SIGTERM)
-    wait_until(lambda: not pid_file.exists(), 10, "the daemon's end")
+    wait_until(lambda: not pid_file.exists(), 60, "the daemon's end")
 
 
 def test_the_logo_shows_the_process_id(tmp_path):

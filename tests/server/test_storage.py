@@ -141,7 +141,7 @@ def test_a_child_keeps_no_port_busy() -> None:
                 return True
             return False
 
-        wait_until(is_refused, 10, "the child to close the socket")
+        wait_until(is_refused, 60, "the child to close the socket")
     finally:
         processes.kill(child)
 
@@ -171,7 +171,7 @@ def test_a_child_does_not_outlive_a_server_that_is_killed() -> None:
         child = next(word for word in words if word.isdigit())
         parent.kill()
         parent.wait()
-        wait_until(lambda: not is_running(child), 10, "the end of the child")
+        wait_until(lambda: not is_running(child), 60, "the end of the child")
 
 
 def is_running(process_id: str) -> bool:

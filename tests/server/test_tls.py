@@ -273,7 +273,7 @@ def test_a_replica_follows_over_tls(certificates, kind):
         ):
             writer.call("SET", "k", "v" * 100_000)
             reader.call("REPLICAOF", "127.0.0.1", str(ports[0]))
-            wait_until(lambda: b"link_status:up" in reader.call("INFO", "replication").raw, 20, "the link")
+            wait_until(lambda: b"link_status:up" in reader.call("INFO", "replication").raw, 60, "the link")
             writer.call("APPEND", "k", "w" * 200_000)
             assert writer.call("WAIT", "1", "10000").value == 1
             assert reader.call("STRLEN", "k").value == 300_000

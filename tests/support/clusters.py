@@ -15,7 +15,7 @@ from support.wire import Argument, parse_info
 
 SLOTS = 16384
 NODE_TIMEOUT_MS = 2000
-JOIN_TIMEOUT_S = 30.0
+JOIN_TIMEOUT_S = 60.0
 MEETINGS = 3
 
 

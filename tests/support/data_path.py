@@ -70,7 +70,7 @@ def add_empty_primary(cluster):
         type(first)(first.kind, [*first.arguments, "--cluster-port", str(cluster.bus_ports[-1])])
     )
     cluster.meet()
-    wait_until(lambda: b"cluster_state:ok" in cluster.call(-1, "CLUSTER", "INFO"), 30)
+    wait_until(lambda: b"cluster_state:ok" in cluster.call(-1, "CLUSTER", "INFO"), 60)
     return cluster.nodes[-1]
 
 
@@ -92,4 +92,4 @@ def move_slot(cluster):
         open_slot(cluster, do(first, f"CLUSTER GETKEYSINSLOT {SLOT} 1000"))
         for node in (last, first):
             do(node, f"CLUSTER SETSLOT {SLOT} NODE {cluster.node_id(-1)}")
-    wait_until(lambda: cluster.call(0, "EXISTS", "{b}").startswith(b"-MOVED"), 30)
+    wait_until(lambda: cluster.call(0, "EXISTS", "{b}").startswith(b"-MOVED"), 60)

@@ -84,7 +84,7 @@ def view(server):
     """The values, and the results of queries once every index is built."""
     indexes = sorted(do(server, "FT._LIST"))
     wait_until(
-        lambda: not any(int(pairs(do(server, ["FT.INFO", name]))[b"indexing"]) for name in indexes), 30
+        lambda: not any(int(pairs(do(server, ["FT.INFO", name]))[b"indexing"]) for name in indexes), 60
     )
     everything = [["FT.SEARCH", name, "@n:[0 9]", "SORTBY", "n", "RETURN", 1, "n"] for name in indexes]
     results = [do(server, each) for each in QUERIES + everything]

@@ -272,7 +272,7 @@ def main() -> None:
     def show() -> None:
         print("open" if is_open() else "cut")
 
-    wait_until(is_open, 10.0, "a bridge that carries something")  # the kernel takes up to a second
+    wait_until(is_open, 60, "a bridge that carries something")  # the kernel takes up to a second
     show()
     network.cut([a], [b])
     show()

@@ -10,7 +10,7 @@ def attach(replica, primary):
         source.call("CONFIG", "SET", "repl-diskless-sync-delay", "0")
         client.call("REPLICAOF", "127.0.0.1", primary.port)
         wait_until(
-            lambda: b"master_link_status:up" in client.call("INFO", "replication").raw, 30, "the full sync"
+            lambda: b"master_link_status:up" in client.call("INFO", "replication").raw, 60, "the full sync"
         )
         catch_up(source)
 

@@ -99,7 +99,7 @@ class StillNode:
     def await_state(self, state: bytes) -> None:
         wait_until(
             lambda: b"cluster_state:" + state in self.client.call("CLUSTER", "INFO").raw,
-            20.0,
+            60,
             f"state {state!r}",
         )
 

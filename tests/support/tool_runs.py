@@ -216,8 +216,8 @@ class Stage(ExitStack):
     @cached_property
     def pair(self):
         replica = self.start("--replicaof", "127.0.0.1", str(self.primary.port))
-        wait_until(lambda: b"master_link_status:up" in replica.value("INFO"), 30, "the replica")
-        wait_until(lambda: b"state=online" in self.primary.value("INFO"), 30, "the primary")
+        wait_until(lambda: b"master_link_status:up" in replica.value("INFO"), 60, "the replica")
+        wait_until(lambda: b"state=online" in self.primary.value("INFO"), 60, "the primary")
         return self.primary
 
     @property

@@ -66,14 +66,14 @@ def test_another_thread_kills_a_script(how):
             with suppress(redis.ResponseError):
                 return make().script_kill()
 
-        wait_until(kill, 30, "SCRIPT KILL")
+        wait_until(kill, 60, "SCRIPT KILL")
         assert "killed by user" in str(running.exception(30))
 
 
 def test_a_reset_ends_another_threads_script():
     with ThreadPoolExecutor() as pool, gossamer.Server() as server:
         running = pool.submit(server.client(retry=None).eval, FOREVER, 0)
-        wait_until(server.running().runs_script, 30, "the script")
+        wait_until(server.running().runs_script, 60, "the script")
         server.reset()
         assert isinstance(running.exception(30), redis.RedisError) and server.client().ping()
 

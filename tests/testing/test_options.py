@@ -32,7 +32,7 @@ def test_the_data_in_dir_outlasts_the_server(process, persistence, tmp_path, mon
 def test_save_points_count_while_no_client_calls(tmp_path):
     with gossamer.Server(dir=tmp_path, save=(1, 1)) as server:
         server.execute("SET", "a", 1)
-        wait_until((tmp_path / "dump.rdb").exists, 30, "the snapshot")
+        wait_until((tmp_path / "dump.rdb").exists, 60, "the snapshot")
         server.kill()
         server.restart()
         assert server.execute("GET", "a") == b"1"
@@ -95,7 +95,7 @@ def test_an_explicit_primary_is_followed():
     with gossamer.Server() as primary:
         primary.execute("SET", "a", 1)
         with gossamer.Server(replicaof=("127.0.0.1", primary.port)) as replica:
-            wait_until(lambda: b"link_status:up" in replica.execute("INFO"), 30, "the replication")
+            wait_until(lambda: b"link_status:up" in replica.execute("INFO"), 60, "the replication")
             assert replica.execute("GET", "a") == b"1"
 
 

@@ -57,7 +57,7 @@ def test_a_test_server_ends_with_its_parent() -> None:
         assert client.info("server")["process_id"] == told["pid"]
         assert client.config_get("maxmemory") == {"maxmemory": "10485760"}
         starter.kill()
-    wait_until(lambda: not is_there(told["pid"]), 30, "the end of the server")
+    wait_until(lambda: not is_there(told["pid"]), 60, "the end of the server")
     assert not os.path.exists(told["directory"])
 
 

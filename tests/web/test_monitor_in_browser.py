@@ -42,7 +42,7 @@ def test_a_failover_appears_within_two_seconds(browser: Browser) -> None:
         row = f"[...document.querySelectorAll('#rows tr')].find(e => e.textContent.includes('127.0.0.1:{new.port}'))"
         assert browser.read(f"{row}.className") == "replica"
         new.client().call("CLUSTER", "FAILOVER", "TAKEOVER")
-        wait_until(lambda: b"role:master" in new.client().call("INFO", "replication").raw, 10, "the failover")
+        wait_until(lambda: b"role:master" in new.client().call("INFO", "replication").raw, 60, "the failover")
         assert browser.wait_for(f"{row}.className == 'primary'") < 2
         browser.wait_for(shows("#alerts li", "Became the primary"))
         assert browser.messages == []

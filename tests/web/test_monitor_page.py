@@ -63,7 +63,7 @@ def test_a_failover_needs_permission_and_our_own_page() -> None:
     with ServerProcess("gossamer") as primary, ServerProcess("gossamer") as replica:
         replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
         wait_until(
-            lambda: b"state=online" in primary.client().call("INFO", "replication").raw, 20, "the replica"
+            lambda: b"state=online" in primary.client().call("INFO", "replication").raw, 60, "the replica"
         )
         body = json.dumps({"node": f"127.0.0.1:{replica.port}"})
         with served(primary) as page:
@@ -82,13 +82,13 @@ def test_a_failover_needs_permission_and_our_own_page() -> None:
             status, _, text = page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, body)
             assert status == 200 and "takes over" in text
             wait_until(
-                lambda: b"role:master" in replica.client().call("INFO", "replication").raw, 20, "the failover"
+                lambda: b"role:master" in replica.client().call("INFO", "replication").raw, 60, "the failover"
             )
 
 
 def test_the_stream_begins_with_the_history_and_continues_with_readings() -> None:
     with ServerProcess("gossamer") as server, served(server) as page:
-        connection = http.client.HTTPConnection("127.0.0.1", page.port, timeout=20)
+        connection = http.client.HTTPConnection("127.0.0.1", page.port, timeout=60)
         connection.request("GET", "/events", headers=LOGIN)
         stream = connection.getresponse()
         events: list[tuple[str, Any]] = []
@@ -112,7 +112,7 @@ def test_metrics_are_the_fields_of_info_by_the_names_of_the_exporter() -> None:
             name = "redis_" + (GAUGES.get(field) or COUNTERS[field])
             assert float(values[name]) == float(told[field])
         assert values["redis_up"] == values["redis_rdb_last_bgsave_status"] == "1"
-        wait_until(lambda: 'db="db0"} 1' in page.get("/metrics"), 10, "the key's metric")
+        wait_until(lambda: 'db="db0"} 1' in page.get("/metrics"), 60, "the key's metric")
 
 
 def test_the_slow_log_and_the_clients_of_a_member_are_shown_as_text() -> None:

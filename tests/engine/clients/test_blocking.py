@@ -99,3 +99,25 @@ def test_a_suppressed_reply_stays_suppressed_while_its_command_blocks(
     assert received(waiting) == []
     send(waiting, "PING")
     assert len(received(waiting)) == (0 if mode == "OFF" else 1)
+
+
+@pytest.mark.parametrize(
+    ("pause", "line"),
+    [
+        ("", "BLPOP k 0.3"), ("", "BRPOP k k2 0.3"), ("", "BRPOPLPUSH k d 0.3"), ("", "BLMOVE k d LEFT RIGHT 0.3"),
+        ("", "BLMPOP 0.3 1 k LEFT"), ("", "BZPOPMIN k 0.3"), ("", "BZPOPMAX k 0.3"), ("", "BZMPOP 0.3 1 k MIN"),
+        ("WRITE", "SET k v"), ("ALL", "GET k"),
+    ],
+)  # fmt: skip
+def test_a_timeout_or_a_pause_ends_neither_early_nor_late(pause: str, line: str) -> None:
+    clock = ManualClock()
+    engine = new_engine(clock=clock)
+    waiting = EngineClient(engine)
+    if pause:
+        EngineClient(engine).call("CLIENT", "PAUSE", 300, pause)
+    send(waiting, *line.split())
+    for step_ms, replies in ((299, 0), (2, 1)):
+        clock.advance_ms(step_ms)
+        engine.begin_iteration()
+        engine.end_iteration()
+        assert len(received(waiting)) == replies

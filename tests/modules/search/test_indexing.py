@@ -105,7 +105,7 @@ def test_restarts_full_sync_and_failover():
             ask(client, "HPEXPIRE doc:field 1 FIELDS 1 t")
             wait_until(
                 lambda: ask(client, "EXISTS gone:1") == 0 and ask(client, "FT.SEARCH hashes fleeting") == [0],
-                30,
+                60,
             )
             catch_up(client)
             assert (sorted(ask(second, "FT._LIST")), ask(second, "EXISTS gone:1")) == (
@@ -247,7 +247,7 @@ def test_a_dump_of_redis_stack_loads_and_eviction_is_followed(tmp_path):
         name = ask(client, "FT._LIST")[0].decode()
         assert ask(client, f"FT.SEARCH {name} *")[0] > 0
         ask(client, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1")
-        wait_until(lambda: ask(client, "DBSIZE") == 0, 30)
+        wait_until(lambda: ask(client, "DBSIZE") == 0, 60)
         assert ask(client, f"FT.SEARCH {name} *") == [0]
 
 

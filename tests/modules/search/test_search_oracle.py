@@ -87,7 +87,7 @@ def observed(server):
             info = client.call("FT.INFO", name).plain()
             return info[info.index(b"indexing") + 1] == 0
 
-        wait_until(lambda: is_built("a") and is_built("b"), 30)
+        wait_until(lambda: is_built("a") and is_built("b"), 60)
         assert client.call("SAVE").value == b"OK"
         return [
             (

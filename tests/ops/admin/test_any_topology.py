@@ -59,7 +59,7 @@ def group(request: pytest.FixtureRequest) -> Iterator[list[ServerWithFile]]:
             lines = [f"replicaof 127.0.0.1 {servers[0].port}"] if index else ["repl-diskless-sync-delay 0"]
             servers.append(ServerWithFile(kind, lines))
         wait_until(
-            lambda: servers[0].ask("INFO", "replication").count("state=online") == 2, 20, "two replicas"
+            lambda: servers[0].ask("INFO", "replication").count("state=online") == 2, 60, "two replicas"
         )
         yield servers
     finally:
@@ -130,7 +130,7 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
         assert answered and set(answered) <= kept, "Sentinels alone do not wait for the replica"
         assert (status, errors) == (0, ""), output
         assert "Sentinels watch" in output
-        wait_until(lambda: watched.sentinels[0].primary_port() != primary, 20, "the others' word")
+        wait_until(lambda: watched.sentinels[0].primary_port() != primary, 60, "the others' word")
         status, output, _ = run_tool(
             ["doctor", f"sentinel://127.0.0.1:{watched.sentinels[0].port}/mymaster", "--json"]
         )
@@ -142,7 +142,7 @@ def test_sentinels_perform_the_failover_where_they_monitor() -> None:
         def is_alone() -> bool:
             return b"NOQUORUM" in watched.sentinels[0].call("SENTINEL", "CKQUORUM", "mymaster").raw
 
-        wait_until(is_alone, 20, "a Sentinel that misses the others")
+        wait_until(is_alone, 60, "a Sentinel that misses the others")
         _, output, _ = run_tool(["doctor", f"sentinel://127.0.0.1:{watched.sentinels[0].port}/mymaster"])
         assert "critical: The Sentinels cannot agree on a failover [no-quorum]" in output
 

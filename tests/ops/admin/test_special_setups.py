@@ -80,7 +80,7 @@ def test_the_doctor_sees_a_slot_that_is_open_on_another_node(stage):
 def test_a_cluster_replica_is_found_by_its_announced_name(stage):
     primary, replica = stage.replicated, stage.servers[1]
     replica.value("CONFIG", "SET", "cluster-announce-hostname", "b.nodes.test")
-    wait_until(lambda: b"b.nodes.test" in primary.value("CLUSTER", "NODES"), 30, "gossip")
+    wait_until(lambda: b"b.nodes.test" in primary.value("CLUSTER", "NODES"), 60, "gossip")
     succeed(f"failover {primary} --to b.nodes.test:{replica.port} --yes")
     assert replica.value("ROLE")[0] == b"master"
 
@@ -94,8 +94,8 @@ def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(sta
     stage.fill(stage.pair, replicas=2)
     primary.value("CONFIG", "SET", "repl-diskless-sync-delay", 600)  # or a resynchronization would heal it
     primary.value("LPUSH", "list", 1)
-    wait_until(lambda: b"unexpected_error_replies:1" in broken.value("INFO"), 30, "the error")
-    wait_until(lambda: b"connected_slaves:2" in primary.value("INFO"), 30, "its next attempt")
+    wait_until(lambda: b"unexpected_error_replies:1" in broken.value("INFO"), 60, "the error")
+    wait_until(lambda: b"connected_slaves:2" in primary.value("INFO"), 60, "its next attempt")
     assert findings(primary)["diverged"]["where"] == str(broken)
     status, output, _ = run_tool(["failover", str(primary), "--to", str(broken), "--yes"])
     assert status == 1 and ("has diverged" if kind == "gossamer" else "has rejected") in output
@@ -110,9 +110,9 @@ def test_under_sentinel_the_monitor_pauses_writes_and_promotes_the_chosen_replic
         favorite.client().call("CONFIG", "SET", "replica-priority", 1)
         sentinel = group.sentinels[0]
         wait_until(
-            lambda: len(sentinel.call("SENTINEL", "REPLICAS", "mymaster").plain()) == 2, 30, "replicas"
+            lambda: len(sentinel.call("SENTINEL", "REPLICAS", "mymaster").plain()) == 2, 60, "replicas"
         )
-        monitor = Monitor([parse_target(f"sentinel://127.0.0.1:{sentinel.port}")])
+        monitor = Monitor([parse_target(f"sentinel://127.0.0.1:{sentinel.port}")], timeout_s=60)
         fail_over(monitor, monitor.poll(), f"127.0.0.1:{chosen.port}")
         monitor.close()
         assert sentinel.primary_port() == chosen.port

@@ -126,7 +126,7 @@ def test_the_archiver_continues_when_the_clock_is_set_back(source, target, tmp_p
     with following(source.port, tmp_path) as lines:
         set_clock(monkeypatch, -1 / 24)
         monkeypatch.setattr(time, "time", lambda: real() - 3600)
-        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 60)
         do(source, "SET later 1")
     assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET later") == b"1"
 
@@ -135,7 +135,7 @@ def test_the_archiver_replaces_a_backup_that_was_deleted(source, target, tmp_pat
     with following(source.port, tmp_path) as lines:
         (tmp_path / names(tmp_path)[0] / "manifest.json").unlink()
         do(source, "SET later 1")
-        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 60)
     assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET later") == b"1"
 
 
@@ -160,7 +160,7 @@ def test_keys_that_only_an_archive_has_outlive_an_empty_restart(source, target, 
         archived_until(tmp_path, now_ms() + LATE_MS)
         assert run("restore", tmp_path, target, *UNATTENDED) == 1  # its snapshot is empty
         restart(source)
-        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 60)
     assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
     assert run("restore", tmp_path, target, "--to", "latest") == 1
     full = tmp_path / names(tmp_path)[0]
@@ -396,7 +396,7 @@ def test_the_latest_archive_is_refused_if_a_restart_lost_archived_writes(target,
     with ServerProcess("redis-server", [*AT_ONCE, *AOF]) as source, following(source.port, tmp_path) as lines:
         fill(source)
         restart_without(source, *lost, arrived=lambda: archived_until(tmp_path, now_ms() + LATE_MS))
-        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 60)
         do(source, "SET later 1")
     assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
     before, after = (tmp_path / name for name in names(tmp_path))

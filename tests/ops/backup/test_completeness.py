@@ -168,7 +168,7 @@ def test_a_replica_that_lacks_keys_is_not_backed_up(tmp_path):
         do(primary, "MSET a 1 b 2")
         options = ["--replicaof", "127.0.0.1", str(primary.port), "--replica-read-only", "no"]
         with ServerProcess(REDIS, [*AT_ONCE, *options]) as replica:
-            wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
+            wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 60)
             do(replica, "FLUSHALL")
             succeeds("backup", primary, tmp_path)
         assert restored(tmp_path) == data(primary)

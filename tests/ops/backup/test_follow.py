@@ -70,7 +70,7 @@ def following(
     thread.start()
     try:
         wait_until(
-            lambda: bool(problems) or any("archived" in line for line in lines), 30.0, "the first backup"
+            lambda: bool(problems) or any("archived" in line for line in lines), 60, "the first backup"
         )
         yield lines
     finally:
@@ -147,7 +147,7 @@ def test_a_gap_is_reported_with_the_backlog_size_that_would_have_been_enough(tmp
             for _ in range(50):
                 client.call("SET", "large", "x" * 10_000)
             client.call("EXEC")
-            wait_until(lambda: sum("archived" in line for line in lines) == 2, 30.0, "another backup")
+            wait_until(lambda: sum("archived" in line for line in lines) == 2, 60, "another backup")
             gap = next(line for line in lines if "gap" in line)
             assert int(gap.split("repl-backlog-size of ")[1].split()[0]) > 500_000
             at_ms = settle()

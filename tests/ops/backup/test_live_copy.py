@@ -69,7 +69,7 @@ def copying(source: int, target: int, **options: object) -> Iterator[Running]:
     running = Running(source, target, **options)
     try:
         wait_until(
-            lambda: running.problem is not None or any("follows" in line for line in running.lines), 30.0
+            lambda: running.problem is not None or any("follows" in line for line in running.lines), 60
         )
         yield running
     finally:
@@ -146,7 +146,7 @@ def converges(sources, targets):
                 *sources
             )
 
-    wait_until(is_equal, 30, pause_s=0.1)
+    wait_until(is_equal, 60, pause_s=0.1)
 
 
 @pytest.mark.peers
@@ -171,7 +171,7 @@ def test_writes_that_a_cluster_cannot_execute_arrive_as_values():
 def test_the_stream_of_a_replica_begins_in_its_database(pair):
     source, target = pair
     with ServerProcess(REDIS, [*AT_ONCE, "--replicaof", "127.0.0.1", str(source.port)]):
-        wait_until(lambda: b"state=online" in do(source, "INFO replication"), 30)
+        wait_until(lambda: b"state=online" in do(source, "INFO replication"), 60)
         do(source, "SELECT 3", "SET n 1", "WAIT 1 30000")
         with copying(source.port, target.port):
             do(source, "SELECT 3", "SET n 2")

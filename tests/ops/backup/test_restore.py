@@ -149,7 +149,7 @@ def test_a_key_that_vanishes_is_named(source, target, monkeypatch):
 def test_a_restore_survives(event, source, target, monkeypatch):
     do(source, *(f"SET key:{n} {n}" for n in range(1200)))
     with ServerProcess(REDIS, [*AT_ONCE, "--replicaof", "127.0.0.1", str(target.port)]) as replica:
-        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
+        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 60)
         events = {
             "disconnect": lambda: do(target, "CLIENT KILL TYPE normal"),
             "restart": lambda: (target.crash(), target.start()),

@@ -165,7 +165,7 @@ def test_the_agent_stays_small(records: Records) -> None:
             assert resident_kb < 40_000
         finally:
             agent.terminate()
-            assert agent.wait(10) == 0, "the first process of a container has to hear of its end"
+            assert agent.wait(60) == 0, "the first process of a container has to hear of its end"
 
 
 def test_another_resolver_keeps_the_search_domains(records: Records, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -117,9 +117,9 @@ def test_a_node_is_added_and_removed_although_each_run_is_killed(
                 what = f"{words[0]} killed at {step}"
                 wait_until(partial(all_know, cluster, wanted), 60.0, what)
                 if words is add:
-                    wait_until(lambda: f"myself,slave {primary}" in nodes_of(spare), 20.0, what)
+                    wait_until(lambda: f"myself,slave {primary}" in nodes_of(spare), 60, what)
                 else:
-                    wait_until(partial(knows_only, spare, new_id), 20.0, what)
+                    wait_until(partial(knows_only, spare, new_id), 60, what)
             step += 1
     assert step > 8
     assert list(journals.glob("*-node-*")) == []

@@ -169,7 +169,7 @@ def test_fix_finishes_a_move_that_was_closed_only_on_its_target(nodes):
     assert target.value("CLUSTER", "SETSLOT", 3300, "IMPORTING", node_id(source)) == b"OK"
     assert source.value("CLUSTER", "SETSLOT", 3300, "MIGRATING", node_id(target)) == b"OK"
     move = ("MIGRATE", "127.0.0.1", target.port, "{b}1", 0, 10_000)
-    wait_until(lambda: source.value(*move) == b"OK", 30, "a lease")
+    wait_until(lambda: source.value(*move) == b"OK", 60, "a lease")
     assert target.value("CLUSTER", "SETSLOT", 3300, "STABLE") == b"OK"
     succeeds("cluster", "fix", source, "--yes")
     assert target.value("MGET", "{b}1", "{b}2") == [b"one", b"two"]

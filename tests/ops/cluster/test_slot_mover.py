@@ -106,7 +106,7 @@ def test_a_source_keeps_the_keys_that_a_careless_move_left_behind():
         for slot in (0, 1):
             for node, word, other in ((1, "IMPORTING", 0), (0, "MIGRATING", 1), (1, "NODE", 1)):
                 cluster.call(node, "CLUSTER", "SETSLOT", slot, word, cluster.node_id(other))
-        wait_until(lambda: b"[1-<-" in cluster.call(0, "CLUSTER", "NODES"), 30, "the slot to be reopened")
+        wait_until(lambda: b"[1-<-" in cluster.call(0, "CLUSTER", "NODES"), 60, "the slot to be reopened")
         succeeds(run(["fix", at(cluster), "--yes"]))
         assert content(cluster, 1, 2) == data
 
@@ -122,7 +122,7 @@ def test_values_are_converted_or_the_slot_stays_closed(monkeypatch):
         for _ in range(2):  # found beforehand, and in the middle of the slot
             status, output = reshard(cluster, 1, 2, "--pipeline", "1")
             assert status == 1 and key in output and "Slot 0 stays" in output, output
-            wait_until(lambda: run(["check", at(cluster)])[0] == 0, 30, "no open slot")
+            wait_until(lambda: run(["check", at(cluster)])[0] == 0, 60, "no open slot")
             assert content(cluster, 1)[:8] == data[:8]
             assert b"%d" % FAR_MS in cluster.call(1, "HPEXPIRETIME", key, "FIELDS", 1, "f")
             monkeypatch.setattr("gossamer.ops.cluster.slot_mover.check_target", lambda *_: None)

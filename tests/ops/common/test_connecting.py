@@ -46,7 +46,7 @@ def test_discovered_nodes_are_verified_by_the_name_of_the_seed_or_their_own(tls,
     assert "All 16384 slots covered" in succeed(f"cluster check {url}")
     succeed(f"rdb {url}")
     cluster.call(1, "CONFIG", "SET", "cluster-announce-hostname", "b.nodes.test")
-    wait_until(lambda: b"b.nodes.test" in cluster.call(0, "CLUSTER", "NODES"), 30, "gossip")
+    wait_until(lambda: b"b.nodes.test" in cluster.call(0, "CLUSTER", "NODES"), 60, "gossip")
     target = parse_target(url)
     with open_system(target) as opened:
         assert [server.connection.socket.server_hostname for server in opened.servers] == [

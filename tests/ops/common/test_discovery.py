@@ -63,10 +63,10 @@ def test_a_chain_of_replicas_is_found_from_its_end(kind: str) -> None:
         end.client().call("REPLICAOF", "127.0.0.1", middle.port)
         wait_until(
             lambda: b"state=online" in middle.client().call("INFO", "replication").raw,
-            20,
+            60,
             "the end of the chain",
         )
-        wait_until(lambda: b"state=online" in top.client().call("INFO", "replication").raw, 20, "the chain")
+        wait_until(lambda: b"state=online" in top.client().call("INFO", "replication").raw, 60, "the chain")
         for server in (top, middle, end):
             system = discover(Target(at(server)))
             assert system.kind == "replication"

@@ -77,7 +77,7 @@ def test_a_failing_command_is_named_with_the_refused_login(tokens):
 
 
 def test_the_monitor_names_a_refused_login_and_recovers(tokens):
-    monitor, readings = Monitor([parse_target("@service")]), Readings()
+    monitor, readings = Monitor([parse_target("@service")], timeout_s=60), Readings()
 
     def alerts():
         return {alert.kind for alert in readings.add_sample(monitor.poll()).alerts}

@@ -41,8 +41,8 @@ def servers():
         do(primary, "SET ours 1")
         options = ["--replicaof", "127.0.0.1", str(primary.port), "--replica-announce-port", str(other.port)]
         with ServerProcess(REDIS, options) as replica, other.client() as its_replica:
-            wait_until(lambda: b"master_link_status:up" in do(replica, "INFO"), 30)
-            wait_until(lambda: b"state=online" in do(primary, "INFO"), 30)
+            wait_until(lambda: b"master_link_status:up" in do(replica, "INFO"), 60)
+            wait_until(lambda: b"state=online" in do(primary, "INFO"), 60)
             its_replica.call("PSYNC", "?", -1)
             do(other, ["SET", "theirs", "x" * 100_000])
             yield primary, replica, other

@@ -82,7 +82,7 @@ def test_a_restored_backup_is_equal_although_its_expiry_times_are_shifted(pair, 
 def test_a_replica_is_read_itself(pair):
     options = ["--replicaof", "127.0.0.1", str(pair[0].port), "--replica-read-only", "no"]
     with ServerProcess("gossamer", options) as replica:
-        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
+        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 60)
         do(replica, "DEL text")
         assert "text" in fails("compare", pair[0], replica, "--rechecks", 1, status=3)
 

@@ -13,8 +13,8 @@ def group(redis_pair):
     primary, target = redis_pair
     do(primary, "MSET a 1 b 2")
     with ServerProcess(primary.kind, [*AT_ONCE, "--replicaof", "127.0.0.1", str(primary.port)]) as replica:
-        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
-        wait_until(lambda: b"state=online" in do(primary, "INFO replication"), 30)
+        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 60)
+        wait_until(lambda: b"state=online" in do(primary, "INFO replication"), 60)
         yield primary, replica, target
 
 

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.peers
 
 
 def saved(server, command):
-    wait_until(lambda: b"rdb_bgsave_in_progress:0" in do(server, "INFO persistence"), 30)
+    wait_until(lambda: b"rdb_bgsave_in_progress:0" in do(server, "INFO persistence"), 60)
     do(server, command, "SAVE")
 
 

@@ -22,8 +22,8 @@ def test_sizes_are_sampled_on_the_replica_and_the_biggest_comes_first() -> None:
             client.call("SET", f"key{size}", "x" * size * 10)
         client.call("SELECT", 3)
         client.call("RPUSH", b"\x1b[2Jbig", *["y" * 1000] * 10)
-        wait_until(lambda: b"db3:keys=1" in replica.client().call("INFO", "keyspace").raw, 20, "the replica")
-        monitor = Monitor([Target((Address("127.0.0.1", primary.port),))])
+        wait_until(lambda: b"db3:keys=1" in replica.client().call("INFO", "keyspace").raw, 60, "the replica")
+        monitor = Monitor([Target((Address("127.0.0.1", primary.port),))], timeout_s=60)
         sampler = KeySampler(monitor, 50)
         for _ in range(12):
             sampler.step(monitor.poll().nodes)
@@ -42,7 +42,7 @@ def test_the_pace_is_kept_over_all_servers() -> None:
     with ServerProcess("gossamer") as server, server.client() as client:
         for i in range(1000):
             client.call("SET", f"key{i}", "x")
-        monitor = Monitor([Target((Address("127.0.0.1", server.port),))])
+        monitor = Monitor([Target((Address("127.0.0.1", server.port),))], timeout_s=60)
         sampler = KeySampler(monitor, 20)
         for _ in range(5):
             sampler.step(monitor.poll().nodes)
@@ -58,7 +58,7 @@ def test_a_primary_with_lfu_reports_its_hottest_keys() -> None:
         client.call("SET", "cold", "x" * 1000)
         for _ in range(300):
             client.call("INCR", "hot")
-        monitor = Monitor([Target((Address("127.0.0.1", server.port),))])
+        monitor = Monitor([Target((Address("127.0.0.1", server.port),))], timeout_s=60)
         sampler = KeySampler(monitor, 100)
         sampler.step(monitor.poll().nodes)
         monitor.close()
@@ -72,7 +72,7 @@ def test_elsewhere_the_hottest_slots_are_reported_where_the_server_counts_them()
     with ClusterOfProcesses(["valkey-server"], shards=1, arguments=options) as cluster:
         for _ in range(50):
             cluster.nodes[0].client().call("SET", "b", "1")  # slot 3300
-        monitor = Monitor([Target((Address("127.0.0.1", cluster.nodes[0].port),))])
+        monitor = Monitor([Target((Address("127.0.0.1", cluster.nodes[0].port),))], timeout_s=60)
         sampler = KeySampler(monitor, 100)
         sampler.step(monitor.poll().nodes)
         monitor.close()

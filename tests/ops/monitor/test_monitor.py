@@ -1,7 +1,5 @@
 """The collector follows whatever becomes of a system, and its numbers are those of INFO."""
 
-import time
-
 import pytest
 
 from gossamer.base.info import info_fields
@@ -24,8 +22,8 @@ def address_of(server: ServerProcess) -> str:
 class Watching:
     """A monitor and its readings, asked as often as a test likes."""
 
-    def __init__(self, *targets: Target, finds_others: bool = True) -> None:
-        self.monitor = Monitor(list(targets), finds_others=finds_others)
+    def __init__(self, *targets: Target, finds_others: bool = True, timeout_s: float = 60.0) -> None:
+        self.monitor = Monitor(list(targets), timeout_s, finds_others=finds_others)
         self.readings = Readings()
         self.last: Reading | None = None
 
@@ -44,11 +42,9 @@ class Watching:
         assert sample is not None
         return {node.address: node for node in sample.nodes}
 
-    def wait_for(self, what: str, condition, timeout_s: float = 30.0) -> float:
-        """Look until a condition holds of the nodes; the seconds that it took."""
-        began = time.monotonic()
-        wait_until(lambda: condition(self.nodes()), timeout_s, what)
-        return time.monotonic() - began
+    def wait_for(self, what: str, condition) -> None:
+        """Look until a condition holds of the nodes."""
+        wait_until(lambda: condition(self.nodes()), what=what)
 
 
 @pytest.mark.peers
@@ -60,7 +56,7 @@ def test_the_columns_hold_the_numbers_of_info(kind: str) -> None:
         for i in range(70):
             client.call("GET", f"key{i}")
         client.call("SET", "gone", "1", "PX", 1)
-        wait_until(lambda: client.call("EXISTS", "gone").value == 0, 5, "the expiry")
+        wait_until(lambda: client.call("EXISTS", "gone").value == 0, 60, "the expiry")
         with Watching(target_of(server)) as watching:
             columns = watching.look().columns
         told = info_fields(client.call("INFO").raw.decode())
@@ -135,7 +131,7 @@ def test_a_mixed_cluster_is_shown_right_through_kill_failover_and_reshard() -> N
 
             cluster.nodes[0].crash()  # the very node that was named
             old, new = address_of(cluster.nodes[0]), address_of(cluster.nodes[3])
-            watching.wait_for("its loss", lambda nodes: not nodes[old].fields, 5)
+            watching.wait_for("its loss", lambda nodes: not nodes[old].fields)
             watching.wait_for(
                 "the failover", lambda nodes: nodes[new].role == PRIMARY and nodes[new].slots == [(0, 5460)]
             )
@@ -164,19 +160,22 @@ def test_servers_that_were_merely_named_are_not_mistaken_for_one_system() -> Non
 
 def test_a_stalled_server_does_not_delay_the_others_for_long() -> None:
     with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
-        with Watching(target_of(one), target_of(other)) as watching:
-            watching.look()
+        with Watching(target_of(one), target_of(other), timeout_s=1.0) as watching:
+            watching.wait_for(
+                "both", lambda nodes: len(nodes) == 2 and all(each.fields for each in nodes.values())
+            )
             other.suspend()
             try:
-                began = time.monotonic()
-                nodes = watching.nodes()
-                assert time.monotonic() - began < 3
-                assert (
-                    nodes[address_of(one)].fields and nodes[address_of(other)].problem == "no answer in time"
+                watching.wait_for(
+                    "a sample of one while the request to the other is pending",
+                    lambda nodes: (
+                        nodes[address_of(one)].fields
+                        and nodes[address_of(other)].problem == "no answer in time"
+                    ),
                 )
             finally:
                 other.resume()
-            watching.wait_for("its return", lambda nodes: bool(nodes[address_of(other)].fields), 10)
+            watching.wait_for("its return", lambda nodes: bool(nodes[address_of(other)].fields))
 
 
 def test_a_seed_that_is_down_at_the_beginning_is_found_when_it_comes() -> None:

@@ -87,7 +87,7 @@ def test_a_failover_needs_confirmation_and_permission() -> None:
     with ServerProcess("gossamer") as primary, ServerProcess("gossamer") as replica:
         replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
         wait_until(
-            lambda: b"state=online" in primary.client().call("INFO", "replication").raw, 20, "the replica"
+            lambda: b"state=online" in primary.client().call("INFO", "replication").raw, 60, "the replica"
         )
 
         def is_primary() -> bool:
