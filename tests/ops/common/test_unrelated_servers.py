@@ -59,8 +59,8 @@ def test_it_is_neither_backed_up_nor_configured_nor_promoted(servers, tmp_path):
 
 def test_it_is_not_read_when_a_sentinel_lists_it(servers):
     primary, replica, other = (DiscoveredNode(address(server)) for server in servers)
-    assert is_current(replica, primary, Access(), Connection)
-    assert not is_current(other, primary, Access(), Connection)
+    assert is_current(replica, primary, Access())
+    assert not is_current(other, primary, Access())
     feed = ReplicaFeed(lambda: [other, primary], Access())
     feed.begin()
     feed.close()

@@ -73,8 +73,7 @@ class Receiver:
         backup = archive.backup
         self.archive = archive
         self.index = index
-        nodes = ShardNodes(backup.target, backup.shards[index], backup.connect)
-        self.feed = ReplicaFeed(nodes, backup.target.access, backup.connect)
+        self.feed = ReplicaFeed(ShardNodes(backup.target, backup.shards[index]), backup.target.access)
         self.feed.stored_offset = 0
         try:
             self.store_first_snapshot(store, stop)
@@ -192,7 +191,7 @@ class Archiver:
         self.open_store = open_store
         self.every_s = every_s
         self.print_line = backup.print_line
-        self.primaries = Primaries(backup.target, backup.system, backup.connect)
+        self.primaries = Primaries(backup.target, backup.system)
         self.receivers: list[Receiver] = []
         self.threads: list[threading.Thread] = []
         self.uploads = ThreadPoolExecutor(len(backup.shards))

@@ -72,7 +72,7 @@ class CopyJob:
     def side(self, sides: ExitStack, router: SystemRouter, scope: Scope, scans: bool) -> Side:
         location = with_nodes(router.target, router.system)
         side = sides.enter_context(
-            live_side(location, scope, router.connect, self.print_line, pins_replica=False, scans=scans)
+            live_side(location, scope, self.print_line, pins_replica=False, scans=scans)
         )
         side.router = router
         return side

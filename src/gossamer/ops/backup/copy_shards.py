@@ -83,8 +83,7 @@ class ShardCopy:
         self.slots = ranges_of(shard)
         self.owned = slots_of(shard)
         self.epoch = shard.primary.config_epoch
-        source, connect = job.reading.target, job.reading.connect
-        self.feed = ReplicaFeed(ShardNodes(source, shard, connect), source.access, connect)
+        self.feed = ReplicaFeed(ShardNodes(job.reading.target, shard), job.reading.access)
         self.tally = KeyTally()
         self.is_loaded = threading.Event()
         self.stopping = threading.Event()

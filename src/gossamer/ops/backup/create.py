@@ -34,7 +34,7 @@ from gossamer.ops.backup.retention import apply_retention, remove_backup
 from gossamer.ops.backup.states import State, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
+from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import Target
@@ -45,7 +45,7 @@ from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_clock import ServerClock, read_clock
 from gossamer.ops.data.server_info import check_count, counts_by_database, info_of
-from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
+from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards, info_if_reachable
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64
@@ -168,13 +168,9 @@ def shards_to_save(system: System) -> list[Shard]:
     return data_shards(system)
 
 
-def full_info(shard: Shard, target: Target, connect: Connect) -> dict[str, str]:
-    """The primary's INFO with command statistics; empty if it is down, and the backup comes from a replica."""
-    try:
-        with connect(shard.primary.address, target.access) as connection:
-            return info_of(connection, "all")
-    except (Unreachable, Refused):
-        return {}
+def full_infos(shards: list[Shard], target: Target) -> list[dict[str, str]]:
+    """Each primary's INFO with command statistics; empty if it is down, and the backup comes from a replica."""
+    return [info_if_reachable(shard.primary, target.access, "all") for shard in shards]
 
 
 def server_name(fields: dict[str, str]) -> str:
@@ -190,16 +186,13 @@ def server_name(fields: dict[str, str]) -> str:
 class Backup:
     """One backup that is being made."""
 
-    def __init__(
-        self, target: Target, store: Store, options: BackupOptions, print_line: PrintLine, connect: Connect
-    ) -> None:
+    def __init__(self, target: Target, store: Store, options: BackupOptions, print_line: PrintLine) -> None:
         self.target = target
         self.store = store
         self.options = options
         self.print_line = print_line
-        self.connect = connect
         try:
-            self.source = LiveSource(target, connect, print_line, options.scans)
+            self.source = LiveSource(target, print_line, options.scans)
         except DataError as error:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
@@ -269,7 +262,7 @@ class Backup:
 
     def check_record(self, record: ShardRecord, node: DiscoveredNode, before: dict[str, str]) -> None:
         """Compare the number of stored keys with the node's INFO from before the snapshot and from now."""
-        with self.connect(node.address, self.target.access) as connection:
+        with Connection(node.address, self.target.access) as connection:
             after = info_of(connection)
             self.manifest.server = server_name(after)
             record.clock_lead_ms = read_clock(connection.call).lead_ms(ServerClock.of_host())
@@ -290,10 +283,10 @@ class Backup:
         catalog = read_catalog(self.store)
         for error in catalog.unreadable.values():
             self.print_line(f"warning: {error}")
-        identify(manifest, catalog.backups, self.target, self.system, self.connect)
+        identify(manifest, catalog.backups, self.target, self.system)
         states = states_of(self.store, catalog.of_system(manifest.system))
         self.order_after(states)
-        self.infos = [full_info(shard, self.target, self.connect) for shard in self.shards]
+        self.infos = full_infos(self.shards, self.target)
         earlier = [] if self.options.allows_shrink else states
         self.census = take_census(self.store, earlier, snapshot_state(manifest), self.infos)
         manifest.is_baseline = not self.census.drops and not catalog.unreadable
@@ -328,12 +321,10 @@ class Backup:
         apply_retention(self.store, self.manifest, self.census, options.keep, options.key, self.print_line)
 
 
-def create_backup(
-    target: Target, store: Store, options: BackupOptions, print_line: PrintLine, connect: Connect = Connection
-) -> Manifest:
+def create_backup(target: Target, store: Store, options: BackupOptions, print_line: PrintLine) -> Manifest:
     """Make a backup and apply retention. If slots move meanwhile, it starts over."""
     for attempt in range(1, ATTEMPTS + 1):
-        backup = Backup(target, store, options, print_line, connect)
+        backup = Backup(target, store, options, print_line)
         try:
             backup.save_all()
             break
@@ -360,12 +351,10 @@ def summary_line(manifest: Manifest) -> str:
 # -- backup check -------------------------------------------------------------------------------------------
 
 
-def check_path(
-    target: Target, store: Store, options: BackupOptions, connect: Connect = Connection
-) -> Iterator[tuple[bool, str]]:
+def check_path(target: Target, store: Store, options: BackupOptions) -> Iterator[tuple[bool, str]]:
     """Try each step of a backup without making one. Yields (succeeded, message) for each step."""
     try:
-        source = LiveSource(target, connect, lambda line: None, options.scans)
+        source = LiveSource(target, lambda line: None, options.scans)
     except DataError as error:
         yield False, str(error)
         return

@@ -18,8 +18,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archiver import ITERATION_S, Archiver
 from gossamer.ops.backup.create import Backup, BackupError, BackupOptions, summary_line
 from gossamer.ops.backup.retention import remove_backup
-from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.live_source import check_followable
@@ -38,7 +37,6 @@ def follow(
     backup_every_s: float,
     stop: threading.Event,
     print_line: PrintLine,
-    connect: Connect = Connection,
 ) -> None:
     """Archive until stopped. Raises one of FAILURES if the first backup fails or the last writes are lost."""
     archiver: Archiver | None = None
@@ -49,9 +47,9 @@ def follow(
         while not stop.is_set():
             try:
                 source = archiver.primaries.target() if archiver else target
-                backup = Backup(source, open_store(), options, print_line, connect)
+                backup = Backup(source, open_store(), options, print_line)
                 if archiver is None:
-                    check_followable(target, backup.system, connect, print_line)
+                    check_followable(target, backup.system, print_line)
                 following = begin(Archiver(backup, open_store, every_s), stop, archiver)
             except FAILURES as error:
                 if archiver is None and not isinstance(error, (ReadTooSlowly, WriteAgain)):

@@ -18,7 +18,7 @@ from gossamer.ops.backup.create import (
     BackupOptions,
     check_path,
     create_backup,
-    full_info,
+    full_infos,
     shards_to_save,
 )
 from gossamer.ops.backup.drops import census_at, counted, read_census, take_census, write_census
@@ -63,7 +63,7 @@ def run_backup(source: Target, location: str, options: BackupOptions) -> int:
 
 def show_plan(source: Target, store: Store, options: BackupOptions, follows: bool = False) -> int:
     """Print what a backup would save and remove, judged by the servers' present key counts."""
-    system = discover(source, Connection)
+    system = discover(source)
     manifest = Manifest("", str(source), system.kind, "", int(time.time() * 1000), follows=follows)
     for shard in shards_to_save(system):
         node = candidates(shard)[0]
@@ -74,11 +74,11 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
     manifest.system = options.system
     catalog = read_catalog(store)
     backups = catalog.backups
-    identify(manifest, backups, source, system, Connection)
+    identify(manifest, backups, source, system)
     manifest.order_ms = max((backup.position_ms() + 1 for backup in backups), default=0)
     print_line(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
     earlier = [] if options.allows_shrink else states_of(store, catalog.of_system(manifest.system))
-    infos = [full_info(shard, source, Connection) for shard in shards_to_save(system)]
+    infos = full_infos(shards_to_save(system), source)
     census = take_census(store, earlier, snapshot_state(manifest), infos)
     apply_retention(store, manifest, census, options.keep, options.key, print_line)
     return 0

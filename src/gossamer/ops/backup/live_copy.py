@@ -21,8 +21,7 @@ from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, Sou
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore import BackupRestoreOptions
 from gossamer.ops.backup.source_guard import SourceGuard, recorded
-from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Target
@@ -56,14 +55,12 @@ class LiveCopy:
         target: Target,
         progress: Progress,
         print_line: PrintLine,
-        connect: Connect = Connection,
         options: BackupRestoreOptions | None = None,
     ) -> None:
         self.source = source
         self.target = target
         self.progress = progress
         self.print_line = print_line
-        self.connect = connect
         self.options = options or BackupRestoreOptions()
         self.scope = self.options.scope()
 
@@ -73,7 +70,7 @@ class LiveCopy:
         with ExitStack() as resources:
 
             def router(target: Target) -> SystemRouter:
-                return resources.enter_context(SystemRouter(target, self.connect))
+                return resources.enter_context(SystemRouter(target))
 
             self.reading, self.writing = router(self.source), router(self.target)
             if not self.options.dry_run:
@@ -101,7 +98,7 @@ class LiveCopy:
         source = InfoSnapshot(self.reading)
         if source.processes() & self.info_snapshot.processes():
             raise DataError(f"{self.source} and {self.target} are the same system")
-        check_followable(self.source, self.reading.system, self.connect, self.print_line)
+        check_followable(self.source, self.reading.system, self.print_line)
         warn_of_clocks([*self.reading.clocks(), *self.writing.clocks()], self.print_line)
         self.scope = self.scope.for_one_database(source.databases())
         if is_restart and not self.options.replaces:
@@ -153,7 +150,7 @@ class LiveCopy:
         )
         if not count or not scope.patterns:
             return count
-        with live_side(self.target, scope, self.connect, self.print_line) as side:
+        with live_side(self.target, scope, self.print_line) as side:
             return sum(map(len, DataReader(side.parts, scope, KeyTally(), self.progress).batches()))
 
     # -- following ------------------------------------------------------------------------------------------

@@ -31,8 +31,6 @@ from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_sha
 from gossamer.ops.backup.replay import ReplayedSnapshot
 from gossamer.ops.backup.restarts import changes_across
 from gossamer.ops.backup.states import State, end_of, newest_snapshot, restarts_before, states_of
-from gossamer.ops.common.client import Connection
-from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
@@ -79,12 +77,7 @@ def may_be_store(word: str) -> bool:
 
 
 def parts_of(
-    word: str,
-    access: Access,
-    choice: Choice,
-    print_line: PrintLine,
-    connect: Connect = Connection,
-    scope: Scope | None = None,
+    word: str, access: Access, choice: Choice, print_line: PrintLine, scope: Scope | None = None
 ) -> list[Part]:
     """The parts of the data set. Raises NoBackup only if nothing is there, never because of an error.
 
@@ -100,11 +93,9 @@ def parts_of(
             if word.startswith("sftp://"):
                 raise NoSnapshotFound(without_passwords(word))
         if is_server(word):
-            live = LiveSource(parse_target(word, access), connect, print_line, choice.scans)
-            live.scope = scope
-            parts = live.parts()
+            parts = LiveSource(parse_target(word, access), print_line, choice.scans, scope).parts()
         else:
-            sources = sources_of([word], access, connect)
+            sources = sources_of([word], access)
             for source in sources:
                 if source.unread_data == UNREAD_AOF:
                     raise DataError(f"{source.name}: {source.unread_data}")

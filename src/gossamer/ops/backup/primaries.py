@@ -29,9 +29,8 @@ TRIMMING: Final = "cluster_slot_migration_active_trim_running"
 class ShardNodes:
     """Finds the current nodes of one shard, also after failovers."""
 
-    def __init__(self, target: Target, shard: Shard, connect: Connect) -> None:
+    def __init__(self, target: Target, shard: Shard) -> None:
         self.target = target
-        self.connect = connect
         self.nodes = candidates(shard)
         self.known = {node.address for node in shard.nodes()}
         self.is_first = True
@@ -45,7 +44,7 @@ class ShardNodes:
             seeds += sorted(self.known - set(seeds))
         for seed in seeds:
             try:
-                system = discover(replace(self.target, seeds=(seed,)), self.connect)
+                system = discover(replace(self.target, seeds=(seed,)))
             except (Unreachable, Refused):
                 continue
             for shard in system.shards:
@@ -69,7 +68,7 @@ class Positions:
 class Primaries:
     """Keeps one connection to each primary."""
 
-    def __init__(self, target: Target, system: System, connect: Connect) -> None:
+    def __init__(self, target: Target, system: System, connect: Connect = Connection) -> None:
         self.given = target
         self.system = system
         self.connect = connect

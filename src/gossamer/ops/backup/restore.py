@@ -21,8 +21,7 @@ from typing import Any, Final
 
 from gossamer.datatypes.back_lengths import LONG
 from gossamer.ops.backup.origins import Choice, CollapsedBackup, NoBackup, parts_of
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
-from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import (
@@ -470,11 +469,11 @@ def marked(marker: bytes) -> dict[str, Any]:
     )
 
 
-def holds_data(destination: Target | str, options: BackupRestoreOptions, connect: Connect) -> bool:
+def holds_data(destination: Target | str, options: BackupRestoreOptions) -> bool:
     """Whether the destination has data, so that --if-empty has nothing to do. A partial restore does not count."""
     if isinstance(destination, str):
         return os.path.isfile(destination)
-    with SystemRouter(destination, connect) as router:
+    with SystemRouter(destination) as router:
         databases = InfoSnapshot(router).databases()
         count = databases.total() if options.into_db < 0 else databases[options.into_db]
         return count > 0 and not router.call(max(options.scope().in_target().db, 0), MARKER, "EXISTS", MARKER)
@@ -487,21 +486,20 @@ def restore(
     options: BackupRestoreOptions,
     progress: Progress,
     print_line: PrintLine,
-    connect: Connect = Connection,
 ) -> KeyTally | None:
     """Run the restore; a string as the destination is a path. Returns None if there was nothing to do."""
     try:
         choice = (
             replace(options, allows_loss=False) if options.is_exact else options
         )  # it needs the whole source
-        parts = parts_of(word, access, choice, print_line, connect, options.scope())
+        parts = parts_of(word, access, choice, print_line, options.scope())
     except NoBackup as error:
         if not options.if_backup_exists:
             raise
         print_line(f"{error}: nothing to do")
         return None
     except CollapsedBackup as error:
-        if not options.if_empty or not holds_data(destination, options, connect):
+        if not options.if_empty or not holds_data(destination, options):
             raise
         print_line(f"warning: {error}")
         print_line(f"{destination} holds data: nothing to do")
@@ -511,7 +509,7 @@ def restore(
             print_line(f"{destination} exists: nothing to do")
             return None
         return restore_to_file(parts, destination, options, progress)
-    with SystemRouter(destination, connect) as router:
+    with SystemRouter(destination) as router:
         if not options.dry_run:
             router.settle()
         if router.system.kind == "replication" and router.owners[0] not in destination.seeds:

@@ -16,7 +16,6 @@ from gossamer.ops.backup.records import Manifest, backups_at
 from gossamer.ops.backup.restore import BackupRestoreOptions, restore
 from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.backup.verify import verify
-from gossamer.ops.common.client import Connection
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import Progress, duration_text
 from gossamer.ops.common.targets import Access, Target, parse_target
@@ -93,13 +92,13 @@ def run_compare(
     options = replace(options, allows_shrink=True, allows_loss=True)  # a comparison replaces nothing
     shard = None
     if all(map(is_server, words)):
-        shard = common_shard(parse_target(words[0], access), parse_target(words[1], access), Connection)
+        shard = common_shard(parse_target(words[0], access), parse_target(words[1], access))
     with ExitStack() as resources:
 
         def side(word: str, keys: Scope, choice: Choice) -> Side:
             if is_server(word):
                 return resources.enter_context(
-                    live_side(parse_target(word, access), keys, Connection, print_error, shard=shard)
+                    live_side(parse_target(word, access), keys, print_error, shard=shard)
                 )
             return Side(parts_of(word, access, choice if word in stores else Choice(), print_error))
 

@@ -15,8 +15,8 @@ from typing import Final
 
 from gossamer.base.info import copy_in
 from gossamer.ops.backup.records import Manifest, matching_backup, unused_name
-from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import Connect, System
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.discovery import System
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_target
 from gossamer.ops.data.live_source import identifiers_in
@@ -25,9 +25,7 @@ from gossamer.ops.data.shards import info_if_reachable
 LOCAL_HOSTS: Final = ("localhost", "::1", "")
 
 
-def identify(
-    manifest: Manifest, earlier: Sequence[Manifest], target: Target, system: System, connect: Connect
-) -> None:
+def identify(manifest: Manifest, earlier: Sequence[Manifest], target: Target, system: System) -> None:
     """Record the identifiers of a new backup and, unless it has one, the name of its system."""
     own = [f"replication {shard.replication_id}" for shard in manifest.shards if shard.replication_id]
     own += [f"node {node.node_id}" for node in system.nodes() if node.node_id]
@@ -36,7 +34,7 @@ def identify(
         primary = system.shards[0].primary
         manifest.primary = str(primary.address)
         # If it is down, the snapshot came from a replica, and its replication ID is enough.
-        fields = info_if_reachable(primary, target.access, connect)
+        fields = info_if_reachable(primary, target.access)
         own += identifiers_in(fields)
         inherited.append(f"replication {copy_in(fields).previous_id}")
     suffix = f"/{system.sentinel_name}" if system.sentinel_name else ""
@@ -48,7 +46,7 @@ def identify(
     found = matching_backup(earlier, own) or matching_backup(earlier, [address, f"address {target}{suffix}"])
     if found is None:
         found = matching_backup(earlier, inherited)
-        if found is not None and is_still_primary(found, target, system, connect):
+        if found is not None and is_still_primary(found, target, system):
             found = None
     manifest.system = found.system if found else unused_name(f"{target}{suffix}", earlier)
 
@@ -59,7 +57,7 @@ def qualified(address: Address) -> str:
     return f"{address} on {socket.gethostname()}" if is_local else str(address)
 
 
-def is_still_primary(backup: Manifest, target: Target, system: System, connect: Connect) -> bool:
+def is_still_primary(backup: Manifest, target: Target, system: System) -> bool:
     """Distinguish a clone from a failover: both inherit a replication ID, but a clone's origin is still a primary.
 
     The address comes from the store, so it is never sent a password.
@@ -68,7 +66,7 @@ def is_still_primary(backup: Manifest, target: Target, system: System, connect: 
         address = parse_target((backup.primary or backup.shards[0].node).lstrip("@")).seeds[0]
         if address in [node.address for node in system.nodes()]:
             return False
-        with connect(address, target.access.without_login()) as connection:
+        with Connection(address, target.access.without_login()) as connection:
             return status_of(connection).is_primary
     except Unreachable:
         return False

@@ -13,7 +13,6 @@ from gossamer.ops.backup.archive import archive_of, backup_damage, moment_text, 
 from gossamer.ops.backup.origins import LATEST, Choice, replayed_parts, snapshot_parts
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
-from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import KeyTally, Part, Scope, key_text, loss_lines
@@ -100,7 +99,7 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
         reader = comparison.source_reader
         tally = reader.tally
-        with Router(server.address, SCRATCH, Connection) as router:
+        with Router(server.address, SCRATCH) as router:
             loader = Loader(KeyWriter(router, tally, False))
             comparison.source_pass.read(loader.load)
             loader.writer.flush()

@@ -21,8 +21,8 @@ def copy_keys(
     """
     tally = KeyTally()
     with (
-        Router(source.address, source.access, Connection, asks=True) as origin,
-        Router(target.address, target.access, Connection, asks=True) as destination,
+        Router(source.address, source.access, asks=True) as origin,
+        Router(target.address, target.access, asks=True) as destination,
     ):
         writer = KeyWriter(destination, tally, replaces)
         for _, entry in KeyReader(origin).read([(db_index, key) for key in keys]):

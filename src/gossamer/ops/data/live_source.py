@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from gossamer.base.errors import CorruptError
 from gossamer.base.info import number_in
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
+from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.replication import ReplicationStatus, status_in, would_lose
@@ -80,12 +80,12 @@ def loss_in(primary: ReplicationStatus, replica: ReplicationStatus) -> str:
     return would_lose(primary.stream, replica.stream) if primary.has_answered else ""
 
 
-def check_followable(target: Target, system: System, connect: Connect, print_line: PrintLine) -> None:
+def check_followable(target: Target, system: System, print_line: PrintLine) -> None:
     """For a job that follows a whole system: raise DataError if the named replica has data that its primary lost."""
     if (node := named_replica(target, system)) is None:
         return
     primary = next(shard.primary for shard in system.shards if node in shard.nodes())
-    ours, theirs = (status_if_reachable(each, target.access, connect) for each in (node, primary))
+    ours, theirs = (status_if_reachable(each, target.access) for each in (node, primary))
     text = f"{target} is a replica, so the writes of its primary {primary.address} are followed"
     if reason := loss_in(theirs, ours):
         raise DataError(f"{text}, but {reason}; a plain backup or restore reads the replica itself")
@@ -99,14 +99,15 @@ class LiveSource:
     A replica that the target names is read itself. A primary is spared if a replica has the same data.
     """
 
-    def __init__(self, target: Target, connect: Connect, print_line: PrintLine, scans: bool = False) -> None:
+    def __init__(
+        self, target: Target, print_line: PrintLine, scans: bool = False, scope: Scope | None = None
+    ) -> None:
         self.access = target.access
-        self.connect = connect
         self.print_line = print_line
         self.scans = scans
-        self.scope: Scope | None = None  # a hint: other keys need not be read
+        self.scope = scope  # a hint: other keys need not be read
         self.may_use_mget = False  # see ScanSnapshot
-        self.layout = Layout(target, connect)
+        self.layout = Layout(target)
         self.named = named_replica(target, self.layout.system)
         self.pinned: DiscoveredNode | None = None  # the named replica, if no other node may replace it
         self.only_shard: Shard | None = None  # the one shard of a cluster to read; None: all shards
@@ -122,14 +123,14 @@ class LiveSource:
         if node is None or node not in shard.nodes():
             return None
         if self.pinned is None:
-            ours, theirs = (status_if_reachable(each, self.access, self.connect) for each in (node, primary))
+            ours, theirs = (status_if_reachable(each, self.access) for each in (node, primary))
             if ours.quorum.state or (node.node_id and not loss_in(theirs, ours)):
                 return None
             if ours.is_link_down and not ours.copy.keys:
                 raise DataError(
                     f"{node.address} is an empty replica without a link to its primary; name the primary"
                 )
-            if node is primary or not is_current(node, primary, self.access, self.connect):
+            if node is primary or not is_current(node, primary, self.access):
                 self.print_line(
                     f"warning: reading the replica {node.address}, which is not in sync with its primary"
                 )
@@ -141,14 +142,14 @@ class LiveSource:
             return [pinned]
         if shard.primary.migrating or shard.primary.importing:
             return [shard.primary]
-        nodes = best_first(candidates(shard), self.access, self.connect)
-        if self.named in nodes and status_if_reachable(shard.primary, self.access, self.connect).has_answered:
+        nodes = best_first(candidates(shard), self.access)
+        if self.named in nodes and status_if_reachable(shard.primary, self.access).has_answered:
             nodes.sort(key=lambda node: node != self.named)
         return nodes
 
     def can_stand_in(self, node: DiscoveredNode, primary: DiscoveredNode) -> bool:
         """Whether a replica has its primary's data. With another time, or with writes of its own, it may not."""
-        if not is_current(node, primary, self.access, self.connect):
+        if not is_current(node, primary, self.access):
             return False
         if (theirs := self.describe(primary)) is None or (ours := self.describe(node)) is None:
             return True
@@ -157,7 +158,7 @@ class LiveSource:
     def describe(self, node: DiscoveredNode) -> tuple[dict[str, str], ServerClock] | None:
         """A node's INFO and clock; None if it does not give them. Reading the node then reports why."""
         try:
-            with self.connect(node.address, self.access) as connection:
+            with Connection(node.address, self.access) as connection:
                 return info_of(connection), read_clock(connection.call)
         except (Unreachable, Refused):
             return None
@@ -184,7 +185,7 @@ class LiveSource:
             return
         primary = status_in(self.info)
         for seed in seeds if primary.is_primary else ():
-            replica = status_if_reachable(DiscoveredNode(seed), self.access, self.connect)
+            replica = status_if_reachable(DiscoveredNode(seed), self.access)
             if replica.is_link_down and (reason := loss_in(primary, replica)):
                 self.print_line(
                     f"warning: reading the primary {node.address}, which has less than its replica {seed}: "
@@ -233,7 +234,7 @@ class LiveSource:
         try:
             return ReplicaSnapshot(connection)
         except ClosedOnRequest:
-            connection = self.connect(connection.address, self.access)
+            connection = Connection(connection.address, self.access)
         with ExitStack() as on_failure:
             on_failure.enter_context(connection)
             info_of(connection)  # raises unless the server answers other commands
@@ -247,14 +248,14 @@ class LiveSource:
 
     def read_node(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         with ExitStack() as on_failure:
-            connection = on_failure.enter_context(self.connect(node.address, self.access))
+            connection = on_failure.enter_context(Connection(node.address, self.access))
             self.info = info_of(connection)
             if status_in(self.info).quorum.state:
                 refuse_unconfirmed(connection, self.scans)
             snapshot: Readable
             if self.scans:
                 connection.close()
-                snapshot = ScanSnapshot(node, self.access, self.connect, self.scope, self.may_use_mget)
+                snapshot = ScanSnapshot(node, self.access, Connection, self.scope, self.may_use_mget)
             else:
                 snapshot = self.request_snapshot(connection)
             on_failure.callback(snapshot.close)

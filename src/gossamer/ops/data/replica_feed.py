@@ -87,7 +87,7 @@ class ReplicaFeed:
     def begin(self) -> ReplicaSnapshot:
         """The snapshot from the first node that gives one. If none does, raises the error of the last one."""
         problem: Exception | None = None
-        nodes = best_first(self.nodes(), self.access, self.connect)
+        nodes = best_first(self.nodes(), self.access)
         for node in nodes:
             try:
                 return self.begin_at(node, nodes[-1])
@@ -105,9 +105,7 @@ class ReplicaFeed:
             status = stream_status(self.info, node.address)
             if status.divergence:
                 raise SnapshotRefused(f"{node.address} differs from its primary: {status.divergence}")
-            if node is not primary and has_other_history(
-                status, status_if_reachable(primary, self.access, self.connect)
-            ):
+            if node is not primary and has_other_history(status, status_if_reachable(primary, self.access)):
                 raise SnapshotRefused(f"{node.address} does not follow {primary.address}")
             if may_mix_databases(self.info):
                 raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")

@@ -195,7 +195,9 @@ class Router:
 
     wait_limit_s = 5.0
 
-    def __init__(self, address: Address, access: Access, connect: Connect, asks: bool = False) -> None:
+    def __init__(
+        self, address: Address, access: Access, connect: Connect = Connection, asks: bool = False
+    ) -> None:
         self.access = access
         self.connect = connect
         self.asks = asks

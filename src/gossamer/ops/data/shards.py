@@ -62,21 +62,21 @@ def candidates(shard: Shard) -> list[DiscoveredNode]:
     return [*attached, shard.primary]
 
 
-def info_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> dict[str, str]:
-    with suppress(Unreachable, Refused), connect(node.address, access) as connection:
-        return info_of(connection)
+def info_if_reachable(node: DiscoveredNode, access: Access, *section: str) -> dict[str, str]:
+    with suppress(Unreachable, Refused), Connection(node.address, access) as connection:
+        return info_of(connection, *section)
     return {}
 
 
-def status_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> ReplicationStatus:
-    return status_in(info_if_reachable(node, access, connect))
+def status_if_reachable(node: DiscoveredNode, access: Access) -> ReplicationStatus:
+    return status_in(info_if_reachable(node, access))
 
 
-def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect) -> list[DiscoveredNode]:
+def best_first(nodes: Sequence[DiscoveredNode], access: Access) -> list[DiscoveredNode]:
     """The nodes in the order to try them. The primary is last; if it is down, the most complete replica is first."""
-    if len(nodes) < 3 or status_if_reachable(nodes[-1], access, connect).has_answered:
+    if len(nodes) < 3 or status_if_reachable(nodes[-1], access).has_answered:
         return list(nodes)
-    copies = {node.address: status_if_reachable(node, access, connect).copy for node in nodes[:-1]}
+    copies = {node.address: status_if_reachable(node, access).copy for node in nodes[:-1]}
     ranked = sorted(
         nodes[:-1], key=lambda node: copy_rank(copies[node.address], copies.values()), reverse=True
     )
@@ -121,15 +121,15 @@ def own_view(node: DiscoveredNode, access: Access, connect: Connect) -> list[Dis
     return view.nodes()
 
 
-def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, connect: Connect) -> bool:
+def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access) -> bool:
     """Whether a node has every write that its primary has now; waits a moment for that.
 
     If the primary is down, a replica that has not diverged is the best source there is.
     """
     if node is primary:
         return True
-    wanted = status_if_reachable(primary, access, connect)
-    with connect(node.address, access) as connection:
+    wanted = status_if_reachable(primary, access)
+    with Connection(node.address, access) as connection:
         for _ in attempts(CATCH_UP_S):
             fields = info_of(connection)
             found = status_in(fields)
@@ -142,7 +142,7 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, co
     return False
 
 
-def discover_source(target: Target, connect: Connect) -> System:
+def discover_source(target: Target, connect: Connect = Connection) -> System:
     """Like `discover`, but a named replica without a link stands alone if its primary refuses us.
 
     A primary that restarted empty may have lost its users too, and the replica then has the only copy of the data.
@@ -152,7 +152,7 @@ def discover_source(target: Target, connect: Connect) -> System:
     except Refused as error:
         if len(target.seeds) == 1 and error.address != target.seeds[0]:
             node = DiscoveredNode(target.seeds[0], "replica")
-            status = status_if_reachable(node, target.access, connect)
+            status = status_if_reachable(node, target.access)
             if status.is_link_down and not status.quorum.state:
                 return System("single", [Shard(node)])
         raise
@@ -161,7 +161,7 @@ def discover_source(target: Target, connect: Connect) -> System:
 class Layout:
     """The shards of a system at one moment. Each primary is asked: only it knows its migrating and importing slots."""
 
-    def __init__(self, target: Target, connect: Connect, needs_all_slots: bool = True) -> None:
+    def __init__(self, target: Target, connect: Connect = Connection, needs_all_slots: bool = True) -> None:
         self.target = target
         self.connect = connect
         self.system = discover_source(target, connect)

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
-from functools import partial
 
 from gossamer.ops.common.client import Connection, Refused
-from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard
+from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import (
     MARKER,
@@ -34,14 +33,14 @@ class Side:
         return all(part.is_live for part in self.parts)
 
 
-def common_shard(one: Target, other: Target, connect: Connect) -> Shard | None:
+def common_shard(one: Target, other: Target) -> Shard | None:
     """The shard of two targets that are different nodes of one cluster, at least one a replica; otherwise None.
 
     Raises DataError if such nodes are in different shards.
     """
     named: set[str] = set()
     for target in (one, other):
-        if len(target.seeds) != 1 or (system := discover_source(target, connect)).kind != "cluster":
+        if len(target.seeds) != 1 or (system := discover_source(target)).kind != "cluster":
             return None
         named.update(node.node_id for node in system.nodes() if "myself" in node.flags)
     if len(named) < 2 or not named <= {node.node_id for node in system.nodes()}:
@@ -57,10 +56,10 @@ def common_shard(one: Target, other: Target, connect: Connect) -> Shard | None:
     return None
 
 
-def connect_readonly(connect: Connect, address: Address, access: Access) -> Connection:
+def connect_readonly(address: Address, access: Access) -> Connection:
     """Connect and send READONLY; without it, a cluster replica redirects reads to its primary."""
     with ExitStack() as on_failure:
-        connection = on_failure.enter_context(connect(address, access))
+        connection = on_failure.enter_context(Connection(address, access))
         connection.call("READONLY")
         on_failure.pop_all()
         return connection
@@ -70,7 +69,6 @@ def connect_readonly(connect: Connect, address: Address, access: Access) -> Conn
 def live_side(
     target: Target,
     scope: Scope,
-    connect: Connect,
     print_line: PrintLine,
     pins_replica: bool = True,
     scans: bool = True,
@@ -81,8 +79,7 @@ def live_side(
     If the target names a replica, that replica is read; otherwise comparing it with its primary would prove nothing.
     Any cluster node stands for the whole cluster, unless `shard` is given.
     """
-    source = LiveSource(target, connect, print_line)
-    source.scope = scope
+    source = LiveSource(target, print_line, scope=scope)
     source.may_use_mget = True
     layout = source.layout
     layout.shards = [Shard(each.primary) for each in layout.shards]
@@ -93,13 +90,11 @@ def live_side(
     elif source.named and pins_replica and shard is None:
         print_line(f"note: {target} stands for its whole cluster, so the primaries are read")
     if shard is not None:
-        is_pinned, connect = True, partial(connect_readonly, connect)
         source.only_shard = Shard(replace(shard.primary, address=target.seeds[0], role="replica"))
-    with (
-        Router(target.seeds[0], target.access, connect)
-        if is_pinned
-        else SystemRouter(target, connect) as router
-    ):
+        router = Router(target.seeds[0], target.access, connect_readonly)
+    else:
+        router = Router(target.seeds[0], target.access) if is_pinned else SystemRouter(target)
+    with router:
         can_dump = False
         try:
             router.call(0, MARKER, "DUMP", MARKER)

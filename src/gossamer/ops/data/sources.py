@@ -29,9 +29,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import print_error
-from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.targets import Access, LocationError, TargetError, parse_target, without_passwords
 from gossamer.ops.data.backup_files import store_hint, unread_data_by_path
@@ -174,13 +173,11 @@ class Source:
             raise
 
 
-def sources_of(
-    words: Sequence[str], access: Access | None = None, connect: Connect = Connection
-) -> list[Source]:
+def sources_of(words: Sequence[str], access: Access | None = None) -> list[Source]:
     """The snapshots that the arguments name, in the same order. Raises SourceError."""
     sources: list[Source] = []
     for word in words:
-        found = list(sources_of_word(word, access, connect))
+        found = list(sources_of_word(word, access))
         if not (is_object_url(word) and is_signed(word)):  # a signed URL opens no other object
             is_whole_folder = word.endswith("/") or os.path.isdir(word)
             unread_by_path = unread_data_by_path(
@@ -206,14 +203,14 @@ def is_server(word: str) -> bool:
     return any(map(ADDRESS.fullmatch, hosts.split(",")))
 
 
-def sources_of_word(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
+def sources_of_word(word: str, access: Access | None) -> Iterator[Source]:
     if word == "-":
         yield Source("standard input", -1, lambda: sys.stdin.buffer)
     elif is_object_url(word):
         with failures(word):
             yield from objects(word)
     elif is_server(word):
-        yield from servers(word, access, connect)
+        yield from servers(word, access)
     elif os.path.isdir(word):
         found = sorted(
             path for p in FOLDER_PATTERNS for path in glob.glob(os.path.join(glob.escape(word), p))
@@ -290,14 +287,14 @@ def objects(url: str) -> Iterator[Source]:
 # -- live servers -------------------------------------------------------------------------------------------
 
 
-def servers(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
+def servers(word: str, access: Access | None) -> Iterator[Source]:
     """One snapshot for each shard of the system behind a target."""
     try:
         target = parse_target(word, access)
     except TargetError as error:
         raise SourceError(str(error)) from None
     with failures(word):
-        parts = LiveSource(target, connect, print_error).parts()
+        parts = LiveSource(target, print_error).parts()
     database = target.database if target.names_database else -1
     for part in parts:
         yield Source(part.name, -1, part.opener, True, part.clock or ServerClock.of_host(), database)

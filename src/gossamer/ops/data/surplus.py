@@ -95,7 +95,7 @@ def prune_definitions(
     """
     if not any(router.on_primaries(search_data_of).values()):
         return set()
-    parts = LiveSource(with_nodes(router.target, router.system), router.connect, print_line).parts()
+    parts = LiveSource(with_nodes(router.target, router.system), print_line).parts()
     reader = DataReader(parts, Scope(), KeyTally(), progress)
     for _ in reader.batches():
         pass
