@@ -10,8 +10,8 @@ import pytest
 from gossamer.cli.main import main
 from gossamer.ops.backup import create, retention
 from gossamer.ops.backup.archiver import LATE_MS
+from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.create import BackupError
-from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.cluster import replace_nodes
@@ -195,15 +195,15 @@ def test_a_live_copy_keeps_its_target_when_the_source_restarts_empty(source, tar
 
 def test_a_repair_deletes_nothing_if_the_source_restarts_during_it(source, target, monkeypatch):
     fill(source)
-    compare = Mirror.compare
+    compare = CopyJob.compare
 
-    def restart_and_compare(mirror):
-        monkeypatch.setattr(Mirror, "compare", compare)
+    def restart_and_compare(job):
+        monkeypatch.setattr(CopyJob, "compare", compare)
         restart(source)
-        return compare(mirror)
+        return compare(job)
 
     with copying(source.port, target.port) as running:
-        monkeypatch.setattr(Mirror, "compare", restart_and_compare)
+        monkeypatch.setattr(CopyJob, "compare", restart_and_compare)
         do(source, "SWAPDB 1 2")
         running.end()
     assert "has lost data" in str(running.problem) and size(target) == 500

@@ -8,11 +8,12 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import ExitStack
-from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.backup.restore import BackupRestoreOptions
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.targets import Target
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, loss_lines
 from gossamer.ops.data.live_source import is_forbidden
@@ -23,22 +24,32 @@ from gossamer.ops.data.sides import Side, live_side
 RETRY_S: Final = 1.0
 
 
-@dataclass
 class CopyJob:
-    """The routers `reading` (source) and `writing` (target) belong to the thread that runs the copy."""
+    """`LiveCopy` opens the routers `reading` (source) and `writing` (target). They belong to its thread."""
 
     reading: SystemRouter
     writing: SystemRouter
-    scope: Scope
-    print_line: PrintLine
-    progress: Progress
     stop: threading.Event
-    allows_loss: bool
-    reported: set[str] = field(default_factory=set)
+
+    def __init__(
+        self,
+        source: Target,
+        target: Target,
+        progress: Progress,
+        print_line: PrintLine,
+        options: BackupRestoreOptions | None = None,
+    ) -> None:
+        self.source = source
+        self.target = target
+        self.progress = progress
+        self.print_line = print_line
+        self.options = options or BackupRestoreOptions()
+        self.scope = self.options.scope()
+        self.reported: set[str] = set()
 
     def report(self, tally: KeyTally) -> None:
         """End the copy if the target cannot hold some data. With `allows_loss`, print each kind of loss once."""
-        if tally.losses.counts and not self.allows_loss:
+        if tally.losses.counts and not self.options.allows_loss:
             raise DataError(f"the target cannot hold everything: {'; '.join(loss_lines(tally.losses))}")
         for title, losses in (("note", tally.notes), ("lost", tally.losses)):
             if not self.reported.issuperset(losses.counts):

@@ -29,7 +29,7 @@ from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader, slot_ranks
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
-from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, RouterLink
 from gossamer.ops.data.server_info import databases_of, info_of
 from gossamer.ops.data.shards import data_shards
@@ -62,16 +62,6 @@ def confirmed_info(primary: RouterLink) -> dict[str, str]:
     return fields
 
 
-class KeptOpenSnapshot:
-    """Wraps a snapshot so that `close` leaves its connection open for the replication stream."""
-
-    def __init__(self, snapshot: ReplicaSnapshot) -> None:
-        self.read = snapshot.read
-
-    def close(self) -> None:
-        pass
-
-
 class ShardCopy:
     """Follows one shard of the source, in its own thread."""
 
@@ -83,7 +73,7 @@ class ShardCopy:
         self.slots = ranges_of(shard)
         self.owned = slots_of(shard)
         self.epoch = shard.primary.config_epoch
-        self.feed = ReplicaFeed(ShardNodes(job.reading.target, shard), job.reading.access)
+        self.feed = ReplicaFeed(ShardNodes(job.source, shard), job.source.access)
         self.tally = KeyTally()
         self.is_loaded = threading.Event()
         self.stopping = threading.Event()
@@ -126,11 +116,11 @@ class ShardCopy:
     def load(self) -> int:
         """Write the snapshot. Returns the database in which the stream begins."""
         job, applier, tally = self.job, self.applier, self.tally
-        part = Part(self.name, -1, 0, lambda: KeptOpenSnapshot(self.feed.begin()), is_live=True)
+        part = Part(self.name, -1, 0, self.feed.begin, is_live=True)
         part.key_estimate = self.key_estimate()
         ranks = None if self.owned is None else slot_ranks(replace(part, slots=self.slots))
         reader = DataReader([part], job.scope, tally, job.progress)
-        destination = Destination(job.writing, tally, True, job.allows_loss)
+        destination = Destination(job.writing, tally, True, job.options.allows_loss)
         with closing(destination), closing(reader.batches()) as batches:
             for number, batch in enumerate(batches):
                 if number == 0:
@@ -138,7 +128,7 @@ class ShardCopy:
                 if self.stopping.is_set():
                     raise DataError("stopped before everything was copied")
                 owned, others = (batch, []) if ranks is None else split_by_slots(batch, ranks)
-                destination.add_all(owned)
+                destination.writer.add_all(owned)
                 for entry in others:
                     applier.record_import(str(self.address), (job.scope.source_db(entry.db_index), entry.key))
             destination.writer.flush()
@@ -149,10 +139,9 @@ class ShardCopy:
         return first_database(reader.aux)
 
     def key_estimate(self) -> int:
-        if not self.job.progress.enabled:
-            return -1
-        with suppress(Unreachable, Refused):
-            return sum(databases_of(self.job.reading.link(self.address)).values())
+        if self.job.progress.enabled:
+            with suppress(Unreachable, Refused):
+                return sum(databases_of(self.job.reading.link(self.address)).values())
         return -1
 
     def update(self, shard: Shard) -> bool:

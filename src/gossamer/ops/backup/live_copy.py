@@ -19,21 +19,12 @@ from gossamer.ops.backup.copy_job import CopyJob
 from gossamer.ops.backup.copy_marker import CopyMarker
 from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
 from gossamer.ops.backup.mirror import Mirror
-from gossamer.ops.backup.restore import BackupRestoreOptions
 from gossamer.ops.backup.source_guard import SourceGuard, recorded
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.quorum import quorum_in
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.compare import EXTRA, Comparison
-from gossamer.ops.data.dataset import (
-    MARKER,
-    DataError,
-    KeyTally,
-    Name,
-    PrintLine,
-    loss_lines,
-)
+from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
 from gossamer.ops.data.failover_check import FailoverInProgress
 from gossamer.ops.data.live_source import check_followable
@@ -46,43 +37,28 @@ PAUSE_MS: Final = 60_000
 SWITCH_ROUNDS: Final = 8
 
 
-class LiveCopy:
+class LiveCopy(CopyJob):
     """The copy of all shards."""
-
-    def __init__(
-        self,
-        source: Target,
-        target: Target,
-        progress: Progress,
-        print_line: PrintLine,
-        options: BackupRestoreOptions | None = None,
-    ) -> None:
-        self.source = source
-        self.target = target
-        self.progress = progress
-        self.print_line = print_line
-        self.options = options or BackupRestoreOptions()
-        self.scope = self.options.scope()
 
     def run(self, stop: threading.Event, switch: threading.Event) -> None:
         """Follow the source until a stop or a switch is requested."""
         self.stop = stop
         with ExitStack() as resources:
 
-            def router(target: Target) -> SystemRouter:
-                return resources.enter_context(SystemRouter(target))
+            def router(system: Target) -> SystemRouter:
+                return resources.enter_context(SystemRouter(system))
 
             self.reading, self.writing = router(self.source), router(self.target)
             if not self.options.dry_run:
                 self.writing.settle()
-            self.info_snapshot = InfoSnapshot(self.writing)
+            target = InfoSnapshot(self.writing)
             marker = CopyMarker(router(self.target), max(self.scope.in_target().db, 0), self.source)
             is_restart = marker.finds_interrupted_copy()
-            if not self.admit(is_restart, marker.found_record):
+            if not self.admit(target, is_restart, marker.found_record):
                 return
             self.applier = Applier(router(self.source), router(self.target), self.scope)
             self.applier.needs_repair = is_restart
-            shards = SourceShards(self.job, self.applier, self.guard)
+            shards = SourceShards(self, self.applier, self.guard)
             self.mirror = Mirror(shards)
             with marker.held(is_restart, shards.record), closing(shards):
                 conclusion = self.follow(switch)
@@ -90,13 +66,13 @@ class LiveCopy:
 
     # -- before the first write -----------------------------------------------------------------------------
 
-    def admit(self, is_restart: bool, record: bytes) -> bool:
+    def admit(self, target: InfoSnapshot, is_restart: bool, record: bytes) -> bool:
         """Check the source and the target before the first write. Returns whether there is anything to do.
 
         Raises DataError or Refused if the copy would fail later.
         """
         source = InfoSnapshot(self.reading)
-        if source.processes() & self.info_snapshot.processes():
+        if source.processes() & target.processes():
             raise DataError(f"{self.source} and {self.target} are the same system")
         check_followable(self.source, self.reading.system, self.print_line)
         warn_of_clocks([*self.reading.clocks(), *self.writing.clocks()], self.print_line)
@@ -106,7 +82,7 @@ class LiveCopy:
                 f"{self.target}: a copy into it was interrupted; --replace restarts it, and discards anything "
                 "that was written there since"
             )
-        if not is_restart and (count := self.occupied()):
+        if not is_restart and (count := self.occupied(target)):
             if not self.options.if_empty:
                 raise DataError(f"{self.target} holds {count:,} keys; a live copy needs an empty target")
             self.print_line(f"{self.target} holds {count:,} keys: nothing to do")
@@ -115,16 +91,7 @@ class LiveCopy:
             check_databases(self.writing, self.scope, source.databases())
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
-        self.job = CopyJob(
-            self.reading,
-            self.writing,
-            self.scope,
-            self.print_line,
-            self.progress,
-            self.stop,
-            self.options.allows_loss,
-        )
-        self.guard = SourceGuard(self.job)
+        self.guard = SourceGuard(self)
         if is_restart and not self.options.allows_shrink:
             self.guard.dropped = recorded(record, self.reading.system)
             self.guard.check()
@@ -133,21 +100,17 @@ class LiveCopy:
                 f"warning: {self.source} is read-only, so its writes cannot be paused for a switch"
             )
         if self.options.dry_run:
-            count = sum(
-                keys for db_index, keys in source.databases().items() if self.scope.covers_db(db_index)
-            )
+            count = source.key_count(self.scope.db)
             which = "the matching ones of " if self.scope.patterns else ""
             self.print_line(
                 f"would copy {which}{count:,} keys of {self.source} into {self.target}, and follow its writes"
             )
         return not self.options.dry_run
 
-    def occupied(self) -> int:
+    def occupied(self, target: InfoSnapshot) -> int:
         """How many keys the target has where the copy will write."""
         scope = self.scope.in_target()
-        count = sum(
-            keys for db_index, keys in self.info_snapshot.databases().items() if scope.covers_db(db_index)
-        )
+        count = target.key_count(scope.db)
         if not count or not scope.patterns:
             return count
         with live_side(self.target, scope, self.print_line) as side:
@@ -177,7 +140,7 @@ class LiveCopy:
         self.print_line(f"comparing {self.source} with {self.target}")
         self.applier.pop_touched()
         self.applier.has_new_libraries = True
-        with closing(self.mirror.compare()) as comparison, ExitStack() as on_failure:
+        with closing(self.compare()) as comparison, ExitStack() as on_failure:
             self.repair(comparison, set())
             self.mirror.synchronize()
             on_failure.callback(self.unpause)
@@ -242,7 +205,7 @@ class LiveCopy:
         comparison.sift(reads_again=True)
         names = {name for name, what in comparison.differing_keys() if what != EXTRA} - repaired
         repaired |= names
-        self.applier.mark_stale(map(self.mirror.in_source, names))
+        self.applier.mark_stale(map(self.scope.in_source, names))
 
     def pause_replicas(self, source: InfoSnapshot) -> None:
         """Pause the source's replicas too, so that a failover by the Sentinels does not end the pause.

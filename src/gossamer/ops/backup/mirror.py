@@ -11,20 +11,12 @@ from contextlib import closing
 from typing import Final
 
 from gossamer.ops.backup.copy_shards import SourceChanged, SourceShards
-from gossamer.ops.common.client import Refused
-from gossamer.ops.data.compare import Comparison
-from gossamer.ops.data.dataset import (
-    KeyTally,
-    Name,
-    key_text,
-    label,
-    library_name,
-)
+from gossamer.ops.data.dataset import KeyTally, Name, key_text, label, library_name
 from gossamer.ops.data.destination import InfoSnapshot, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
-from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
+from gossamer.ops.data.surplus import delete_keys, prune_libraries
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import TYPE_MODULE_2
@@ -54,8 +46,8 @@ class Mirror:
         while self.applier.needs_repair:
             self.applier.needs_repair = False
             self.job.print_line("comparing all keys to repair the copy")
-            with closing(self.compare()) as comparison:
-                self.applier.mark_stale(self.in_source(name) for name, _ in comparison.differing_keys())
+            with closing(self.job.compare()) as comparison:
+                self.applier.mark_stale(self.scope.in_source(name) for name, _ in comparison.differing_keys())
         if self.applier.has_new_libraries:
             self.copy_libraries()
         if names := self.applier.pop_stale():
@@ -75,9 +67,6 @@ class Mirror:
             tally = KeyTally()
             tally.losses.add("target out of memory", evictions.encode())
             self.job.report(tally)
-
-    def in_source(self, name: Name) -> Name:
-        return self.scope.source_db(name[0]), name[1]
 
     def copy_with_linked(self, names: list[Name]) -> None:
         """Copy keys, and the time series that compaction rules link to them: a write to one also changes the others."""
@@ -111,11 +100,7 @@ class Mirror:
         self.shards.confirm_source()
         writer.flush()
         self.job.report(writer.tally)
-        deletions = [Request(db_index, key, [("DEL", key)]) for db_index, key in sorted(unwritten)]
-        self.writing.run(deletions)
-        for request in deletions:
-            if error := request.error():
-                raise Refused(self.writing.owner_of(request.key), error)
+        delete_keys(self.writing, sorted(unwritten))
         return linked
 
     def copy_libraries(self) -> None:
@@ -127,13 +112,8 @@ class Mirror:
         carry_libraries(self.writing, libraries, self.scope, True, tally)
         self.job.report(tally)
         deleted, self.libraries = self.libraries - set(libraries), set(libraries)
-
-        def delete(link: RouterLink) -> None:
-            for name in deleted.intersection(map(library_name, libraries_of(link))):
-                link.call("FUNCTION", "DELETE", name)
-
         if deleted and self.scope.is_whole():
-            self.writing.on_primaries(delete)
+            prune_libraries(self.writing, lambda name: name in deleted)
 
     def missing_indexes(self) -> list[str]:
         """A line for each copied search index that the target has lost, for example in a failover."""
@@ -143,6 +123,3 @@ class Mirror:
         held = self.writing.on_primaries(search_indexes_of).values()
         lost = [name for name in sorted(wanted) if not all(name in names for names in held)]
         return [f"the target lacks the search index {key_text(name)}" for name in lost]
-
-    def compare(self) -> Comparison:
-        return self.job.compare()

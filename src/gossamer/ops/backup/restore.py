@@ -221,15 +221,14 @@ class ServerRestore:
         """Check the target. Returns whether there is anything to do; raises DataError if it must not be written to."""
         options = self.options
         info_snapshot = InfoSnapshot(self.router)
-        databases = info_snapshot.databases()
-        self.was_empty = not any(map(self.scope.in_target().covers_db, databases))
+        self.was_empty = not info_snapshot.key_count(self.scope.in_target().db)
         if options.is_exact and self.scope.db in (-1, self.scope.in_target().db):
             sources = {name for part in self.parts if part.is_live for name in part.identifiers}
             if any(sources & identifiers_in(fields) for fields in info_snapshot.nodes.values()):
                 raise DataError(
                     f"{self.target} is the source or its primary, so --exact would delete new keys"
                 )
-        count = databases.total() if options.into_db < 0 else databases[options.into_db]
+        count = info_snapshot.key_count(options.into_db)
         marker = self.on_marker("GET")
         is_unfinished = False  # the target's keys are from a partial restore, so --if-empty ignores them
         if isinstance(marker, bytes):
@@ -394,7 +393,7 @@ class ServerRestore:
                     "--exact --allow-shrink deletes them"
                 )
             if not self.options.dry_run:
-                delete_keys(self.router, db_index, keys)
+                delete_keys(self.router, ((db_index, key) for key in keys))
             for key in keys:
                 tally.notes.add(self.deleted("keys"), label(db_index, key))
 
@@ -412,8 +411,9 @@ class ServerRestore:
                 "warning: --exact keeps the libraries and indexes, because not all of the source's are known"
             )
             return
-        for name in sorted(prune_libraries(self.router, extras, is_dry_run)) if scope.is_whole() else ():
-            tally.notes.add(self.deleted("function libraries"), name)
+        if scope.is_whole():
+            for name in sorted(prune_libraries(self.router, lambda n: n not in extras.libraries, is_dry_run)):
+                tally.notes.add(self.deleted("function libraries"), name)
         for name in sorted(
             prune_definitions(self.router, extras, is_dry_run, self.progress, self.print_line)
         ):
@@ -446,7 +446,7 @@ class ServerRestore:
                     reader.tally.identical += len(batch)
                     destination.expect(batch)
                 else:
-                    destination.add_all(batch)
+                    destination.writer.add_all(batch)
         destination.writer.flush()
 
 
@@ -474,8 +474,7 @@ def holds_data(destination: Target | str, options: BackupRestoreOptions) -> bool
     if isinstance(destination, str):
         return os.path.isfile(destination)
     with SystemRouter(destination) as router:
-        databases = InfoSnapshot(router).databases()
-        count = databases.total() if options.into_db < 0 else databases[options.into_db]
+        count = InfoSnapshot(router).key_count(options.into_db)
         return count > 0 and not router.call(max(options.scope().in_target().db, 0), MARKER, "EXISTS", MARKER)
 
 

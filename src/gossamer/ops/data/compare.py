@@ -331,7 +331,7 @@ class Comparison:
         self, batch: dict[Name, Suspect], source: KeyReader | None, target: KeyReader | None
     ) -> None:
         if source:
-            names = [(self.scope.source_db(db_index), key) for db_index, key in batch]
+            names = list(map(self.scope.in_source, batch))
             for suspect, (_, entry) in zip(batch.values(), source.read(names), strict=True):
                 before, suspect.source = suspect.source, digest_of(entry) if entry else None
                 suspect.is_changing = (before and before.content) != (

@@ -107,6 +107,9 @@ class Scope:
             )
         return Scope(self.patterns, found[0], self.into_db)
 
+    def in_source(self, name: Name) -> Name:
+        return self.source_db(name[0]), name[1]
+
     def in_target(self) -> Scope:
         """The same keys, as the target has them."""
         return Scope(self.patterns, self.target_db(self.db))

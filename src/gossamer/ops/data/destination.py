@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Final
 
-from gossamer.base.info import key_count, number_in
+from gossamer.base.info import number_in
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import status_in
@@ -43,8 +43,9 @@ class InfoSnapshot:
     def __init__(self, router: Router) -> None:
         self.nodes: dict[Address, dict[str, str]] = router.on_primaries(info_of)
 
-    def key_count(self) -> int:
-        return sum(map(key_count, self.nodes.values()))
+    def key_count(self, db_index: int = -1) -> int:
+        """The number of keys in one database, or in all."""
+        return self.databases().total() if db_index < 0 else self.databases()[db_index]
 
     def databases(self) -> Counter[int]:
         return sum((Counter(counts_by_database(fields)) for fields in self.nodes.values()), Counter())
@@ -126,7 +127,7 @@ def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
 
 
 class Destination:
-    """One pass of writing: `add_all` entries, then `reconcile`. Eviction stops it unless `allows_loss`."""
+    """One pass of writing: add entries to `writer`, then `reconcile`. Eviction stops it unless `allows_loss`."""
 
     def __init__(
         self,
@@ -153,9 +154,6 @@ class Destination:
         with decoding():
             self.stored.append(entries)
         self.expected[entries[0].db_index] += len(entries)
-
-    def add_all(self, entries: list[Entry]) -> None:
-        self.writer.add_all(entries)
 
     def check_memory(self, entries: list[Entry]) -> None:
         """Raise DataError if keys were evicted, or if this batch would evict keys that the target already had."""

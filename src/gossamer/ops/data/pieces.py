@@ -84,9 +84,7 @@ class PieceWriter(ElementVisitor):
 
     def send(self, commands: list[list[bytes]]) -> Sequence[Reply]:
         request = Request(self.entry.db_index, self.entry.key, commands)
-        self.router.run([request], is_repeatable=False)
-        if error := request.error():
-            raise Refused(self.router.owner_of(request.key), error)
+        self.router.run_checked([request], is_repeatable=False)
         return request.replies
 
     def send_optional(self) -> None:

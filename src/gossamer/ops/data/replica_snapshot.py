@@ -8,7 +8,7 @@ was chosen.
              $<size>            followed by that many bytes
              $EOF:<40 bytes>    followed by the data, up to the same 40 bytes again: the size was unknown
 
-With `continues`, the connection stays open after the snapshot, and delivers the replication stream from
+With `continues`, the connection stays open, also after `close`, and delivers the replication stream from
 `offset` on. `rest` holds the part of the stream that was already read.
 """
 
@@ -177,8 +177,8 @@ class ReplicaSnapshot:
         self.is_complete = True
         self.rest = rest
         self.buffer = b""
-        if not self.continues:
-            self.connection.close()
+        self.close()
 
     def close(self) -> None:
-        self.connection.close()
+        if not self.continues:
+            self.connection.close()

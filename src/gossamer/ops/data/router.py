@@ -299,10 +299,15 @@ class Router:
     def call(self, db_index: int, key: bytes, *words: Word) -> Reply:
         """The reply to one repeatable command. Raises Refused for an error."""
         request = Request(db_index, key, [words])
-        self.run([request])
-        if error := request.error():
-            raise Refused(self.owner_of(key), error)
+        self.run_checked([request])
         return request.replies[0]
+
+    def run_checked(self, requests: Sequence[Request], is_repeatable: bool = True) -> None:
+        """Like `run`, but raises Refused for the first error."""
+        self.run(requests, is_repeatable)
+        for request in requests:
+            if error := request.error():
+                raise Refused(self.owner_of(request.key), error)
 
     def run(self, requests: Sequence[Request], is_repeatable: bool = True) -> None:
         """Send requests until each has its replies, which may be errors. Raises DataError if one gets none."""

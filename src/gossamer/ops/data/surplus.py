@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final, NamedTuple
 
-from gossamer.ops.common.client import Refused, Word
+from gossamer.ops.common.client import Word
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes, scan
-from gossamer.ops.data.dataset import KeyTally, PrintLine, Scope, library_name
+from gossamer.ops.data.dataset import KeyTally, Name, PrintLine, Scope, library_name
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import drop_indexes
 from gossamer.ops.data.live_source import LiveSource
@@ -64,20 +64,18 @@ def beyond(wanted: KeyLog, candidates: Iterable[Keys]) -> Iterator[Keys]:
                 yield db_index, unseen
 
 
-def delete_keys(router: Router, db_index: int, keys: list[bytes]) -> None:
-    requests = [Request(db_index, key, [("DEL", key)]) for key in keys]
-    router.run(requests)
-    for request in requests:
-        if error := request.error():
-            raise Refused(router.owner_of(request.key), error)
+def delete_keys(router: Router, names: Iterable[Name]) -> None:
+    router.run_checked([Request(db_index, key, [("DEL", key)]) for db_index, key in names])
 
 
-def prune_libraries(router: Router, wanted: Extras, is_dry_run: bool) -> set[bytes]:
-    """Delete the function libraries that are not wanted. Returns their names."""
+def prune_libraries(
+    router: Router, is_unwanted: Callable[[bytes], bool], is_dry_run: bool = False
+) -> set[bytes]:
+    """Delete the function libraries whose names are unwanted. Returns those names."""
     found: set[bytes] = set()
 
     def prune(link: RouterLink) -> None:
-        for name in set(map(library_name, libraries_of(link))) - wanted.libraries.keys():
+        for name in filter(is_unwanted, map(library_name, libraries_of(link))):
             found.add(name)
             if not is_dry_run:
                 link.call("FUNCTION", "DELETE", name)
