@@ -97,11 +97,11 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
     clock = read_clock(server.connection.call)
     restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True, clock=clock)])
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
-        reader = comparison.source_reader
+        reader = comparison.source.reader
         tally = reader.tally
         with Router(server.address, SCRATCH) as router:
             loader = Loader(KeyWriter(router, tally, False))
-            comparison.source_pass.read(loader.load)
+            comparison.source.read(loader.load)
             loader.writer.flush()
             load_libraries(router, reader.extras.libraries, False, tally.losses)
             carry_indexes(router, reader.extras, Scope(), False, tally.losses)

@@ -21,13 +21,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.dataset import (
-    KeyTally,
-    Name,
-    Scope,
-    label,
-    library_name,
-)
+from gossamer.ops.data.dataset import KeyTally, Name, Scope, label, library_name
 from gossamer.ops.data.digest import Digest, digest_of
 from gossamer.ops.data.digest_table import DigestTable
 from gossamer.ops.data.key_reader import KeyReader
@@ -85,6 +79,10 @@ class Suspect:
         return Suspect(source and Digest(*source), target and Digest(*target), *rest)
 
 
+def has_changed(before: Digest | None, after: Digest | None) -> bool:
+    return (before and before.content) != (after and after.content)
+
+
 Prepare = Callable[[list[Entry]], list[Entry]]
 OnKey = Callable[[Name, str], None]  # gets each key that differs, and how
 
@@ -92,12 +90,14 @@ OnKey = Callable[[Name, str], None]  # gets each key that differs, and how
 class SideReader(threading.Thread):
     """Reads one side into its table of digests. `read` does so in the calling thread, `start` in a new one."""
 
-    def __init__(self, reader: DataReader) -> None:
+    def __init__(self, side: Side, scope: Scope, progress: Progress) -> None:
         super().__init__(daemon=True)
-        self.reader = reader
+        self.parts, self.router = side.parts, side.router
+        self.is_live = side.parts[0].is_live
+        self.reader = DataReader(side.parts, scope, KeyTally(), progress)
         self.table = DigestTable()
         self.leads_ms = [0] * len(
-            reader.parts
+            side.parts
         )  # how far each part's key times are ahead of the reference clock
         self.is_shift_unknown = False  # a restore may have given its keys their TTLs again at any time
         self.is_read = False
@@ -127,7 +127,7 @@ class SideReader(threading.Thread):
 
     def has_expired(self, digest: Digest, index: int, at_ms: int) -> bool:
         """Whether a key of this side's part has expired by a time of the reference clock."""
-        if self.reader.parts[index].is_live:
+        if self.is_live:
             return 0 <= digest.ends_ms() <= at_ms + self.leads_ms[index]
         shift_ms = (
             at_ms - (self.reader.taken_ms[index] or at_ms) if self.is_shift_unknown else -self.leads_ms[index]
@@ -149,10 +149,10 @@ def raise_failure(readers: Sequence[SideReader]) -> None:
 
 def is_later_state(other: SideReader, stored: SideReader) -> bool:
     """Whether a side is the system that the stored side was taken from, and expiry can explain its fewer keys."""
-    parts = other.reader.parts
-    if parts[0].is_live and sum(part.expired_keys for part in parts) < stored.table.count - other.table.count:
+    parts = other.parts
+    if other.is_live and sum(part.expired_keys for part in parts) < stored.table.count - other.table.count:
         return False
-    return any(part.identifiers & stored.reader.parts[0].identifiers for part in parts)
+    return any(part.identifiers & stored.parts[0].identifiers for part in parts)
 
 
 class Comparison:
@@ -164,23 +164,16 @@ class Comparison:
     """
 
     def __init__(self, source: Side, target: Side, scope: Scope, ttl: str, progress: Progress) -> None:
-        self.source = source
-        self.target = target
+        self.source = SideReader(source, scope, progress)
+        self.target = SideReader(target, scope.in_target(), progress)
+        self.sides = (self.source, self.target)
         self.scope = scope
         self.ttl = ttl
-        self.source_reader = DataReader(source.parts, scope, KeyTally(), progress)
-        self.target_reader = DataReader(target.parts, scope.in_target(), KeyTally(), progress)
         self.progress = progress
-        self.source_pass = SideReader(self.source_reader)
-        self.target_pass = SideReader(self.target_reader)
         self.suspects = KeyTable()
         self.clocks = [part.clock for part in (*source.parts, *target.parts) if part.clock]
-        self.shift_ms = (
-            0  # how much later keys expire in the target because of a restore; negative: in the source
-        )
-        self.maybe_expired = (
-            0  # differing keys that would count as expired if no restore had shifted their times
-        )
+        self.shift_ms = 0  # how much later a restore made keys expire in the target; negative: in the source
+        self.maybe_expired = 0  # differing keys that would count as expired if no restore had shifted them
         self.source_keys = 0
         self.target_keys = 0
         self.expired = 0  # keys that are on one side only because they have expired
@@ -190,7 +183,7 @@ class Comparison:
         """The time of the comparison. A key that expires by then may be absent from either side."""
         if self.clocks:
             return min(self.clocks).now_ms() + CLOCK_TOLERANCE_MS
-        return max(*self.source_reader.taken_ms, *self.target_reader.taken_ms) + CLOCK_TOLERANCE_MS
+        return max(*self.source.reader.taken_ms, *self.target.reader.taken_ms) + CLOCK_TOLERANCE_MS
 
     def scan(self) -> None:
         """Read the sides that are not read yet, and find the suspects.
@@ -199,18 +192,17 @@ class Comparison:
         backup) is read in the calling thread: it needs only this process's CPU, and replaying a backup's recorded
         writes must handle signals.
         """
-        passes = [(self.source, self.source_pass), (self.target, self.target_pass)]
-        live = [each for side, each in passes if side.is_live()]
+        live = [each for each in self.sides if each.is_live]
         for each in live:
             each.start()
-        for each in (self.source_pass, self.target_pass):
-            if each not in live and not each.is_read:
+        for each in self.sides:
+            if not each.is_live and not each.is_read:
                 each.read(others=live)
         self.wait_for(live)
         self.match()
 
     def wait_for(self, live: list[SideReader]) -> None:
-        estimates = [part.key_estimate for each in live for part in each.reader.parts]
+        estimates = [part.key_estimate for each in live for part in each.parts]
         done = sum(each.reader.tally.read for each in live)
         is_known = self.scope.is_whole() and -1 not in estimates
         with self.progress.showing("comparing", max(sum(estimates) - done, 0) if is_known else -1, "keys"):
@@ -223,19 +215,16 @@ class Comparison:
 
     def match(self) -> None:
         """Find the suspects, after both sides were read."""
-        ours, theirs = self.source_pass.table, self.target_pass.table
+        ours, theirs = self.source.table, self.target.table
         self.source_keys, self.target_keys = ours.count, theirs.count
-        passes = (self.source_pass, self.target_pass)
-        for each in passes:
-            clocks = [part.clock for part in each.reader.parts]
+        for each in self.sides:
+            clocks = [part.clock for part in each.parts]
             each.leads_ms = [clock.offset_ms - min(self.clocks).offset_ms if clock else 0 for clock in clocks]
-        older, newer = sorted(
-            passes, key=lambda each: (each.reader.parts[0].is_live, max(each.reader.taken_ms))
-        )
-        if self.ttl != "keep" and not older.reader.parts[0].is_live:
+        older, newer = sorted(self.sides, key=lambda each: (each.is_live, max(each.reader.taken_ms)))
+        if self.ttl != "keep" and not older.is_live:
             self.estimate_shifts(older, newer)
         our_leads_ms, their_leads_ms = (
-            each.leads_ms if self.ttl == "shift" else [0] * len(each.leads_ms) for each in passes
+            each.leads_ms if self.ttl == "shift" else [0] * len(each.leads_ms) for each in self.sides
         )
         with self.progress.showing("matching", ours.count + theirs.count, "keys"):
             for join in ours.joins(theirs):
@@ -249,7 +238,7 @@ class Comparison:
 
     def estimate_shifts(self, stored: SideReader, other: SideReader) -> None:
         """Find out by how much a restore of the stored side has postponed the expiry times on the other side."""
-        samples: list[list[int]] = [[] for _ in stored.reader.parts]
+        samples: list[list[int]] = [[] for _ in stored.parts]
         with closing(stored.table.joins(other.table)) as joins:
             for join in joins:
                 join.sample_shifts(samples, other.leads_ms, SHIFT_SAMPLES)
@@ -261,22 +250,19 @@ class Comparison:
             shift_ms = statistics.median_low(deltas or medians or [0])
             taken_ms = stored.reader.taken_ms[part]
             age_ms = self.moment_ms() - taken_ms  # negative if the other side's clock is behind
-            limit_ms = age_ms + stored.reader.parts[part].growth_ms
+            limit_ms = age_ms + stored.parts[part].growth_ms
             if taken_ms and (0 if age_ms >= 0 else -taken_ms) < shift_ms <= limit_ms:
                 stored.leads_ms[part] = -shift_ms
-        self.shift_ms = max(stored.leads_ms, key=abs) * (-1 if stored is self.source_pass else 1)
+        self.shift_ms = max(stored.leads_ms, key=abs) * (-1 if stored is self.source else 1)
 
     def verdict(self, suspect: Suspect, at_ms: int) -> str:
         """How a key differs at a time; empty if it does not."""
         source, target = suspect.source, suspect.target
         if source is None:
-            return (
-                ""
-                if target is None or self.target_pass.has_expired(target, suspect.target_part, at_ms)
-                else EXTRA
-            )
+            is_absent = target is None or self.target.has_expired(target, suspect.target_part, at_ms)
+            return "" if is_absent else EXTRA
         if target is None:
-            return "" if self.source_pass.has_expired(source, suspect.part, at_ms) else MISSING
+            return "" if self.source.has_expired(source, suspect.part, at_ms) else MISSING
         if source.kind != target.kind:
             return OTHER_TYPE
         if not source.has_value_of(target, at_ms, CLOCK_TOLERANCE_MS):
@@ -285,7 +271,7 @@ class Comparison:
         later_ms = target.expire_at_ms - source.expire_at_ms
         if self.ttl == "ignore" or abs(later_ms) <= CLOCK_TOLERANCE_MS:
             return ""
-        shift_ms = self.target_pass.leads_ms[suspect.target_part] - self.source_pass.leads_ms[suspect.part]
+        shift_ms = self.target.leads_ms[suspect.target_part] - self.source.leads_ms[suspect.part]
         return "" if self.ttl == "shift" and abs(later_ms - shift_ms) <= CLOCK_TOLERANCE_MS else OTHER_EXPIRY
 
     def recheck(self, rounds: int) -> None:
@@ -305,26 +291,24 @@ class Comparison:
         """Drop the suspects that are equal. Returns how many are left."""
         left = 0
         old, self.suspects = self.suspects, KeyTable()
-        readers = [KeyReader(side.router) if side.router else None for side in (self.source, self.target)]
-        with old:
-            with self.progress.showing(
-                "rechecking" if reads_again else "checking differences", old.count(), "keys"
-            ):
-                for records in old.batches():
-                    batch = {name: Suspect.of_record(record) for name, record in records.items()}
-                    if reads_again:
-                        self.read_again(batch, *readers)
-                    at_ms, differing = self.moment_ms(), []
-                    for name, suspect in batch.items():
-                        if self.verdict(suspect, at_ms):
-                            differing.append((name, suspect.record()))
-                        elif reads_again:
-                            self.settled += 1
-                        else:
-                            self.expired += suspect.source is None or suspect.target is None
-                    self.suspects.add_all(differing)
-                    left += len(differing)
-                    self.progress.advance(len(batch))
+        readers = [KeyReader(side.router) if side.router else None for side in self.sides]
+        title = "rechecking" if reads_again else "checking differences"
+        with old, self.progress.showing(title, old.count(), "keys"):
+            for records in old.batches():
+                batch = {name: Suspect.of_record(record) for name, record in records.items()}
+                if reads_again:
+                    self.read_again(batch, *readers)
+                at_ms, differing = self.moment_ms(), []
+                for name, suspect in batch.items():
+                    if self.verdict(suspect, at_ms):
+                        differing.append((name, suspect.record()))
+                    elif reads_again:
+                        self.settled += 1
+                    else:
+                        self.expired += suspect.source is None or suspect.target is None
+                self.suspects.add_all(differing)
+                left += len(differing)
+                self.progress.advance(len(batch))
         return left
 
     def read_again(
@@ -334,17 +318,13 @@ class Comparison:
             names = list(map(self.scope.in_source, batch))
             for suspect, (_, entry) in zip(batch.values(), source.read(names), strict=True):
                 before, suspect.source = suspect.source, digest_of(entry) if entry else None
-                suspect.is_changing = (before and before.content) != (
-                    suspect.source and suspect.source.content
-                )
+                suspect.is_changing = has_changed(before, suspect.source)
         if target:
             for name, entry in target.read(list(batch)):
                 suspect = batch[name]
                 before, suspect.target = suspect.target, digest_of(entry) if entry else None
                 if not source:
-                    suspect.is_changing = (before and before.content) != (
-                        suspect.target and suspect.target.content
-                    )
+                    suspect.is_changing = has_changed(before, suspect.target)
 
     def differing_keys(self) -> Iterator[tuple[Name, str]]:
         self.maybe_expired = 0
@@ -354,7 +334,7 @@ class Comparison:
                 suspect = Suspect.of_record(record)
                 if what := self.verdict(suspect, at_ms):
                     if what in (MISSING, EXTRA) and (digest := suspect.source or suspect.target):
-                        side = self.source_pass if what == MISSING else self.target_pass
+                        side = self.source if what == MISSING else self.target
                         self.maybe_expired += side.is_shift_unknown and 0 <= digest.ends_ms() <= at_ms
                     yield name, CHANGING if suspect.is_changing else what
 
@@ -369,14 +349,14 @@ class Comparison:
     def differences(self, with_opaque: bool = True, on_key: OnKey | None = None) -> Losses:
         """All differences. Libraries and module data count only if whole data sets are compared."""
         found = self.key_differences(on_key)
-        for reader in (self.source_reader, self.target_reader):
-            found.counts.update(reader.tally.losses.counts)
-            found.examples.update(reader.tally.losses.examples)
+        for side in self.sides:
+            found.counts.update(side.reader.tally.losses.counts)
+            found.examples.update(side.reader.tally.losses.examples)
         if not self.scope.is_whole():
             return found
         for name in self.differing_libraries():
             found.add(OTHER_LIBRARY, name)
-        ours, theirs = self.source_reader.extras, self.target_reader.extras
+        ours, theirs = self.source.reader.extras, self.target.reader.extras
         wanted, held = ours.definitions(), theirs.definitions()
         for name in sorted(wanted.keys() | held.keys()):
             if wanted.get(name) != held.get(name):
@@ -392,13 +372,13 @@ class Comparison:
     def differing_libraries(self) -> list[bytes]:
         """The names of the function libraries that differ. Every primary of a live side must have each library."""
         nodes: list[set[bytes]] = []
-        for side, reader in ((self.source, self.source_reader), (self.target, self.target_reader)):
-            nodes.append(set(reader.extras.libraries.values()))
-            if side.router and side.router.is_cluster() and reader.extras.libraries:
+        for side in self.sides:
+            nodes.append(set(side.reader.extras.libraries.values()))
+            if side.router and side.router.is_cluster() and side.reader.extras.libraries:
                 nodes += map(set, side.router.on_primaries(libraries_of).values())
         return sorted({library_name(code) for codes in nodes for code in nodes[0] ^ codes})
 
     def close(self) -> None:
-        self.source_pass.close()
-        self.target_pass.close()
+        self.source.close()
+        self.target.close()
         self.suspects.close()

@@ -9,13 +9,7 @@ from dataclasses import dataclass, replace
 from gossamer.ops.common.client import Connection, Refused
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.data.dataset import (
-    MARKER,
-    DataError,
-    Part,
-    PrintLine,
-    Scope,
-)
+from gossamer.ops.data.dataset import MARKER, DataError, Part, PrintLine, Scope
 from gossamer.ops.data.live_source import LiveSource, is_forbidden
 from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_info import libraries_of, search_data_of
@@ -28,9 +22,6 @@ class Side:
 
     parts: Sequence[Part]
     router: Router | None = None  # for reading single keys again, if the side is live
-
-    def is_live(self) -> bool:
-        return all(part.is_live for part in self.parts)
 
 
 def common_shard(one: Target, other: Target) -> Shard | None:
