@@ -12,7 +12,7 @@ from campaigns.toolbox.systems import HOT_TAGS, System, call
 from gossamer.ops.backup.archive import (
     SegmentWriter,
     Window,
-    archive_damage,
+    archive_of,
     chain,
     frames_of,
     window_of,
@@ -75,7 +75,7 @@ def test_wait_is_not_satisfied_by_a_write_in_memory(server, tmp_path):
     assert b"precious" in restorable(tmp_path) and b"last" in restorable(tmp_path)
     store = open_location(str(tmp_path))
     max(tmp_path.glob("*/stream/0/*.zst")).unlink()
-    assert archive_damage(store, backups_in(store)[0])
+    assert archive_of(store, backups_in(store)[0]).damage
 
 
 @pytest.mark.peers

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Final
+from typing import Final, Literal
 
 from gossamer.ops.backup.records import Manifest, snapshot_damage
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
@@ -27,6 +27,8 @@ PIECE_BYTES: Final = 1 << 20
 JOINED_S: Final = 60.0  # how often short segments are merged
 NO_END_MS: Final = 9999999999999  # a timestamp that stands for "no end"
 SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.zst(\.sealed)?$")
+
+Marker = Literal["closed", "flushed", "unknown-commands"]
 
 
 @dataclass(frozen=True, order=True)
@@ -151,16 +153,8 @@ def stream_folder(name: str, shard: int) -> str:
     return f"{name}/stream/{shard}"
 
 
-def closed_marker(name: str) -> str:
-    return f"{name}/stream/closed"
-
-
-def unknown_marker(name: str) -> str:
-    return f"{name}/stream/unknown-commands"
-
-
-def flush_marker(name: str) -> str:
-    return f"{name}/stream/flushed"
+def stream_marker(name: str, kind: Marker) -> str:
+    return f"{name}/stream/{kind}"
 
 
 def restart_marker(name: str, shard: int, previous: str) -> str:
@@ -245,9 +239,10 @@ def late_in(files: list[str]) -> list[tuple[int, int]]:
 def listed_window(store: Store, manifest: Manifest) -> Window:
     files = list(store.files(f"{manifest.name}/stream"))
     first_ms = max((shard.taken_ms for shard in manifest.shards), default=0)
-    window = Window(first_ms, NO_END_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files)
-    window.has_unknown_commands = unknown_marker(manifest.name) in files
-    window.has_flush = flush_marker(manifest.name) in files
+    window = Window(first_ms, NO_END_MS, [], late_in(files))
+    window.is_closed = stream_marker(manifest.name, "closed") in files
+    window.has_unknown_commands = stream_marker(manifest.name, "unknown-commands") in files
+    window.has_flush = stream_marker(manifest.name, "flushed") in files
     for index, shard in enumerate(manifest.shards):
         own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
         marker = restart_marker(manifest.name, index, "")
@@ -289,11 +284,6 @@ def backup_damage(store: Store, manifest: Manifest) -> list[str]:
     if not damage and manifest.needs_replay() and window_of(store, manifest) is None:
         return ["slots moved between its snapshots, and its archive has no recovery window"]
     return damage
-
-
-def archive_damage(store: Store, manifest: Manifest) -> list[str]:
-    """The missing segments of an archive, judged by a listing alone."""
-    return archive_of(store, manifest).damage if manifest.follows else []
 
 
 def frames_of(

@@ -29,13 +29,12 @@ from gossamer.base.info import copy_in, number_in
 from gossamer.ops.backup.archive import (
     SEGMENT_BYTES,
     KeyCount,
+    Marker,
     SegmentWriter,
-    closed_marker,
-    flush_marker,
     moment_text,
     restart_marker,
     stream_folder,
-    unknown_marker,
+    stream_marker,
 )
 from gossamer.ops.backup.create import Backup, BackupError, store_snapshot
 from gossamer.ops.backup.key_moves import KeyMoves
@@ -305,7 +304,7 @@ class Archiver:
                 self.store()
                 if not self.store_error and not self.damage:
                     with suppress(StoreError):  # retention then keeps the archive a day longer
-                        self.receivers[0].writer.store.put(closed_marker(self.backup.manifest.name), b"")
+                        self.mark("closed")
         finally:
             self.stopped.set()
             self.primaries.close()
@@ -367,9 +366,8 @@ class Archiver:
                     asked_ms, timeline.write_ms if is_late or was_delayed else timeline.late_write_ms
                 )
             elif self.is_source_down and self.backup.system.kind != "cluster":
-                timeline.advance(
-                    timeline.write_ms, timeline.late_write_ms
-                )  # one stream is consistent wherever it ends
+                # One stream is consistent wherever it ends.
+                timeline.advance(timeline.write_ms, timeline.late_write_ms)
             else:
                 timeline.write_frames(asked_ms)
 
@@ -450,14 +448,17 @@ class Archiver:
             self.print_line("the store works again")
         self.store_error, self.stored_s = "", time.monotonic()
 
+    def mark(self, kind: Marker) -> None:
+        self.receivers[0].writer.store.put(stream_marker(self.backup.manifest.name, kind), b"")
+
     def mark_commands(self) -> None:
         """Store a marker for the first flush in the stream, and for unknown commands."""
         with self.timeline.arrived:
             names = self.timeline.moves.names - self.marked
         if names & FLUSHES and not self.backup.options.allows_shrink:
-            self.receivers[0].writer.store.put(flush_marker(self.backup.manifest.name), b"")
+            self.mark("flushed")
         if new := unknown_among(names):
-            self.receivers[0].writer.store.put(unknown_marker(self.backup.manifest.name), b"")
+            self.mark("unknown-commands")
             self.print_line(f"warning: {remedy_for(new)}")
         self.marked |= names
 

@@ -250,12 +250,8 @@ class Backup:
     def save(self, index: int, node: DiscoveredNode, snapshot: Readable) -> ShardRecord:
         record = self.record_of(index, node, snapshot, now_ms())
         progress = Progress(sys.stderr, self.options.shows_progress)
-        progress.begin(record.node, key_count(self.source.info), "keys")
-        try:
-            with closing(snapshot):
-                store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record, progress)
-        finally:
-            progress.end()
+        with progress.showing(record.node, key_count(self.source.info), "keys"), closing(snapshot):
+            store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record, progress)
         check_omitted(snapshot, self.options, self.print_line)
         self.check_record(record, node, self.source.info)
         return record

@@ -18,7 +18,7 @@ from gossamer.ops.backup.archive import (
     NO_END_MS,
     Arrival,
     Window,
-    archive_damage,
+    archive_of,
     backup_damage,
     frames_of,
     moment_text,
@@ -192,10 +192,11 @@ def parts_of_backups(
             print_line(
                 f"warning: {chosen} is dated in the future, so it may not be the latest: a clock is wrong"
             )
-        for damage in archive_damage(store, chosen.backup) if choice.to_ms == LATEST else ():
-            raise DataError(
-                f"backup {chosen.backup.name} is damaged: {damage}; choose an earlier time with --to"
-            )
+        if choice.to_ms == LATEST and chosen.backup.follows:
+            for damage in archive_of(store, chosen.backup).damage:
+                raise DataError(
+                    f"backup {chosen.backup.name} is damaged: {damage}; choose an earlier time with --to"
+                )
         if choice.to_ms == LATEST and not choice.allows_shrink:
             check_restarts(store, states, chosen, choice, print_line)
     else:
@@ -278,18 +279,11 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
         stream = with_counts(frames, offset, window.counts[index])
         progress = parts[index].progress or Progress(sys.stderr, False)
         end = max((each.end for each in window.segments[index] if each.first_ms <= to_ms), default=offset)
-        progress.begin(f"replaying {parts[index].name}", snapshots[index].size_bytes + max(end - offset, 0))
-        try:
-            replayed = ReplayedSnapshot(
-                snapshots[index], stream, arrival, manifest, progress, choice.replay_server
+        size_bytes = snapshots[index].size_bytes + max(end - offset, 0)
+        with progress.showing(f"replaying {parts[index].name}", size_bytes):
+            return ReplayedSnapshot(
+                snapshots[index], parts[index], stream, arrival, manifest, progress, choice.replay_server
             )
-        finally:
-            progress.end()
-        parts[index].key_estimate = replayed.key_count
-        parts[index].missing, parts[index].surplus = replayed.missing, replayed.surplus
-        parts[index].importing = replayed.importing()
-        parts[index].module_aux = replayed.module_aux
-        return replayed
 
     parts = [
         replace(

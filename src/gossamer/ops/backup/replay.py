@@ -42,19 +42,22 @@ ADVICE: Final = (
 
 
 class ReplayedSnapshot:
-    """The snapshot that a shard would have given at a past moment. `read` works as for any snapshot."""
+    """The snapshot that a shard would have given at a past moment. `read` works as for any snapshot.
+
+    What the replay finds out about the keys is recorded in `part`.
+    """
 
     def __init__(
         self,
         snapshot: Part,
+        part: Part,
         stream: Iterable[bytes | KeyCount],
         arrival: Arrival,
         manifest: Manifest,
         progress: Progress,
-        program: str = "",
+        program: str,
     ) -> None:
-        # Messages about the first offset at which the replay had fewer, or more, keys than the source.
-        self.missing = self.surplus = ""
+        self.part = part
         # Whether to delete the keys of a failed slot import. Not for old Gossamer releases, whose backups have no
         # checkpoints: they could keep such keys, and sent DEL for those they dropped.
         self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
@@ -62,7 +65,6 @@ class ReplayedSnapshot:
         self.arrival = arrival
         self.clock_lead_ms = snapshot.clock_lead_ms
         self.outgoing = StreamEncoder(0)
-        self.module_aux: list[bytes] = []  # the snapshot's module aux records that the server does not keep
         self.program = program
         self.progress = progress
         self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
@@ -78,7 +80,8 @@ class ReplayedSnapshot:
                     self.send_stream(stream)
                 except (ConnectionError, TimeoutError):
                     raise self.server.failure(f"cannot replay {snapshot.name} ({self.advice()})") from None
-            self.key_count = key_count(self.server.info("keyspace"))
+            part.key_estimate = key_count(self.server.info("keyspace"))
+            part.importing = self.importing()
             self.result = resources.enter_context(closing(self.server.snapshot()))
             self.resources = resources.pop_all()
 
@@ -115,7 +118,10 @@ class ReplayedSnapshot:
                 pass
         self.outgoing.db_index = first_database(dict(reader.aux()))
         if not self.program:
-            self.module_aux = [raw for _, raw in reader.module_aux() if ModuleRecord(raw).definitions is None]
+            # The server does not keep these records.
+            self.part.module_aux = [
+                raw for _, raw in reader.module_aux() if ModuleRecord(raw).definitions is None
+            ]
         self.wait()
 
     def send_stream(self, stream: Iterable[bytes | KeyCount]) -> None:
@@ -133,13 +139,14 @@ class ReplayedSnapshot:
             raise self.server.failure(f"could not replay some writes ({self.advice()})")
 
     def reconcile(self, source: KeyCount) -> None:
+        """Record the first offset at which the replay has fewer, or more, keys than the source had."""
         self.wait()
         keys = key_count(self.server.info("keyspace"))
         text = f"at offset {source.offset} the source had {source.keys:,} keys and the replay {keys:,}"
         if keys < source.keys:
-            self.missing = self.missing or text
+            self.part.missing = self.part.missing or text
         elif keys > source.keys and not self.importing():  # a server does not count what it is importing
-            self.surplus = self.surplus or text
+            self.part.surplus = self.part.surplus or text
 
     def apply_write(self, db_index: int, argv: list[bytes]) -> None:
         match argv:

@@ -15,7 +15,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -39,7 +39,7 @@ class ScratchError(DataError):
     """The temporary server failed; the text contains its own message."""
 
 
-class ScratchServer:
+class ScratchServer(AbstractContextManager["ScratchServer"]):
     """A server that runs until `close`, or until a signal ends this process. It holds decrypted data."""
 
     def __init__(
@@ -123,9 +123,6 @@ class ScratchServer:
         shutil.rmtree(self.folder, ignore_errors=True)
         while self.signals:
             signal.signal(self.signals.pop(), signal.SIG_DFL)
-
-    def __enter__(self) -> ScratchServer:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.close()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
 from gossamer.datatypes.back_lengths import LONG
@@ -41,7 +41,7 @@ def writing(path: str) -> Iterator[None]:
         raise DataError(f"cannot write {path}: {error.strerror}") from None
 
 
-class SnapshotFile:
+class SnapshotFile(AbstractContextManager["SnapshotFile"]):
     """A snapshot that is being written; `-` is standard output. A dry run discards the bytes."""
 
     def __init__(
@@ -125,9 +125,6 @@ class SnapshotFile:
         else:
             with writing(self.path):
                 self.file.finish()
-
-    def __enter__(self) -> SnapshotFile:
-        return self
 
     def __exit__(self, *_: object) -> None:
         if self.file is not None:

@@ -24,7 +24,7 @@ import re
 import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -79,7 +79,7 @@ def failures(name: str) -> Iterator[None]:
         raise SourceError(f"{name}: {reason_line(error)}") from None
 
 
-class SourceStream:
+class SourceStream(AbstractContextManager["SourceStream"]):
     """A snapshot that is being read. It is decompressed, and every failure is a SourceError.
 
     `taken_bytes` counts the stored (compressed) bytes that were read, out of `Source.size_bytes`.
@@ -110,9 +110,6 @@ class SourceStream:
 
     def close(self) -> None:
         self.raw.close()
-
-    def __enter__(self) -> SourceStream:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
