@@ -102,7 +102,7 @@ def with_transport(session: Session, source: Target) -> Target:
 class Import:
     session: Session
     reading: Router
-    writing: Router
+    writing: SystemRouter
     scope: Scope
     copied: KeyTable  # the digest of each key when it was copied
     copies: bool  # the source keeps its keys

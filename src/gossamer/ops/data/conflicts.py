@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from itertools import groupby
 from typing import Final
 
-from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.dataset import temporary_file_error
 from gossamer.ops.data.digest import digest_of, same_value
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.router import Router
@@ -89,4 +89,4 @@ def value_on_disk(entry: Entry) -> Iterator[None]:
             finally:
                 entry.value = file.read(size)
     except OSError as error:
-        raise DataError(f"cannot use a temporary file (TMPDIR sets the directory): {error}") from None
+        raise temporary_file_error("use", error) from None

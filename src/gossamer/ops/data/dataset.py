@@ -36,6 +36,10 @@ class DataError(Exception):
     """A job cannot continue; the message names the cause."""
 
 
+def temporary_file_error(verb: str, error: Exception) -> DataError:
+    return DataError(f"cannot {verb} a temporary file (TMPDIR sets the directory): {error}")
+
+
 @dataclass
 class Part:
     """One snapshot of a data set."""

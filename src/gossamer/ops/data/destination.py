@@ -21,7 +21,7 @@ from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import DataError, KeyTally, Scope, key_text, label, library_name, loss_lines
 from gossamer.ops.data.failover_check import FailoverInProgress, is_replaced
 from gossamer.ops.data.partitions import KeyLog
-from gossamer.ops.data.router import NoDatabase, Router, RouterLink, is_transient
+from gossamer.ops.data.router import NoDatabase, Router, RouterLink, SystemRouter, is_transient
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of
 from gossamer.ops.data.writer import KeyWriter, decoding
@@ -131,7 +131,7 @@ class Destination:
 
     def __init__(
         self,
-        router: Router,
+        router: SystemRouter,
         tally: KeyTally,
         replaces: bool,
         allows_loss: bool = False,

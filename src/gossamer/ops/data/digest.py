@@ -80,11 +80,6 @@ def digest_of(entry: Entry) -> Digest:
     )
 
 
-def ends_ms(entry: Entry) -> int:
-    """When a key disappears; -1: never."""
-    return digest_of(entry).ends_ms() if entry.value_type in WITH_FIELD_EXPIRY else int(entry.expire_at_ms)
-
-
 def same_value(one: Entry, other: Entry, at_ms: int = 0, tolerance_ms: int = 0) -> bool:
     """Whether the values are equal, apart from fields that have expired by `at_ms`."""
     if one.value_type == other.value_type and one.value == other.value:

@@ -11,7 +11,7 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Self
 
-from gossamer.ops.data.dataset import DataError, Name
+from gossamer.ops.data.dataset import Name, temporary_file_error
 
 CACHE_KIB: Final = 32 << 10
 BATCH_KEYS: Final = 500
@@ -45,7 +45,7 @@ def checked(run: Callable[..., sqlite3.Cursor], *arguments: object) -> sqlite3.C
     try:
         return run(*arguments)
     except sqlite3.Error as error:
-        raise DataError(f"cannot write a temporary file (TMPDIR sets the directory): {error}") from None
+        raise temporary_file_error("write", error) from None
 
 
 class KeyTable(TemporaryDatabase):

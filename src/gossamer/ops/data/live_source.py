@@ -226,7 +226,7 @@ class LiveSource:
                 self.print_line(f"{error}; reading it again")
         return self.read_node(node, consume)
 
-    def request_snapshot(self, connection: Connection) -> ReplicaSnapshot:
+    def request_snapshot(self, connection: Connection, on_failure: ExitStack) -> ReplicaSnapshot:
         """Request a snapshot by PSYNC. If the connection is closed twice, that counts as a refusal.
 
         Some proxies close the connection instead of answering a command that they do not know.
@@ -234,17 +234,13 @@ class LiveSource:
         try:
             return ReplicaSnapshot(connection)
         except ClosedOnRequest:
-            connection = Connection(connection.address, self.access)
-        with ExitStack() as on_failure:
-            on_failure.enter_context(connection)
-            info_of(connection)  # raises unless the server answers other commands
-            try:
-                snapshot = ReplicaSnapshot(connection)
-            except ClosedOnRequest:
-                reply = "it closes the connection on PSYNC"
-                raise SnapshotRefused(f"{connection.address}: no snapshot: {reply}", reply.encode()) from None
-            on_failure.pop_all()
-            return snapshot
+            connection = on_failure.enter_context(Connection(connection.address, self.access))
+        info_of(connection)  # raises unless the server answers other commands
+        try:
+            return ReplicaSnapshot(connection)
+        except ClosedOnRequest:
+            reply = "it closes the connection on PSYNC"
+            raise SnapshotRefused(f"{connection.address}: no snapshot: {reply}", reply.encode()) from None
 
     def read_node(self, node: DiscoveredNode, consume: Callable[[DiscoveredNode, Readable], T]) -> T:
         with ExitStack() as on_failure:
@@ -257,7 +253,7 @@ class LiveSource:
                 connection.close()
                 snapshot = ScanSnapshot(node, self.access, Connection, self.scope, self.may_use_mget)
             else:
-                snapshot = self.request_snapshot(connection)
+                snapshot = self.request_snapshot(connection, on_failure)
             on_failure.callback(snapshot.close)
             result = consume(node, snapshot)
             on_failure.pop_all()

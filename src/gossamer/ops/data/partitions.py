@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import IO, Final
 
-from gossamer.ops.data.dataset import DataError, Name
+from gossamer.ops.data.dataset import DataError, Name, temporary_file_error
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.entry_batches import keys_of
 from gossamer.rdb.entry_times import end_times_ms
@@ -40,7 +40,7 @@ class Partitions:
             while rest:
                 rest = rest[self.file.write(rest) :]
         except OSError as error:
-            raise DataError(f"cannot write a temporary file (TMPDIR sets the directory): {error}") from None
+            raise temporary_file_error("write", error) from None
         self.extents[partition].extend((self.end, len(chunk)))
         self.end += len(chunk)
 
@@ -54,7 +54,7 @@ class Partitions:
         try:
             chunk = os.pread(self.file.fileno(), size, offset)
         except OSError as error:
-            raise DataError(f"cannot read a temporary file (TMPDIR sets the directory): {error}") from None
+            raise temporary_file_error("read", error) from None
         if len(chunk) < size:
             raise DataError("a temporary file became shorter (TMPDIR sets the directory)")
         return chunk

@@ -27,12 +27,7 @@ from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, replication_fields
 from gossamer.ops.common.replication import status_in, stream_status
 from gossamer.ops.common.targets import Access
-from gossamer.ops.data.replica_snapshot import (
-    ReplicaSnapshot,
-    SnapshotRefused,
-    next_line,
-    send_options,
-)
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused, next_line, send_options
 from gossamer.ops.data.server_info import info_of, may_mix_databases
 from gossamer.ops.data.shards import best_first, has_other_history, refuse_unconfirmed, status_if_reachable
 
@@ -54,7 +49,6 @@ class Gap(Exception):
             f"{node}: the stream has a gap: "
             + (enough if missed_bytes > 0 else "its replication history is a different one")
         )
-        self.missed_bytes = missed_bytes
 
 
 class ReplicaFeed:
@@ -229,13 +223,8 @@ class ReplicaFeed:
             if words[:1] == ["+FULLRESYNC"]:
                 is_related = self.replication_id in (words[1], status.promoted_from)
                 gap = Gap(str(node.address), int(words[2]) - self.offset if is_related else 0)
-        if gap is not None:
-            raise gap
-        raise (
-            Unreachable(self.node.address, "no node continues the stream")
-            if self.node
-            else SnapshotRefused("no node")
-        )
+        assert self.node is not None
+        raise gap or Unreachable(self.node.address, "no node continues the stream")
 
     def close(self) -> None:
         """End the connection. The next `read` resumes the stream."""

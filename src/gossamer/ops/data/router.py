@@ -206,9 +206,7 @@ class Router:
         self.links: dict[Address, RouterLink] = {}
         self.numbered: list[Address] = []  # the owners, each once; empty until a batch needs them
         self.owner_numbers: list[int] = []  # for each slot, its owner's index in `numbered`
-        self.clock_readings: dict[
-            Address, tuple[ServerClock, float]
-        ] = {}  # each with the time to read it again
+        self.clock_readings: dict[Address, tuple[ServerClock, float]] = {}  # each with when to read it again
 
     def is_cluster(self) -> bool:
         return len(self.owners) > 1
@@ -256,10 +254,8 @@ class Router:
             try:
                 self.link(address).open()  # waiting for earlier replies would make the reading imprecise
                 clock = read_clock(self.link(address).call)
-            except (
-                Unreachable,
-                Refused,
-            ):  # the caller's own requests wait for the node, or report the failure
+            except (Unreachable, Refused):
+                # The caller's own requests wait for the node, or report the failure.
                 known = [clock] if clock else [each for each, _ in self.clock_readings.values()]
                 clock = min(known or self.on_primaries(lambda link: read_clock(link.call)).values())
             self.clock_readings[address] = clock, time.monotonic() + CLOCK_VALID_S
@@ -274,9 +270,6 @@ class Router:
 
     def refresh(self) -> None:
         """Discover the nodes again. This base class has only one, so it does nothing."""
-
-    def settle(self, waits: bool = True) -> None:
-        """Refresh once no failover is in progress. Raises FailoverInProgress."""
 
     def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
         """Record a redirection. Returns whether the error is one to follow."""
@@ -418,6 +411,7 @@ class SystemRouter(Router):
             self.failover_check.observe(self.system)
 
     def settle(self, waits: bool = True) -> None:
+        """Refresh once no failover is in progress. Raises FailoverInProgress."""
         self.failover_check.settle(waits)
         with contextlib.suppress(DataError):
             self.adopt(self.failover_check.system)
