@@ -126,7 +126,7 @@ def played(place: Path, window: Window, at_ms: int) -> dict[bytes, Content]:
             for entry in batch:
                 found.add_entry(entry)
         parser = RequestParser(Limits())
-        for data in frames_of(store, segments, shard.offset, at_ms, None):
+        for _, data in frames_of(store, segments, shard.offset, at_ms, None):
             parser.feed(data)
             while (argv := parser.next()) is not None:
                 play(found.content, argv)

@@ -61,9 +61,8 @@ def restorable(place):
     store = open_location(str(place))
     backup = backups_in(store)[-1]
     window = window_of(store, backup)
-    return b"".join(
-        frames_of(store, window.segments[0], backup.shards[0].offset, window.periods()[-1][1], None)
-    )
+    frames = frames_of(store, window.segments[0], backup.shards[0].offset, window.periods()[-1][1], None)
+    return b"".join(data for _, data in frames)
 
 
 @pytest.mark.peers
@@ -128,7 +127,8 @@ def keys_at(store, backup, window, at_ms):
         reader = open_shard(store, backup, shard, None)
         keys = {entry.key for entry in EntryReader(reader.read).batch(1 << 20)}
         reader.close()
-        for request in take_replies(bytearray().join(frames_of(store, segments, shard.offset, at_ms, None))):
+        frames = frames_of(store, segments, shard.offset, at_ms, None)
+        for request in take_replies(bytearray().join(data for _, data in frames)):
             name, *words = request.plain()
             keys = keys - set(words) if name == b"DEL" else keys | {words[0]} if b"RESTORE" in name else keys
         found += keys
@@ -226,7 +226,7 @@ def test_a_restore_survives_a_join_but_not_a_cut_segment(tmp_path):
         writer.add(b"%d" % number, number)
         writer.flush()
     writer.join()
-    assert b"".join(frames_of(store, listed, 0, END_MS, None)) == b"012"
+    assert list(frames_of(store, listed, 0, END_MS, None)) == [(0, b"0"), (1, b"1"), (2, b"2")]
     (name,) = store.files()
     store.put(name, store.get(name)[:-2])
     with pytest.raises(StoreError):

@@ -108,8 +108,9 @@ def test_a_replay_with_fewer_keys_than_the_source_fails(tmp_path):
 
 def test_key_counts_are_checked_at_their_exact_offsets():
     _, first, inside, last, _ = counts = [KeyCount(offset, 1) for offset in (9, 10, 12, 15, 16)]
-    stream = filter(None, with_counts([b"abc", b"de"], 10, counts))
-    assert list(stream) == [first, b"ab", inside, b"c", b"de", last]
+    stream = with_counts([(1, b"abc"), (2, b"de")], 10, counts)
+    items = [item for item in stream if isinstance(item, KeyCount) or item[1]]
+    assert items == [first, (1, b"ab"), inside, (1, b"c"), (2, b"de"), last]
 
 
 def test_an_archive_is_mentioned_replayed_and_verified(tmp_path):

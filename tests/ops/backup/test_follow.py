@@ -249,10 +249,10 @@ def test_segments_join_without_losing_a_byte_or_a_timestamp(
     assert len(files) < 25
     segments = chain(files, 500)
     assert segments[-1].end == writer.offset == 500 + sum(len(data) for _, data in sent)
-    assert b"".join(frames_of(store, segments, 500, 1 << 60, KEY)) == b"".join(data for _, data in sent)
+    assert list(frames_of(store, segments, 500, 1 << 60, KEY)) == sent
     until_ms = sent[30][0]
-    assert b"".join(frames_of(store, segments, 500, until_ms, KEY)) == b"".join(d for _, d in sent[:31])
-    assert b"".join(frames_of(store, segments, 502, until_ms, KEY)) == b"".join(d for _, d in sent[1:31])
+    assert list(frames_of(store, segments, 500, until_ms, KEY)) == sent[:31]
+    assert list(frames_of(store, segments, 502, until_ms, KEY)) == sent[1:31]
 
 
 def test_late_data_is_not_offered_as_a_restore_point() -> None:

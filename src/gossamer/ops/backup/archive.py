@@ -28,6 +28,7 @@ JOINED_S: Final = 60.0  # how often short segments are merged
 NO_END_MS: Final = 9999999999999  # a timestamp that stands for "no end"
 SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.zst(\.sealed)?$")
 
+Frame = tuple[int, bytes]  # when bytes of the stream arrived, and those bytes
 Marker = Literal["closed", "flushed", "unknown-commands"]
 
 
@@ -55,13 +56,6 @@ class KeyCount:
     keys: int
 
 
-@dataclass
-class Arrival:
-    """When the frame that `frames_of` has last yielded was received."""
-
-    at_ms: int = 0
-
-
 class SegmentWriter:
     """Archives the stream of one shard. `flush` stores everything that was added so far."""
 
@@ -77,8 +71,8 @@ class SegmentWriter:
         self.last_count: KeyCount | None = None
         self.recent_counts: list[str] = []
         self.lasting_count_s = time.monotonic() + JOINED_S
-        self.frames: list[tuple[int, bytes]] = []
-        self.recent: list[tuple[int, bytes]] = []  # stored in short segments since `recent_start`
+        self.frames: list[Frame] = []
+        self.recent: list[Frame] = []  # stored in short segments since `recent_start`
         self.recent_start = offset
         self.recent_files: list[str] = []
         self.joined_s = time.monotonic()
@@ -134,7 +128,7 @@ class SegmentWriter:
         self.recent_files = []
         self.joined_s = time.monotonic()
 
-    def write(self, frames: list[tuple[int, bytes]], start: int, end: int) -> str:
+    def write(self, frames: list[Frame], start: int, end: int) -> str:
         name = f"{self.folder}/{start:016x}-{end:016x}-{frames[0][0]}-{frames[-1][0]}{self.ending}"
         upload = self.store.begin(name)
         try:
@@ -287,13 +281,8 @@ def backup_damage(store: Store, manifest: Manifest) -> list[str]:
 
 
 def frames_of(
-    store: Store,
-    segments: list[Segment],
-    offset: int,
-    until_ms: int,
-    key: bytes | None,
-    arrival: Arrival | None = None,
-) -> Iterator[bytes]:
+    store: Store, segments: list[Segment], offset: int, until_ms: int, key: bytes | None
+) -> Iterator[Frame]:
     """The stream after an offset, up to and including what arrived at `until_ms`. Raises StoreError."""
     for segment in segments:
         if segment.first_ms > until_ms:
@@ -305,27 +294,25 @@ def frames_of(
             if at_ms > until_ms or at >= segments[-1].end:
                 return
             if at + len(data) > offset:
-                if arrival is not None:
-                    arrival.at_ms = at_ms
-                yield data[max(0, offset - at) :]
+                yield at_ms, data[max(0, offset - at) :]
                 offset = at + len(data)
             at += len(data)
         del frames  # before the next segment is read
 
 
-def with_counts(frames: Iterable[bytes], offset: int, counts: list[KeyCount]) -> Iterator[bytes | KeyCount]:
+def with_counts(frames: Iterable[Frame], offset: int, counts: list[KeyCount]) -> Iterator[Frame | KeyCount]:
     """The stream after an offset, with each key count inserted at its own offset."""
     ahead = [count for count in reversed(counts) if count.offset >= offset]
-    for data in itertools.chain([b""], frames):
+    for at_ms, data in itertools.chain([(0, b"")], frames):
         while ahead and (size := ahead[-1].offset - offset) <= len(data):
-            yield data[:size]
+            yield at_ms, data[:size]
             yield ahead.pop()
             data, offset = data[size:], offset + size
-        yield data
+        yield at_ms, data
         offset += len(data)
 
 
-def read_segment(store: Store, segment: Segment, key: bytes | None) -> tuple[int, list[tuple[int, bytes]]]:
+def read_segment(store: Store, segment: Segment, key: bytes | None) -> tuple[int, list[Frame]]:
     """The first offset and the frames of a segment, or of the one it has been joined into since the listing.
 
     The segment is read whole, because its checksum comes last.

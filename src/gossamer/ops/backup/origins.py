@@ -16,7 +16,6 @@ from typing import Final
 
 from gossamer.ops.backup.archive import (
     NO_END_MS,
-    Arrival,
     Window,
     archive_of,
     backup_damage,
@@ -274,15 +273,14 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
 
     def replay(index: int) -> Readable:
         offset = manifest.shards[index].offset
-        arrival = Arrival()
-        frames = frames_of(store, window.segments[index], offset, to_ms, choice.key, arrival)
+        frames = frames_of(store, window.segments[index], offset, to_ms, choice.key)
         stream = with_counts(frames, offset, window.counts[index])
         progress = parts[index].progress or Progress(sys.stderr, False)
         end = max((each.end for each in window.segments[index] if each.first_ms <= to_ms), default=offset)
         size_bytes = snapshots[index].size_bytes + max(end - offset, 0)
         with progress.showing(f"replaying {parts[index].name}", size_bytes):
             return ReplayedSnapshot(
-                snapshots[index], parts[index], stream, arrival, manifest, progress, choice.replay_server
+                snapshots[index], parts[index], stream, manifest, progress, choice.replay_server
             )
 
     parts = [

@@ -14,7 +14,7 @@ from typing import Final
 
 from gossamer.base.crc16 import key_slot
 from gossamer.base.info import key_count
-from gossamer.ops.backup.archive import Arrival, KeyCount
+from gossamer.ops.backup.archive import Frame, KeyCount
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
@@ -51,8 +51,7 @@ class ReplayedSnapshot:
         self,
         snapshot: Part,
         part: Part,
-        stream: Iterable[bytes | KeyCount],
-        arrival: Arrival,
+        stream: Iterable[Frame | KeyCount],
         manifest: Manifest,
         progress: Progress,
         program: str,
@@ -62,7 +61,7 @@ class ReplayedSnapshot:
         # checkpoints: they could keep such keys, and sent DEL for those they dropped.
         self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
         self.offset = 0
-        self.arrival = arrival
+        self.arrived_ms = 0  # when the writes that are being replayed were received
         self.clock_lead_ms = snapshot.clock_lead_ms
         self.outgoing = StreamEncoder(0)
         self.program = program
@@ -82,8 +81,8 @@ class ReplayedSnapshot:
                     raise self.server.failure(f"cannot replay {snapshot.name} ({self.advice()})") from None
             part.key_estimate = key_count(self.server.info("keyspace"))
             part.importing = self.importing()
-            self.result = resources.enter_context(closing(self.server.snapshot()))
-            self.resources = resources.pop_all()
+            self.read = resources.enter_context(closing(self.server.snapshot())).read
+            self.close = resources.pop_all().close
 
     def advice(self) -> str:
         unknown = unknown_among(self.outgoing.names)
@@ -124,12 +123,13 @@ class ReplayedSnapshot:
             ]
         self.wait()
 
-    def send_stream(self, stream: Iterable[bytes | KeyCount]) -> None:
+    def send_stream(self, stream: Iterable[Frame | KeyCount]) -> None:
         writes = WriteStream(self.outgoing.db_index)
-        for data in stream:
-            if isinstance(data, KeyCount):
-                self.reconcile(data)
+        for item in stream:
+            if isinstance(item, KeyCount):
+                self.reconcile(item)
                 continue
+            self.arrived_ms, data = item
             self.outgoing.add_units(writes.units(data), INTERPRETED, self.apply_write)
             self.progress.advance(len(data))
             if self.outgoing.size_bytes() >= READ_BYTES:
@@ -177,7 +177,7 @@ class ReplayedSnapshot:
 
     def expiry_time(self, ttl: bytes, is_in_seconds: bool) -> bytes:
         ttl_ms = int(ttl) * (1000 if is_in_seconds else 1)
-        return b"%d" % min(self.arrival.at_ms + self.clock_lead_ms + ttl_ms, TIME_MAX_MS)
+        return b"%d" % min(self.arrived_ms + self.clock_lead_ms + ttl_ms, TIME_MAX_MS)
 
     def set_expiring(self, db_index: int, key: bytes, value: bytes, at_ms: bytes) -> None:
         """Send two commands, because a --replay-server before Redis 6.2 has no PXAT."""
@@ -226,9 +226,3 @@ class ReplayedSnapshot:
             if status.is_linked and status.offset == self.offset:
                 break
         self.peer.settimeout(ANSWER_S)
-
-    def read(self, size: int) -> bytes:
-        return self.result.read(size)
-
-    def close(self) -> None:
-        self.resources.close()
