@@ -130,16 +130,12 @@ class SegmentWriter:
 
     def write(self, frames: list[Frame], start: int, end: int) -> str:
         name = f"{self.folder}/{start:016x}-{end:016x}-{frames[0][0]}-{frames[-1][0]}{self.ending}"
-        upload = self.store.begin(name)
-        try:
+        with self.store.begin(name) as upload:
             writer = SealedWriter(upload, name, self.key)
             for at_ms, data in frames:
                 writer.write(FRAME.pack(at_ms, len(data)))
                 writer.write(data)
             writer.finish()
-        except BaseException:
-            upload.abandon()
-            raise
         return name
 
 

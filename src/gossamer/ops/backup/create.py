@@ -113,8 +113,7 @@ def store_snapshot(
 ) -> None:
     """Store a snapshot, and record what it holds. Raises CorruptError or DataError if it is damaged."""
     path = f"{name}/{shard.file}"
-    upload = store.begin(path)
-    try:
+    with store.begin(path) as upload:
         writer = SealedWriter(upload, path, key)
         passing = StoringReader(snapshot, writer, stop)
         keys: Counter[int] = Counter()
@@ -138,9 +137,6 @@ def store_snapshot(
         if not shard.is_parsed:
             passing.check_end()
         writer.finish()
-    except BaseException:
-        upload.abandon()
-        raise
     shard.keys = {str(index): count for index, count in sorted(keys.items())}
     shard.snapshot_bytes = writer.plain_bytes
     shard.stored_bytes = writer.stored_bytes

@@ -23,10 +23,10 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_clock import read_clock
 from gossamer.ops.data.sides import Side
-from gossamer.ops.data.writer import FOREIGN_TYPES, KeyWriter, is_long_bitmap
+from gossamer.ops.data.writer import FOREIGN_TYPES, KeyWriter
 from gossamer.ops.stores.stores import Store
 from gossamer.rdb.entries import Entry
-from gossamer.rdb.entry_batches import of_types
+from gossamer.rdb.entry_batches import is_long_bitmap, of_types
 from gossamer.rdb.entry_times import shifted
 from gossamer.rdb.format import TYPE_BITMAP, TYPE_MODULE_2
 from gossamer.rdb.modules import decoded_module

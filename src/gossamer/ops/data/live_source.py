@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -38,6 +39,7 @@ from gossamer.ops.stores.stores import WriteAgain
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16
 ATTEMPTS: Final = 3
+FORBIDDEN: Final = re.compile("(?i)unknown command|noperm|(not |dis)allowed|(not |un)supported|disabled")
 
 T = TypeVar("T")
 
@@ -46,16 +48,7 @@ def is_forbidden(error: Exception) -> bool:
     """Whether an error says that a command is denied or absent, rather than that it failed."""
     if isinstance(error, Refused | SnapshotRefused):
         return error.is_denial()
-    words = (
-        "unknown command",
-        "noperm",
-        "not allowed",
-        "disallowed",
-        "not supported",
-        "unsupported",
-        "disabled",
-    )
-    return any(word in str(error).lower() for word in words)  # the reply is only in the message
+    return FORBIDDEN.search(str(error)) is not None  # the reply is only in the message
 
 
 def is_without_quorum(error: Exception) -> bool:

@@ -33,8 +33,7 @@ from gossamer.rdb.ambiguous import copy_nodes, form_of_payload, form_of_value, i
 from gossamer.rdb.conversion import Losses, can_hold, payload_for
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import Entry, oldest_version
-from gossamer.rdb.entry_batches import batches_of, keys_of, of_types
-from gossamer.rdb.entry_batches import is_long_bitmap as is_long_bitmap
+from gossamer.rdb.entry_batches import batches_of, is_long_bitmap, keys_of, of_types
 from gossamer.rdb.entry_times import DamagedEntry, has_expired
 from gossamer.rdb.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION, LOST_RATE_LIMITER
 from gossamer.rdb.format import (

@@ -113,13 +113,20 @@ class Backend(Protocol):
 
 
 class GuardedUpload:
-    """An upload whose failures are StoreErrors."""
+    """An upload whose failures are StoreErrors. A `with` block that fails abandons it."""
 
     def __init__(self, location: str, upload: Upload) -> None:
         guarded = failures(location)
         self.write = guarded(upload.write)
         self.finish = guarded(upload.finish)
         self.abandon = guarded(upload.abandon)
+
+    def __enter__(self) -> GuardedUpload:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is not None:
+            self.abandon()
 
 
 class GuardedReader:
@@ -150,13 +157,9 @@ class Store:
 
     def put(self, name: str, data: bytes) -> None:
         """Write a small file. Replaces an existing one."""
-        upload = self.begin(name)
-        try:
+        with self.begin(name) as upload:
             upload.write(data)
             upload.finish()
-        except BaseException:
-            upload.abandon()
-            raise
 
     def open(self, name: str) -> GuardedReader:
         with failures(self.where(name)):
