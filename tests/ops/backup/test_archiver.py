@@ -128,7 +128,7 @@ def keys_at(store, backup, window, at_ms):
         keys = {entry.key for entry in EntryReader(reader.read).batch(1 << 20)}
         reader.close()
         frames = frames_of(store, segments, shard.offset, at_ms, None)
-        for request in take_replies(bytearray().join(data for _, data in frames)):
+        for request in take_replies(bytearray().join(piece for _, piece in frames)):
             name, *words = request.plain()
             keys = keys - set(words) if name == b"DEL" else keys | {words[0]} if b"RESTORE" in name else keys
         found += keys
