@@ -25,16 +25,14 @@ from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, rejected_writes
 from gossamer.ops.cluster.view import Member, settled_view
-from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, address_in, pairs, text_of
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     DiscoveredNode,
     Shard,
-    address_in,
     as_list,
     discover,
     next_hello,
-    replicas_in,
 )
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.replication import ServerInfo, best_replica, status_of
@@ -387,7 +385,7 @@ def misses_replicas(session: Session, target: Target, address: Address) -> bool:
         primary = opened.find(address)
         if primary is None or opened.system.shards[0].replicas:
             return False
-        return bool(list(replicas_in(primary.info("replication"))))
+        return bool(status_of(primary, "replication").replicas)
 
 
 def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:

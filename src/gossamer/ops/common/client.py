@@ -24,7 +24,7 @@ from gossamer.ops.common.passwords import RenewablePassword, current, record_acc
 from gossamer.ops.common.read_commands import first_write
 from gossamer.ops.common.refusals import is_denial, is_login_error
 from gossamer.ops.common.suppress import SuppressIf
-from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
+from gossamer.ops.common.targets import EMBEDDED_FOLDER, PORT_MAX, Access, Address, Tls
 from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 
@@ -503,6 +503,14 @@ def pairs(reply: Reply) -> dict[str, Reply]:
     """A dictionary from a flat list of names and values, or from a map of RESP3."""
     items = reply if isinstance(reply, list) else []
     return {text_of(items[i]): items[i + 1] for i in range(0, len(items) - 1, 2)}
+
+
+def address_in(host: object, port: object) -> Address | None:
+    """An address from a server's reply; None if it is not valid."""
+    text = text_of(port)
+    if not host or not (text.isascii() and text.isdigit() and len(text) < 6 and int(text) <= PORT_MAX):
+        return None
+    return Address(text_of(host), int(text))
 
 
 def mode_in(fields: dict[str, str]) -> str:

@@ -19,15 +19,15 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.base.info import info_fields, subfields
+from gossamer.base.info import info_fields
 from gossamer.base.peers import restricts_hellos
-from gossamer.ops.common.client import Connection, Refused, Unreachable, mode_in, pairs, text_of
-from gossamer.ops.common.quorum import number, quorum_in
-from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
+from gossamer.ops.common.client import Connection, Refused, Unreachable, address_in, mode_in, pairs, text_of
+from gossamer.ops.common.quorum import QuorumStatus, number, quorum_in
+from gossamer.ops.common.replication import NO_HISTORY, ReplicationStatus, status_in, status_of
+from gossamer.ops.common.targets import Access, Address, Target
 
 SLOTS: Final = 16384
 CHAIN_MAX: Final = 8  # replicas of replicas: the search goes up at most this many levels
-NO_HISTORY: Final = "0" * 40
 HELLO_CHANNEL: Final = "__sentinel__:hello"
 HELLO_WITHIN_S: Final = 6.0  # Sentinels publish a hello message every 2 s
 OTHER_SERVER: Final = "an unrelated server answers at this address; check NAT and the announced addresses"
@@ -243,114 +243,73 @@ def shards_of(nodes: Iterable[DiscoveredNode]) -> list[Shard]:
 
 def read_replication(connection: Connection, access: Access, connect: Connect) -> System:
     """The primary at the top of the chain, and all replicas below it."""
-    top, fields = connection.address, replication_fields(connection)
+    top, status = connection.address, status_of(connection, "replication")
     for _ in range(CHAIN_MAX):
-        above = primary_in(fields)
-        if above is None:
+        if status.primary is None:
             break
         try:
-            candidate = connect(above, access)
+            candidate = connect(status.primary, access)
         except Unreachable:
             break  # the primary is gone, but the remaining servers still belong together
         with candidate:
-            fields_above = replication_fields(candidate)
-        if is_unrelated(fields, fields_above):
+            above = status_of(candidate, "replication")
+        if is_unrelated(status, above):
             break
-        top, fields = candidate.address, fields_above
-    top, fields = elected_primary(fields, access, connect) or (top, fields)
-    root = DiscoveredNode(top, "primary" if fields.get("role") == "master" else "replica")
-    shard = Shard(root, list(replicas_below(fields, top, access, connect, CHAIN_MAX)))
+        top, status = candidate.address, above
+    top, status = elected_primary(status.quorum, access, connect) or (top, status)
+    root = DiscoveredNode(top, "primary" if status.is_primary else "replica")
+    shard = Shard(root, list(replicas_below(status, top, access, connect, CHAIN_MAX)))
     if connection.address not in [node.address for node in shard.nodes()]:
         shard.replicas.append(DiscoveredNode(connection.address, "replica", primary=str(top)))
-    members = [address for each in quorum_in(fields).members if (address := each.parsed_address())]
+    members = [address for each in status.quorum.members if (address := each.parsed_address())]
     return System("replication" if shard.replicas else "single", [shard], quorum_members=members)
 
 
 def elected_primary(
-    fields: dict[str, str], access: Access, connect: Connect
-) -> tuple[Address, dict[str, str]] | None:
-    """With `durability quorum`: the group's serving primary and its INFO, if that is another node; else None.
+    own: QuorumStatus, access: Access, connect: Connect
+) -> tuple[Address, ReplicationStatus] | None:
+    """With `durability quorum`: the group's serving primary and its status, if that is another node; else None.
 
-    `fields` is the INFO of the node that was asked, which may not have noticed the last election yet.
+    `own` is from the node that was asked, which may not have noticed the last election yet.
     """
-    own = quorum_in(fields)
     for member in () if own.is_serving else own.members:
         address = member.parsed_address()
         if address is not None and member.state not in ("self", "online"):
-            theirs = replication_fields_at(address, access, connect)
-            status = quorum_in(theirs)
-            if status.is_serving and status.group == own.group:
+            theirs = status_at(address, access, connect)
+            if theirs.quorum.is_serving and theirs.quorum.group == own.group:
                 return address, theirs
     return None
 
 
-def replication_fields_at(address: Address, access: Access, connect: Connect) -> dict[str, str]:
-    """INFO replication of the server at an address; empty if it does not answer."""
+def status_at(address: Address, access: Access, connect: Connect) -> ReplicationStatus:
+    """The status of the server at an address; an empty one if it does not answer."""
     with suppress(Unreachable, Refused), connect(address, access) as connection:
-        return replication_fields(connection)
-    return {}
+        return status_of(connection, "replication")
+    return status_in({})
 
 
 def replication_fields(connection: Connection) -> dict[str, str]:
     return info_fields(text_of(connection.call("INFO", "replication")))
 
 
-def is_unrelated(replica: dict[str, str], primary: dict[str, str]) -> bool:
-    """Whether a supposed replica shares no replication ID with its primary, by the INFO of both.
+def is_unrelated(replica: ReplicationStatus, primary: ReplicationStatus) -> bool:
+    """Whether a supposed replica shares no replication ID with its primary.
 
     A replica without a link may be waiting for its first snapshot, so it is not checked.
     """
     ours, theirs = (
-        {fields.get(name, NO_HISTORY) for name in ("master_replid", "master_replid2")} - {NO_HISTORY}
-        for fields in (replica, primary)
+        {each.copy.replication_id, each.promoted_from} - {"", NO_HISTORY} for each in (replica, primary)
     )
-    return bool(ours and theirs) and ours.isdisjoint(theirs) and replica.get("master_link_status") != "down"
-
-
-def address_in(host: object, port: object) -> Address | None:
-    """An address from a server's reply; None if it is not valid."""
-    text = text_of(port)
-    if not host or not (text.isascii() and text.isdigit() and len(text) < 6 and int(text) <= PORT_MAX):
-        return None
-    return Address(text_of(host), int(text))
-
-
-def primary_in(fields: dict[str, str]) -> Address | None:
-    """The primary in the INFO of a replica; None if there is none."""
-    if fields.get("role") != "slave":
-        return None
-    return address_in(fields.get("master_host"), fields.get("master_port"))
-
-
-def divergence_in(fields: dict[str, str]) -> str:
-    """Why a replica's data differs from its primary's, according to its INFO; empty if it reports nothing."""
-    if fields.get("replica_diverged") != "1":
-        return ""
-    return fields.get("replica_diverged_reason") or "it could not apply a write"
-
-
-def replicas_in(fields: dict[str, str]) -> list[tuple[Address, bool]]:
-    """The replicas in the INFO of a server, and whether each is online.
-
-    Clients that read the replication stream without listening on a port, such as `backup follow`, are left out.
-    """
-    found = []
-    for name, value in fields.items():
-        if name.startswith("slave") and name[5:].isdigit():
-            parts = subfields(value)
-            address = address_in(parts.get("ip"), parts.get("port"))
-            if address is not None and address.port:
-                found.append((address, parts.get("state") == "online"))
-    return found
+    return bool(ours and theirs) and ours.isdisjoint(theirs) and not replica.is_link_down
 
 
 def replicas_below(
-    fields: dict[str, str], above: Address, access: Access, connect: Connect, depth: int
+    status: ReplicationStatus, above: Address, access: Access, connect: Connect, depth: int
 ) -> Iterable[DiscoveredNode]:
-    """The replicas in the INFO of a server, and the replicas of these."""
-    for address, is_online in replicas_in(fields):
-        below = replication_fields_at(address, access, connect)
-        is_related = not is_unrelated(below, fields)
+    """The replicas of a server, and the replicas of these."""
+    for address, is_online in status.replicas:
+        below = status_at(address, access, connect)
+        is_related = not is_unrelated(below, status)
         yield DiscoveredNode(address, "replica", primary=str(above), is_connected=is_online and is_related)
         if is_related and depth > 1:
             yield from replicas_below(below, address, access, connect, depth - 1)

@@ -3,8 +3,7 @@
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import replication_fields
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.replication import status_of
 
 PROBE_TIMEOUT_S: Final = 2.0
 
@@ -15,7 +14,7 @@ def lack_of_quorum(error: Unreachable) -> str:
         return ""
     try:
         with Connection(error.address, error.access, PROBE_TIMEOUT_S) as connection:
-            status = quorum_in(replication_fields(connection))
+            status = status_of(connection, "replication").quorum
     except (Unreachable, Refused):
         return ""  # the caller reports the first error
     return f"{error.address}: No quorum: {status.problem}" if status.is_unavailable else ""

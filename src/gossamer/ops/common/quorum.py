@@ -6,8 +6,9 @@ write once a majority has it (docs/durability.md). Each election begins a new te
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from itertools import count, takewhile
 from typing import Final
 
 from gossamer.base.info import subfields
@@ -42,42 +43,45 @@ class QuorumTwin:
         return f"{self.address} is a twin of {self.original} (a copy of its directory) and {outcome}"
 
 
-@dataclass(frozen=True)
 class QuorumStatus:
     """One server's view of its quorum group.
 
     `state` is empty without `durability quorum`. Only a primary knows which members are online.
     """
 
-    state: str
-    problem: str
-    member_id: str
-    group: str  # the group ID; empty until this server has created the group or received its log
-    is_member: bool
-    is_unsaved: bool  # the directive was set only by CONFIG SET
-    term: int
-    position: tuple[int, int]  # the term and the offset at which its log ends
-    commit_offset: int
-    members: tuple[QuorumMember, ...]
-    online: int
-    failures_tolerated: int
-    lag_bytes: int
-    lag_ms: int
-    twins: tuple[QuorumTwin, ...] = ()
-    damaged_files: str = ""  # the directories in which it keeps damaged logs
+    def __init__(self, fields: Mapping[str, str]) -> None:
+        def text(name: str) -> str:
+            return fields.get(f"quorum_{name}", "")
 
-    @property
-    def is_serving(self) -> bool:
-        return self.state == "serving"
+        def entries(name: str) -> Iterator[dict[str, str]]:
+            return map(subfields, takewhile(bool, (text(f"{name}{index}") for index in count())))
 
-    @property
-    def is_follower(self) -> bool:
-        return self.state == "follower"
-
-    @property
-    def is_unavailable(self) -> bool:
-        """Whether this is a primary that refuses data commands."""
-        return self.state in ("electing", "stalled", "conflict")
+        self.state = text("state")
+        self.is_serving = self.state == "serving"
+        self.is_follower = self.state == "follower"
+        # A primary in one of these states refuses data commands.
+        self.is_unavailable = self.state in ("electing", "stalled", "conflict")
+        self.problem = text("problem")
+        self.member_id = text("id")
+        self.group = text("group")  # an ID; empty until this server has created the group or received its log
+        self.is_member = text("is_member") == "1"
+        self.is_unsaved = text("is_saved") == "0"  # the directive was set only by CONFIG SET
+        self.term = number(text("term"))
+        self.position = (number(text("log_term")), number(text("log_offset")))  # where its log ends
+        self.commit_offset = number(text("commit_offset"))
+        self.online = number(text("members_online"))
+        self.failures_tolerated = number(text("failures_tolerated"))
+        self.lag_bytes = number(text("commit_lag_bytes"))
+        self.lag_ms = number(text("commit_lag_ms"))
+        self.damaged_files = text("damaged_files")  # the directories in which it keeps damaged logs
+        self.members = tuple(
+            QuorumMember(each.get("id", ""), each.get("address", ""), each.get("state", ""))
+            for each in entries("member")
+        )
+        self.twins = tuple(
+            QuorumTwin(each.get("address", ""), each.get("original", ""), each.get("state") == "refused")
+            for each in entries("twin")
+        )
 
     def member_ids(self) -> set[str]:
         return {member.member_id for member in self.members}
@@ -100,34 +104,4 @@ def number(text: str) -> int:
 
 
 def quorum_in(fields: Mapping[str, str]) -> QuorumStatus:
-    def text(name: str) -> str:
-        return fields.get(f"quorum_{name}", "")
-
-    members: list[QuorumMember] = []
-    while line := text(f"member{len(members)}"):
-        parts = subfields(line)
-        members.append(QuorumMember(parts.get("id", ""), parts.get("address", ""), parts.get("state", "")))
-    twins: list[QuorumTwin] = []
-    while line := text(f"twin{len(twins)}"):
-        parts = subfields(line)
-        twins.append(
-            QuorumTwin(parts.get("address", ""), parts.get("original", ""), parts.get("state") == "refused")
-        )
-    return QuorumStatus(
-        state=text("state"),
-        problem=text("problem"),
-        member_id=text("id"),
-        group=text("group"),
-        is_member=text("is_member") == "1",
-        is_unsaved=text("is_saved") == "0",
-        term=number(text("term")),
-        position=(number(text("log_term")), number(text("log_offset"))),
-        commit_offset=number(text("commit_offset")),
-        members=tuple(members),
-        online=number(text("members_online")),
-        failures_tolerated=number(text("failures_tolerated")),
-        lag_bytes=number(text("commit_lag_bytes")),
-        lag_ms=number(text("commit_lag_ms")),
-        twins=tuple(twins),
-        damaged_files=text("damaged_files"),
-    )
+    return QuorumStatus(fields)

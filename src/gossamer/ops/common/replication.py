@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from gossamer.base.copies import Copy, has_collapsed, objection
 from gossamer.base.info import copy_in, info_fields, is_numbered, number_in, subfields
-from gossamer.ops.common.client import Refused, Reply, Word, text_of
-from gossamer.ops.common.discovery import NO_HISTORY, divergence_in, primary_in
-from gossamer.ops.common.quorum import QuorumStatus, quorum_in
+from gossamer.ops.common.client import Refused, Reply, Word, address_in, text_of
+from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Address
 from gossamer.resp.reply_reader import ErrorReply
 
+NO_HISTORY: Final = "0" * 40
 T = TypeVar("T")
 
 
@@ -23,101 +22,73 @@ class ServerInfo(Protocol):
     def call(self, *words: Word) -> Reply: ...
 
 
-@dataclass(frozen=True)
 class ReplicationStatus:
-    role: str  # "master" or "slave"
-    copy: Copy
-    stream: Copy  # like `copy`, but with the offset of the stream that it sends, which a failed sync does not reset
-    promoted_from: str  # its replication ID before its last promotion; empty if there was none
-    has_lost_replicas: bool
-    has_answered: bool  # false for the status of an empty INFO
-    quorum: QuorumStatus
-    guard: str  # a primary's state under `safe-start-guard`: waiting, outdated, conflict or serving
-    is_loading: bool
-    is_handing_over: bool  # a FAILOVER that it was sent has not ended
-    connected_replicas: int
-    stream_readers: int  # those of them that listen on no port, such as `backup follow`
-    reader_offsets: frozenset[int]  # acknowledged by the stream readers that are online
-    requires_replicas: bool  # `min-replicas-to-write` applies, and counts stream readers
-    backlog_bytes: int  # the configured size
-    # The rest describes a replica.
-    primary: Address | None
-    priority: int  # 0: it must not be promoted
-    is_linked: bool
-    is_link_down: bool  # unlike `not is_linked`, false for a primary
-    is_writable: bool
-    is_syncing: bool
-    sync_progress: tuple[int, int]  # bytes of the snapshot that it has received, and that it has loaded
-    unlinked_s: int
-    refusal: str  # why its `safe-start-guard` refuses the primary's data set
-    sync_error: str  # why it could not load the primary's snapshot
-    divergence: str  # why its data differs from the primary's
-    rejected_writes: int  # that Redis or Valkey went on without; a full sync does not reset the count
+    """What the fields of a server's INFO say about its replication."""
 
-    @property
-    def offset(self) -> int:
-        return self.copy.offset
+    def __init__(self, fields: dict[str, str]) -> None:
+        self.has_answered = bool(fields)
+        self.role = fields.get("role", "")
+        self.is_primary = self.role == "master"
+        self.is_replica = self.role == "slave"
+        self.is_loading = fields.get("loading") == "1"
+        self.quorum = QuorumStatus(fields)
+        # `stream` is like `copy`, but has the offset of the stream that it sends, which a failed sync does not reset.
+        self.stream = sent = copy_in(fields)
+        self.offset = number_in(fields, "slave_repl_offset", sent.offset)
+        self.copy = Copy(sent.keys, sent.replication_id, self.offset, sent.previous_id, sent.previous_offset)
+        # Its replication ID before its last promotion; empty if there was none.
+        self.promoted_from = fields.get("master_replid2", "").replace(NO_HISTORY, "")
+        # A FAILOVER that it was sent has not ended.
+        self.is_handing_over = fields.get("master_failover_state", "no-failover") != "no-failover"
 
-    @property
-    def is_primary(self) -> bool:
-        return self.role == "master"
+        # A primary's state under `safe-start-guard`: waiting, outdated, conflict or serving.
+        self.guard = fields.get("safe_start_state", "")
+        self.guard_refuses_writes = self.guard in ("waiting", "outdated")
+        self.guard_refuses_replicas = self.guard_refuses_writes or self.guard == "conflict"
 
-    @property
-    def is_replica(self) -> bool:
-        return self.role == "slave"
+        # Its replicas. A stream reader, such as `backup follow`, is one that listens on no port.
+        entries = [subfields(value) for name, value in fields.items() if is_numbered(name, "slave")]
+        readers = [each for each in entries if each.get("port") == "0"]
+        self.replicas = [  # without stream readers; each with whether it is online
+            (address, each.get("state") == "online")
+            for each in entries
+            if (address := address_in(each.get("ip"), each.get("port"))) and address.port
+        ]
+        self.connected_replicas = number_in(fields, "connected_slaves")  # with stream readers
+        self.stream_readers = len(readers)
+        self.reader_offsets = {number_in(each, "offset") for each in readers if each.get("state") == "online"}
+        has_backlog = fields.get("repl_backlog_active") == "1"
+        self.has_lost_replicas = has_backlog and fields.get("connected_slaves") == "0"
+        self.backlog_bytes = number_in(fields, "repl_backlog_size")  # the configured size
+        # `min-replicas-to-write` applies, and counts stream readers.
+        self.requires_replicas = "min_slaves_good_slaves" in fields
 
-    @property
-    def is_in_sync(self) -> bool:
-        return self.is_linked and not self.divergence
-
-    @property
-    def guard_refuses_writes(self) -> bool:
-        return self.guard in ("waiting", "outdated")
-
-    @property
-    def guard_refuses_replicas(self) -> bool:
-        return self.guard_refuses_writes or self.guard == "conflict"
+        # The rest describes a replica.
+        host, port = fields.get("master_host"), fields.get("master_port")
+        self.primary = address_in(host, port) if self.is_replica else None
+        self.priority = number_in(fields, "slave_priority", 100)  # 0: it must not be promoted
+        self.is_linked = fields.get("master_link_status") == "up"
+        self.is_link_down = fields.get("master_link_status") == "down"  # false for a primary
+        self.is_writable = fields.get("slave_read_only") == "0"
+        self.is_syncing = fields.get("master_sync_in_progress") == "1"
+        self.sync_progress = (  # bytes of the snapshot that it has received, and that it has loaded
+            number_in(fields, "master_sync_read_bytes"),
+            number_in(fields, "loading_loaded_bytes"),
+        )
+        self.unlinked_s = number_in(fields, "master_link_down_since_seconds")
+        self.refusal = fields.get("master_sync_refused", "")  # why its guard refuses the primary's data set
+        self.sync_error = fields.get("master_sync_last_error", "")  # why it could not load the snapshot
+        self.divergence = ""  # why its data differs from the primary's
+        if fields.get("replica_diverged") == "1":
+            self.divergence = fields.get("replica_diverged_reason") or "it could not apply a write"
+        self.is_in_sync = self.is_linked and not self.divergence
+        # The writes that Redis or Valkey went on without; a full sync does not reset the count.
+        is_gossamer = "gossamer_version" in fields
+        self.rejected_writes = 0 if is_gossamer else number_in(fields, "unexpected_error_replies")
 
 
 def status_in(fields: dict[str, str]) -> ReplicationStatus:
-    copy = copy_in(fields)
-    copy.offset = number_in(fields, "slave_repl_offset", copy.offset)
-    replicas = [subfields(value) for name, value in fields.items() if is_numbered(name, "slave")]
-    readers = [each for each in replicas if each.get("port") == "0"]
-    return ReplicationStatus(
-        role=fields.get("role", ""),
-        copy=copy,
-        stream=copy_in(fields),
-        promoted_from=fields.get("master_replid2", "").replace(NO_HISTORY, ""),
-        has_lost_replicas=fields.get("connected_slaves") == "0" and fields.get("repl_backlog_active") == "1",
-        has_answered=bool(fields),
-        quorum=quorum_in(fields),
-        guard=fields.get("safe_start_state", ""),
-        is_loading=fields.get("loading") == "1",
-        is_handing_over=fields.get("master_failover_state", "no-failover") != "no-failover",
-        connected_replicas=number_in(fields, "connected_slaves"),
-        stream_readers=len(readers),
-        reader_offsets=frozenset(
-            number_in(each, "offset") for each in readers if each.get("state") == "online"
-        ),
-        requires_replicas="min_slaves_good_slaves" in fields,
-        backlog_bytes=number_in(fields, "repl_backlog_size"),
-        primary=primary_in(fields),
-        priority=number_in(fields, "slave_priority", 100),
-        is_linked=fields.get("master_link_status") == "up",
-        is_link_down=fields.get("master_link_status") == "down",
-        is_writable=fields.get("slave_read_only") == "0",
-        is_syncing=fields.get("master_sync_in_progress") == "1",
-        sync_progress=(
-            number_in(fields, "master_sync_read_bytes"),
-            number_in(fields, "loading_loaded_bytes"),
-        ),
-        unlinked_s=number_in(fields, "master_link_down_since_seconds"),
-        refusal=fields.get("master_sync_refused", ""),
-        sync_error=fields.get("master_sync_last_error", ""),
-        divergence=divergence_in(fields),
-        rejected_writes=0 if "gossamer_version" in fields else number_in(fields, "unexpected_error_replies"),
-    )
+    return ReplicationStatus(fields)
 
 
 def stream_status(fields: dict[str, str], address: Address) -> ReplicationStatus:
@@ -129,8 +100,8 @@ def stream_status(fields: dict[str, str], address: Address) -> ReplicationStatus
     return status_in(fields)
 
 
-def status_of(server: ServerInfo) -> ReplicationStatus:
-    return status_in(info_fields(text_of(server.call("INFO"))))
+def status_of(server: ServerInfo, *sections: str) -> ReplicationStatus:
+    return ReplicationStatus(info_fields(text_of(server.call("INFO", *sections))))
 
 
 def would_lose(candidate: Copy, existing: Copy) -> str:

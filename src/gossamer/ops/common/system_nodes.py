@@ -33,6 +33,7 @@ from gossamer.ops.common.discovery import (
     is_unrelated,
     read_cluster,
 )
+from gossamer.ops.common.replication import status_in, status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address, Target
 
@@ -139,7 +140,7 @@ def open_system(
 ) -> Iterator[OpenSystem]:
     """Connect to all servers except Sentinels. Raises Unreachable if no seed answers, and Stop."""
     opened = OpenSystem(find_system(target, connect))
-    primary: dict[str, str] = {}  # the primary's INFO; outside a cluster there is one primary, the first node
+    primary = status_in({})  # outside a cluster there is one primary, the first node
     try:
         for node in opened.system.nodes():
             if only_primaries and node.role != "primary":
@@ -147,12 +148,12 @@ def open_system(
             try:
                 server = InspectedServer(node, connect(node.address, target.access))
                 opened.servers.append(server)
-                fields = server.info("replication")  # even a server that hangs accepts connections
+                status = status_of(server, "replication")  # even a server that hangs accepts connections
                 if node.node_id:
                     is_other = is_other_cluster(read_cluster(server.connection), node)
                 else:
-                    primary = fields if node is opened.system.shards[0].primary else primary
-                    is_other = is_unrelated(fields, primary)
+                    primary = status if node is opened.system.shards[0].primary else primary
+                    is_other = is_unrelated(status, primary)
                 if is_other:
                     raise server.connection.lost(OTHER_SERVER)
             except (Unreachable, Refused) as error:

@@ -21,10 +21,11 @@ from gossamer.ops.common.client import (
     Reply,
     Unreachable,
     Word,
+    address_in,
     is_expired_login,
     text_of,
 )
-from gossamer.ops.common.discovery import Connect, System, address_in, discover
+from gossamer.ops.common.discovery import Connect, System, discover
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.targets import Access, Address, Target

@@ -15,15 +15,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Unreachable
-from gossamer.ops.common.discovery import (
-    DiscoveredNode,
-    Shard,
-    System,
-    parse_nodes,
-    primary_in,
-    replicas_in,
-    shards_of,
-)
+from gossamer.ops.common.discovery import DiscoveredNode, Shard, System, parse_nodes, shards_of
+from gossamer.ops.common.replication import ReplicationStatus, status_in
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, SystemSample
 
@@ -119,8 +112,9 @@ class FollowedSystem:
                 self.aliases[address] = by_run_id[run_id]
                 del nodes[address]
                 continue
-            for other in [address] * bool(fields) + related(fields):
-                role = PRIMARY if other == primary_in(fields) else REPLICA
+            status = status_in(fields)
+            for other in [address] * bool(fields) + related(status):
+                role = PRIMARY if other == status.primary else REPLICA
                 other = self.aliases.get(other, other)
                 self.last_listed_s[other] = now
                 nodes.setdefault(other, DiscoveredNode(other, role))
@@ -194,7 +188,6 @@ def role_in(answer: Answer | None, otherwise: str) -> str:
     return {"master": PRIMARY, "slave": REPLICA}.get(reported_role, otherwise)
 
 
-def related(fields: dict[str, str]) -> list[Address]:
+def related(status: ReplicationStatus) -> list[Address]:
     """The primary and the replicas in the fields of INFO."""
-    primary = primary_in(fields)
-    return [*([primary] if primary else []), *(address for address, _ in replicas_in(fields))]
+    return [*([status.primary] if status.primary else []), *(address for address, _ in status.replicas)]
