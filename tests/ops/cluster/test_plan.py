@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
@@ -12,10 +13,11 @@ from gossamer.ops.cluster.create import interleave_hosts, spread
 from gossamer.ops.cluster.key_mover import BatchSizer
 from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json, moves_to_journal
 from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
-from gossamer.ops.cluster.reshard import choose_slots
+from gossamer.ops.cluster.reshard import TRIES, ask_count, choose_slots
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import DiscoveredNode
+from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import Address
 
 
@@ -102,3 +104,12 @@ def test_a_journal_is_found_by_the_same_arguments_until_the_work_is_done(tmp_pat
 
 def test_ranges_are_abbreviated() -> None:
     assert ranges_text([5, 1, 2, 3, 9]) == "1-3,5,9"
+
+
+def test_the_last_answer_that_is_asked_for_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+    session = Session(SessionOptions(), output=io.StringIO())
+    monkeypatch.setattr("sys.stdin", io.StringIO("x\n" * (TRIES - 1) + "7\n"))
+    assert ask_count(session, 0) == 7
+    monkeypatch.setattr("sys.stdin", io.StringIO("x\n" * TRIES + "7\n"))
+    with pytest.raises(Stop, match="number of slots is missing"):
+        ask_count(session, 0)

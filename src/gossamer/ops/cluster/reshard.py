@@ -6,7 +6,8 @@ journal file (`plan.py`): after a killed run, the same command makes only the re
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from gossamer.ops.cluster.check import check, describe
@@ -101,14 +102,17 @@ def carry_out(mover: Mover, moves: Sequence[Move], journal: Journal) -> int:
 # -- what to move -------------------------------------------------------------------------------------------
 
 
+def answers(session: Session, question: str) -> Iterator[str]:
+    """Repeat a question until the input ends, or TRIES answers were given."""
+    return islice(iter(lambda: session.ask(question), None), TRIES)
+
+
 def ask_count(session: Session, count: int) -> int:
-    for _ in range(TRIES):
-        if 0 < count <= SLOTS:
-            return count
-        answer = session.ask(f"How many slots do you want to move (from 1 to {SLOTS})? ")
-        if answer is None:
-            break
-        count = int(answer) if answer.isascii() and answer.isdigit() and len(answer) < 6 else 0
+    if 0 < count <= SLOTS:
+        return count
+    for answer in answers(session, f"How many slots do you want to move (from 1 to {SLOTS})? "):
+        if answer.isascii() and answer.isdigit() and len(answer) < 6 and 0 < int(answer) <= SLOTS:
+            return int(answer)
     raise Stop("\n[ERR] The number of slots is missing (--cluster-slots).")
 
 
@@ -124,19 +128,10 @@ def primary_named(session: Session, view: ClusterView, name: str) -> Member | No
 
 
 def ask_target(session: Session, view: ClusterView, name: str) -> Member:
-    if name:
-        member = primary_named(session, view, name)
-        if member is None:
-            raise Stop()
-        return member
-    for _ in range(TRIES):
-        answer = session.ask("What is the receiving node ID? ")
-        if answer is None:
-            break
-        member = primary_named(session, view, answer)
-        if member is not None:
+    for answer in [name] if name else answers(session, "What is the receiving node ID? "):
+        if (member := primary_named(session, view, answer)) is not None:
             return member
-    raise Stop("\n[ERR] The receiving node is missing (--cluster-to).")
+    raise Stop("" if name else "\n[ERR] The receiving node is missing (--cluster-to).")
 
 
 def ask_sources(session: Session, view: ClusterView, target: Member, names: list[str]) -> list[Member]:
@@ -146,10 +141,8 @@ def ask_sources(session: Session, view: ClusterView, target: Member, names: list
         session.print_line("Please enter all the source node IDs.")
         session.print_line("  Type 'all' to use all the nodes as source nodes for the hash slots.")
         session.print_line("  Type 'done' once you entered all the source nodes IDs.")
-    given = iter(names)
-    while True:
-        answer = next(given, None) if names else session.ask(f"Source node #{len(sources) + 1}: ")
-        if answer is None or answer == "done":
+    for answer in names or iter(lambda: session.ask(f"Source node #{len(sources) + 1}: "), None):
+        if answer == "done":
             break
         if answer == "all":
             return [member for member in view.primaries() if member is not target and member.me.slots]
