@@ -2,8 +2,9 @@
 
 import itertools
 
+from gossamer.ops.common.replication import status_in
 from gossamer.ops.kubernetes.decisions import WAITING, Peer, first_primary, may_replace_primary
-from gossamer.ops.kubernetes.peers import with_info
+from gossamer.ops.kubernetes.peers import with_status
 
 LOST_VOLUME = Peer("primary", WAITING, has_files=False)
 
@@ -15,7 +16,7 @@ def pod(history, offset, keys, role="slave"):
         "master_repl_offset": str(offset),
         "db0": f"keys={keys}",
     }
-    return with_info(Peer(history), fields)
+    return with_status(Peer(history), status_in(fields))
 
 
 def test_a_higher_offset_in_another_history_does_not_promote_an_emptied_pod():

@@ -8,10 +8,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.base.info import info_fields
 from gossamer.ops.common.client import Refused, Reply, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import as_list
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.kubernetes.credentials import Credentials
 from gossamer.ops.kubernetes.decisions import WAITING, Peer, majority_of
@@ -20,9 +19,8 @@ from gossamer.ops.kubernetes.release import CONNECT_S, connect, in_parallel
 STATUS_MAX_BYTES: Final = 4096
 
 
-def with_info(peer: Peer, fields: dict[str, str]) -> Peer:
+def with_status(peer: Peer, status: ReplicationStatus) -> Peer:
     """The peer, with the role, key count and replication state from its server's INFO."""
-    status = status_in(fields)
     if status.is_loading:
         return peer
     return replace(
@@ -97,10 +95,10 @@ class Observer:
             return peer
         try:
             with connect(address, self.credentials.access()) as connection:
-                fields = info_fields(text_of(connection.call("INFO")))
+                status = status_of(connection)
         except (Unreachable, Refused):
             return peer if peer.name else None
-        return with_info(replace(peer, name=address.hostname or address.host), fields)
+        return with_status(replace(peer, name=address.hostname or address.host), status)
 
     def servers(self, addresses: Sequence[Address]) -> dict[str, Peer | None]:
         return dict(zip([a.host for a in addresses], in_parallel(self.server, addresses), strict=True))

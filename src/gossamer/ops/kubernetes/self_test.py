@@ -8,16 +8,15 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.base.info import info_fields
-from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs
 from gossamer.ops.common.discovery import read_cluster
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.kubernetes.credentials import Credentials, rule_words
 from gossamer.ops.kubernetes.decisions import Peer
-from gossamer.ops.kubernetes.peers import with_info
+from gossamer.ops.kubernetes.peers import with_status
 from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, log
 
 RETRY_S: Final = 2.0
@@ -56,11 +55,11 @@ def check_rules(connection: Connection, name: str, rules: str) -> None:
 
 
 def check_server(release: Release, connection: Connection) -> None:
-    fields = info_fields(text_of(connection.call("INFO")))
-    peer = with_info(Peer(""), fields)
+    status = status_of(connection)
+    peer = with_status(Peer(""), status)
     if peer.role != "master" and not peer.is_in_sync:
         raise Stop(f"{connection.address} is not in sync")
-    if peer.durability != release.durability() or status_in(fields).quorum.state == "pending":
+    if peer.durability != release.durability() or status.quorum.state == "pending":
         raise Stop(f"{connection.address} has not switched to durability {release.durability()}")
     for name, rules in release.setting("users").items():
         check_rules(connection, name, rules)

@@ -16,7 +16,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
 from gossamer.ops.kubernetes.config_files import Directive, server_file, tls_files
 from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, Peer
-from gossamer.ops.kubernetes.peers import with_info
+from gossamer.ops.kubernetes.peers import with_status
 from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, connect, in_parallel, log
 from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, Pod, Supervisor, write_private
 
@@ -65,8 +65,7 @@ class ServerPod(Supervisor):
         return ["serve", str(path)]
 
     def me(self) -> Peer:
-        reply = self.call("INFO", "replication", "persistence", "keyspace")
-        return with_info(Peer(self.pod.name), info_fields(text_of(reply)))
+        return with_status(Peer(self.pod.name), status_of(self, "replication", "persistence", "keyspace"))
 
     def check(self) -> str:
         return "" if self.me().role else "loading"
@@ -80,9 +79,6 @@ class ServerPod(Supervisor):
         self.call("CONFIG", "SET", *(word for directive in tls_files(tls) for word in directive))
         self.certificate = certificate
         log("loaded the renewed certificate")
-
-    def drain(self, end_s: float) -> None:
-        """Do nothing: there is no peer to hand over to."""
 
 
 class ReplicatedPod(ServerPod):

@@ -96,8 +96,7 @@ class Supervisor:
         """Apply the directives that change without a restart."""
 
     def drain(self, end_s: float) -> None:
-        """Do what must precede the child's shutdown."""
-        raise NotImplementedError
+        """Do what must precede the child's shutdown; nothing, for a server without peers."""
 
     def run(self) -> int:
         serve_status(self.status, self.pod.ip, self.release.status_port)
