@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
+from itertools import product
 from typing import Final
 
 from gossamer.base.quoting import quote
@@ -35,6 +36,7 @@ OWN: Final = (
 UNHEALTHY: Final = 3
 UNITS: Final = {"": 1, "b": 1, "k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb": 1 << 30}
 Settings = dict[str, str]
+Holders = dict[str, list[str]]  # for each value of a directive, the servers that have it
 
 
 def shown(name: str, value: str) -> str:
@@ -44,48 +46,57 @@ def shown(name: str, value: str) -> str:
     return value if value and value.isprintable() and " " not in value else quote(value.encode()).decode()
 
 
-def differences(settings: dict[str, Settings], with_own: bool = False) -> dict[str, dict[str, list[str]]]:
-    """The directives that differ between servers: for each value, the servers that have it."""
-    found: dict[str, dict[str, list[str]]] = {}
-    for name in sorted({name for known in settings.values() for name in known}):
-        if not with_own and any(fnmatchcase(name, pattern) for pattern in OWN):
-            continue
-        values: dict[str, list[str]] = {}
-        for server, known in settings.items():
-            if name in known:  # another kind or version of server may not have it
-                values.setdefault(known[name], []).append(server)
-        if len(values) > 1:
-            found[name] = values
-    return found
+def values_by_name(settings: dict[str, Settings]) -> dict[str, Holders]:
+    """The values of each directive. Another kind or version of server may not have the directive."""
+    found: dict[str, Holders] = {}
+    for server, known in settings.items():
+        for name, value in known.items():
+            found.setdefault(name, {}).setdefault(value, []).append(server)
+    return dict(sorted(found.items()))
+
+
+def differences(settings: dict[str, Settings], with_own: bool = False) -> dict[str, Holders]:
+    """The directives that differ between servers."""
+    return {
+        name: values
+        for name, values in values_by_name(settings).items()
+        if len(values) > 1 and (with_own or not any(fnmatchcase(name, pattern) for pattern in OWN))
+    }
+
+
+def read_settings(
+    session: Session, targets: Sequence[Target], patterns: Sequence[str]
+) -> tuple[dict[str, Settings], bool]:
+    """The matching directives of each server, and whether all servers have answered."""
+    settings: dict[str, Settings] = {}
+    is_whole = True
+    for target in targets:
+        with open_system(target, session.connect) as opened:
+            for node, reason in opened.absent:
+                session.print_error(f"{node.address} does not answer: {reason}")
+                is_whole = False
+            for server, pattern in product(opened.servers, patterns):
+                settings.setdefault(str(server), {}).update(server.settings(pattern))
+    return settings, is_whole
 
 
 def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
-    with open_system(target, session.connect) as opened:
-        report_absent(session, opened)
-        settings: dict[str, Settings] = {}
-        for server in opened.servers:
-            known: Settings = {}
-            for pattern in patterns:
-                known.update(server.settings(pattern))
-            settings[str(server)] = known
-        names = sorted({name for known in settings.values() for name in known})
-        if not names:
-            raise Stop(f"[ERR] No directive matches {' '.join(patterns)}.")
-        differing = differences(settings, with_own=True)
-        session.document["settings"] = {
-            server: {name: value if name not in SECRETS else bool(value) for name, value in known.items()}
-            for server, known in settings.items()
-        }
-        for name in names:
-            if name not in differing:
-                value = next(known[name] for known in settings.values() if name in known)
-                session.print_line(f"{name} {shown(name, value)}")
-            else:
-                report_values(session, name, differing[name])
-        return 1 if opened.absent else 0
+    settings, is_whole = read_settings(session, [target], patterns)
+    if not any(settings.values()):
+        raise Stop(f"[ERR] No directive matches {' '.join(patterns)}.")
+    session.document["settings"] = {
+        server: {name: value if name not in SECRETS else bool(value) for name, value in known.items()}
+        for server, known in settings.items()
+    }
+    for name, values in values_by_name(settings).items():
+        if len(values) > 1:
+            report_values(session, name, values)
+        else:
+            session.print_line(f"{name} {shown(name, next(iter(values)))}")
+    return 0 if is_whole else 1
 
 
-def report_values(session: Session, name: str, values: dict[str, list[str]]) -> None:
+def report_values(session: Session, name: str, values: Holders) -> None:
     session.print_line(f"{name}:")
     for value, servers in values.items():
         session.print_line(f"  {shown(name, value)}  {', '.join(servers)}")
@@ -98,20 +109,9 @@ def amount(text: str) -> int | str:
     return int(number) * factor if factor and number.isascii() and number.isdigit() else text
 
 
-def report_absent(session: Session, opened: OpenSystem) -> None:
-    for node, reason in opened.absent:
-        session.print_error(f"{node.address} does not answer: {reason}")
-
-
 def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int:
     """Print the differences between the servers of one or several systems."""
-    settings: dict[str, Settings] = {}
-    is_whole = True
-    for target in targets:
-        with open_system(target, session.connect) as opened:
-            report_absent(session, opened)
-            is_whole = is_whole and not opened.absent
-            settings.update({str(server): server.settings() for server in opened.servers})
+    settings, is_whole = read_settings(session, targets, ["*"])
     found = differences(settings, with_own)
     for name, values in found.items():
         report_values(session, name, values)

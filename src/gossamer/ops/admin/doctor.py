@@ -135,7 +135,8 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
                 continue
             role = next((node.role for node in second.nodes if node.address == str(address)), PRIMARY)
             if role == SENTINEL:
-                evidence.quorums[str(address)] = quorum_of(monitor, address)
+                name = next(s.target.sentinel_name for s in monitor.systems if address in s.sentinels)
+                evidence.quorums[str(address)] = quorum_of(link.connection, name)
                 continue
             if any(system.kind == "cluster" and address in system.addresses() for system in monitor.systems):
                 evidence.open_slots[str(address)] = open_slots_of(link.connection)
@@ -164,12 +165,8 @@ def open_slots_of(connection: Connection) -> list[int]:
     return sorted({slot for node in nodes for slot in (*node.migrating, *node.importing)})
 
 
-def quorum_of(monitor: Monitor, address: Address) -> str:
-    connection = monitor.links[address].connection
-    system = next(system for system in monitor.systems if address in system.sentinels)
-    assert connection is not None
+def quorum_of(connection: Connection, name: str) -> str:
     try:
-        name = system.target.sentinel_name
         if not name:
             masters = connection.call("SENTINEL", "MASTERS")
             assert isinstance(masters, list)
@@ -212,7 +209,7 @@ def examine(evidence: Evidence) -> list[Finding]:
     for node in nodes:
         if node.role == PRIMARY:
             findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
-    findings += [*room_to_fork(nodes, evidence), *sentinels(evidence), *unlike(nodes, evidence)]
+    findings += [*room_to_fork(nodes), *sentinels(evidence), *unlike(nodes, evidence)]
     findings += powerful_users(sample_of(evidence).nodes, evidence.users, evidence.settings)
     findings += quorum_findings(nodes, evidence.settings)
     findings += [
@@ -361,7 +358,7 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
         )  # fmt: skip
 
 
-def room_to_fork(nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
+def room_to_fork(nodes: Sequence[NodeSample]) -> Iterator[Finding]:
     """Check whether a host has enough memory for its servers while their child processes save."""
     hosts: dict[str, list[NodeSample]] = {}
     for node in nodes:

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.ops.admin.quorum_group import QuorumGroup, groups_in
@@ -33,6 +34,7 @@ from gossamer.ops.common.discovery import (
     as_list,
     discover,
     next_hello,
+    status_at,
 )
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.replication import ServerInfo, best_replica, status_of
@@ -445,15 +447,8 @@ def by_sentinels(session: Session, target: Target, request: FailoverRequest) -> 
         with_retry(session, target, after, lambda server: wait_until_serving(session, server))
         session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - started_s:.1f} s.")
         session.document["primary"] = str(after)
-
-        def is_settled() -> bool:
-            try:
-                with session.connect(before, target.access) as connection:
-                    return status_of(connection).is_linked
-            except (Unreachable, Refused):
-                return False
-
-        if not wait_for(is_settled, session.options.wait_s):
+        old_status = partial(status_at, before, target.access, session.connect)
+        if not wait_for(lambda: old_status().is_linked, session.options.wait_s):
             raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
         session.print_line(f"[OK] {before} follows it.")
         return 0
