@@ -55,7 +55,6 @@ def run_session(options: SessionOptions, job: Job) -> int:
             session.print_error(text)
         elif text:
             session.print_line(text)
-        return stop.status
     except Refused as error:
         session.print_line(f"[ERR] {error.address}: {error.text}")
     except Unreachable as error:

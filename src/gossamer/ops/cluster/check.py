@@ -205,11 +205,13 @@ def slot_differences(view: ClusterView) -> list[str]:
     """The ranges of slots for which the nodes name different owners, and which node names which owner."""
     if view.agrees():
         return []
-    owner_tables = [owner_table(member) for member in view.members]
+    owner_tables = [
+        {slot: node.node_id for node in member.known for slot in slots_of(node)} for member in view.members
+    ]
     lines: list[str] = []
     groups: dict[tuple[str, ...], list[int]] = {}
     for slot in range(SLOTS):
-        reported_owners = tuple(slot_owners[slot] for slot_owners in owner_tables)
+        reported_owners = tuple(slot_owners.get(slot, "") for slot_owners in owner_tables)
         if len(set(reported_owners)) > 1:
             groups.setdefault(reported_owners, []).append(slot)
     for reported_owners, slots in groups.items():
@@ -221,19 +223,8 @@ def slot_differences(view: ClusterView) -> list[str]:
     return lines
 
 
-def owner_table(member: Member) -> list[str]:
-    table = [""] * SLOTS
-    for node in member.known:
-        for slot in slots_of(node):
-            table[slot] = node.node_id
-    return table
-
-
 def name_of(view: ClusterView, node_id: str) -> str:
-    if not node_id:
-        return "nobody's"
-    member = view.find(node_id)
-    return f"of {member or node_id}"
+    return f"of {view.find(node_id) or node_id}" if node_id else "nobody's"
 
 
 def listing(names: Sequence[str]) -> str:

@@ -14,7 +14,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.view import ClusterView, Member, format_address, open_view
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.resp.reply_reader import ErrorReply
@@ -32,17 +32,14 @@ def run_call(session: Session, words: Sequence[str], only: str | None) -> int:
         session.print_line(f">>> Calling {' '.join(words)}")
         report_skipped(session, view)
         answers: dict[str, object] = {}
+        session.document["answers"] = answers
         for member in view.members:
             if only and only != ("primaries" if member.is_primary else "replicas"):
                 continue
-            try:
+            with stop_on(Unreachable, suffix=". The command may or may not have run there."):
                 reply = member.connection.call_each([list(words)])[0]
-            except Unreachable as error:
-                session.document["answers"] = answers
-                raise Stop(f"[ERR] {error}. The command may or may not have run there.") from None
             session.print_line(f"{member}: {raw_text(reply)}")
             answers[str(member)] = plain(reply)
-        session.document["answers"] = answers
         return 0
 
 
@@ -124,10 +121,10 @@ def run_backup(session: Session, directory: Path) -> int:
             raise Stop(
                 f"[ERR] The backup in {directory} lacks {len(missing)} slots: no reachable node serves them."
             )
-        try:
+        with stop_on(
+            Refused, Unreachable, prefix="[ERR] Cannot check that no slots moved during the backup: "
+        ):
             view.reread()
-        except (Refused, Unreachable) as error:
-            raise Stop(f"[ERR] Cannot check that no slots moved during the backup: {error}") from None
         if any(member.slots() != saved.get(member.node_id) for member in view.primaries()):
             raise Stop(f"[ERR] Slots changed owner meanwhile: the backup in {directory} may lack keys.")
         if not findings.is_healthy():

@@ -34,7 +34,7 @@ from gossamer.ops.cluster.steps import (
     Wait,
 )
 from gossamer.ops.cluster.view import Member, ranges_text, replicas_of, serving
-from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
+from gossamer.ops.common.discovery import SLOTS, DiscoveredNode, unowned_slots
 from gossamer.ops.common.replication import best_replica
 
 OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a killed run
@@ -66,7 +66,7 @@ def next_step(state: State, wanted: DesiredLayout) -> Step | None:
     if not all(knows_all(member, members) for member in members):
         return Wait("the nodes are connecting to each other", is_for_links=True)
     step = (
-        unowned(state, members, wanted)
+        unowned(members, wanted)
         or orphaned(state, members)
         or left_open(state, members)
         or disputed(members)
@@ -166,11 +166,9 @@ def absent_nodes(members: Sequence[Member]) -> dict[str, DiscoveredNode]:
 # -- slots --------------------------------------------------------------------------------------------------
 
 
-def unowned(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
+def unowned(members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """Assign slots that no node owns, not even a dead one."""
-    ranges = {found for member in members for node in member.known for found in node.slots}
-    owned = {slot for first, last in ranges for slot in range(first, last + 1)}
-    missing = [slot for slot in range(SLOTS) if slot not in owned]
+    missing = unowned_slots(node for member in members for node in member.known)
     if not missing:
         return None
     if len(missing) < SLOTS:

@@ -89,12 +89,9 @@ def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
             for slot, count in found.items():
                 for key in source.keys_in_slot(slot, count):
                     payload = call_on_local_key(source.connection, "DUMP", key)
-                    lost = (
-                        encoded_for(entry_of_payload((database, key), payload), reads).lost
-                        if isinstance(payload, bytes)
-                        else ()
-                    )
-                    if lost:
+                    if not isinstance(payload, bytes):
+                        continue
+                    if lost := encoded_for(entry_of_payload((database, key), payload), reads).lost:
                         raise Stop(
                             f"\n[ERR] {target} ({target_product} {version}) cannot hold the key {text_of(key)}: "
                             f"{'; '.join(lost)}. Slot {slot} stays at {source}."
@@ -128,7 +125,7 @@ class KeyCountsBefore:
                     calls += number_in(subfields(text), "calls")
         return expired + number_in(source, "evicted_keys"), number_in(target, "evicted_keys"), calls
 
-    def check(self, session: Session, migration: MigrationOptions, duplicates: int) -> None:
+    def check(self, migration: MigrationOptions, duplicates: int) -> None:
         """Raise Stop if the target evicted keys, or lacks some that neither expired nor were deleted by clients."""
         found = sum(self.target.counts(self.slots).values())
         expired, evicted, calls = (

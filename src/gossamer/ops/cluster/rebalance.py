@@ -59,7 +59,7 @@ def run_rebalance(session: Session, migration: MigrationOptions, options: Rebala
         if not check(session, view, quiet=True).is_healthy():
             session.print_line("*** Please fix your cluster problems before rebalancing")
             return 1
-        loads = {} if options.by == "slots" else measure(session, view, options.by)
+        loads = {} if options.by == "slots" else measure(view, options.by)
         shares = shares_of(view, weighed, loads)
         if not any(is_off(share, options.threshold, options.by == "slots") for share in shares):
             session.print_line(
@@ -182,7 +182,7 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
 # -- the load of a slot -------------------------------------------------------------------------------------
 
 
-def measure(session: Session, view: ClusterView, by: str) -> dict[int, float]:
+def measure(view: ClusterView, by: str) -> dict[int, float]:
     """The load of each slot, by the chosen measure."""
     loads: dict[int, float] = {}
     for member in view.primaries():

@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import asdict, dataclass
 from typing import Final
 
@@ -37,7 +38,6 @@ from gossamer.ops.cluster.view import (
     ClusterView,
     Member,
     NoCluster,
-    format_address,
     join_member,
     serving,
     settled_view,
@@ -46,7 +46,7 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.quorum import MEMBERS_MIN
 from gossamer.ops.common.replication import status_of
-from gossamer.ops.common.session import Session, Stop
+from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.server_info import expiring_hashes
@@ -79,23 +79,20 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
             view.refuse_absent()
         known = {member.address: member for member in view.members}
         new = [known.get(address) or connect_new(session, address) for address in addresses]
-        try:
-            shards = shards_from(journaled)
-            if not shards:
+        with closing(ClusterView(new)), stop_on(Refused, Unreachable, suffix=RESUME):
+            listed = journaled.get("shards")
+            if listed and isinstance(listed, list):
+                session.print_line(">>> Resuming the interrupted move")
+                shards, old = [Shard(**each) for each in listed], journaled.get("old")
+            else:
                 shards = plan(session, view, new)
                 if options.dry_run or not session.accepts("Can I do this?"):
                     return 0 if options.dry_run else 1
-                ids = {member.node_id: format_address(member.address) for member in view.members}
-                journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})
-                journaled = {"old": ids}
-            else:
-                session.print_line(">>> Resuming the interrupted move")
-            carry_out(session, view, new, shards, journaled)
-        except (Refused, Unreachable) as error:
-            raise Stop(f"[ERR] {error}{RESUME}") from None
-        finally:
-            for member in new:
-                member.connection.close()
+                old = {member.node_id: str(member) for member in view.members}
+                journal.write({"shards": [asdict(shard) for shard in shards], "old": old})
+            carry_out(session, view, new, shards)
+            assert isinstance(old, dict)
+            retire(session, view, old, {member.node_id for member in new})
         journal.end()
         names = ", ".join(map(str, new))
         session.print_line(f"[OK] The cluster is at {names}. The old nodes are empty and can be stopped.")
@@ -113,11 +110,6 @@ def live_seed(session: Session, seeds: Sequence[Address]) -> Address:
         if any(node.slots for node in member.known):
             return seed
     raise Stop("[ERR] None of the nodes that were named belongs to the cluster.")
-
-
-def shards_from(journaled: dict[str, object]) -> list[Shard]:
-    listed = journaled.get("shards")
-    return [Shard(**each) for each in listed] if isinstance(listed, list) else []
 
 
 # -- the plan -----------------------------------------------------------------------------------------------
@@ -187,14 +179,8 @@ def cannot_load(old: Member, new: Member) -> str:
 # -- the move -----------------------------------------------------------------------------------------------
 
 
-def carry_out(
-    session: Session,
-    view: ClusterView,
-    new: Sequence[Member],
-    shards: Sequence[Shard],
-    journaled: dict[str, object],
-) -> None:
-    """Take all steps. An earlier run may already have taken any of them."""
+def carry_out(session: Session, view: ClusterView, new: Sequence[Member], shards: Sequence[Shard]) -> None:
+    """Give the new nodes their roles. An earlier run may already have taken any of the steps."""
     by_id = {member.node_id: member for member in [*view.members, *new]}
     joined = {member.node_id for member in view.members}
     for member in new:
@@ -221,7 +207,6 @@ def carry_out(
         for node_id in shard.replicas:
             wait_for_data(session, by_id[node_id], by_id[shard.heir])
             wait_for_membership(session, by_id[node_id], by_id[shard.heir])
-    retire(session, view, journaled, {member.node_id for member in new})
 
 
 def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
@@ -265,13 +250,11 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
     refuse_diverged(replica)
 
 
-def retire(session: Session, view: ClusterView, journaled: dict[str, object], new_ids: set[str]) -> None:
+def retire(session: Session, view: ClusterView, old: dict[str, str], new_ids: set[str]) -> None:
     """Remove all old nodes at once: any one that stayed would bring the others back by gossip.
 
     They get new ids, so that they could join again at once: nodes refuse a forgotten id for a minute.
     """
-    old = journaled.get("old")
-    assert isinstance(old, dict)
     gone = [member for member in view.members if member.node_id not in new_ids]
     for leaving in gone:
         refuse_last_copy(view, leaving, gone)
@@ -282,7 +265,7 @@ def retire(session: Session, view: ClusterView, journaled: dict[str, object], ne
     for node_id, address in old.items():
         member = next((member for member in gone if member.node_id == node_id), None)
         member_id = quorum_of(member).member_id if member is not None else ""
-        reset_removed(session, view, node_id, member, str(address), "HARD")
+        reset_removed(session, view, node_id, member, address, "HARD")
         wait_for_removal(session, view, member_id)  # one at a time: several could be a majority of a quorum
     confirm_forgotten(session, view, list(old))
     for member in gone:

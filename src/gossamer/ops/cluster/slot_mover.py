@@ -100,7 +100,7 @@ class Mover:
     def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> None:
         balance = KeyCountsBefore(slots, source, target, merges=False)
         move_atomically(self.session, self.migration, slots, source, target)
-        balance.check(self.session, self.migration, 0)
+        balance.check(self.migration, 0)
         self.keys += balance.keys
         for slot in slots:
             self.report(slot, source, target)
@@ -162,7 +162,7 @@ class Mover:
                     f"\n[ERR] Slot {slot} stays at {source}: {reason}" for slot, reason in refused.items()
                 )
             )
-        balance.check(self.session, self.migration, keys.duplicates)
+        balance.check(self.migration, keys.duplicates)
         self.keys += balance.keys
 
     def assign_owner(self, slots: Sequence[int], source: Member, target: Member) -> None:

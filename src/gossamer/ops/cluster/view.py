@@ -17,7 +17,7 @@ from typing import Final
 
 from gossamer.base.info import info_fields, number_in
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
-from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, DiscoveredNode, parse_nodes
+from gossamer.ops.common.discovery import OTHER_SERVER, DiscoveredNode, parse_nodes, unowned_slots
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Address
@@ -290,8 +290,7 @@ class ClusterView:
         return owners
 
     def uncovered(self) -> list[int]:
-        owners = self.owners()
-        return [slot for slot in range(SLOTS) if slot not in owners]
+        return unowned_slots(member.me for member in self.primaries())
 
     def open_slots(self) -> list[int]:
         return sorted(

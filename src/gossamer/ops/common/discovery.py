@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.base.info import info_fields
@@ -96,15 +96,17 @@ class System:
 
     def uncovered_slots(self) -> list[int]:
         """The slots that no primary serves; none unless the system is a cluster."""
-        if self.kind != "cluster":
-            return []
-        covered = covered_slots(each for shard in self.shards for each in shard.primary.slots)
-        return [slot for slot in range(SLOTS) if slot not in covered]
+        return unowned_slots(shard.primary for shard in self.shards) if self.kind == "cluster" else []
 
 
 def covered_slots(ranges: Iterable[Sequence[int]]) -> set[int]:
     """The slots of ranges, each given by its first and last slot."""
     return {slot for first, last in ranges for slot in range(first, last + 1)}
+
+
+def unowned_slots(nodes: Iterable[DiscoveredNode]) -> list[int]:
+    covered = covered_slots({each for node in nodes for each in node.slots})
+    return [slot for slot in range(SLOTS) if slot not in covered]
 
 
 def discover(target: Target, connect: Connect = Connection) -> System:
@@ -320,28 +322,20 @@ def replicas_below(
 
 def read_sentinel(connection: Connection, name: str) -> System:
     """What one Sentinel knows: the primary of that name, or the only one; its replicas; all Sentinels."""
-    primaries = [pairs(entry) for entry in as_list(connection.call("SENTINEL", "MASTERS"))]
-    names = [text_of(entry.get("name")) for entry in primaries]
-    if not name:
-        if len(names) != 1:
-            raise SeveralPrimaries(connection.address, names)
-        name = names[0]
-    found = [entry for entry in primaries if text_of(entry.get("name")) == name]
-    if not found:
-        raise SeveralPrimaries(connection.address, names, name)
-    primary = sentinel_node(connection, found[0], "primary")
-    replicas = [
-        sentinel_node(connection, pairs(entry), "replica")
-        for entry in as_list(connection.call("SENTINEL", "SLAVES", name))
-    ]
-    replicas = [replica for replica in replicas if replica.address.port]
-    for replica in replicas:
-        replica.primary = str(primary.address)
-    others = [
-        sentinel_node(connection, pairs(entry), "primary").address
-        for entry in as_list(connection.call("SENTINEL", "SENTINELS", name))
-    ]
-    epoch = number(text_of(found[0].get("config-epoch")))
+
+    def entries(*words: str) -> list[dict[str, object]]:
+        return [pairs(entry) for entry in as_list(connection.call("SENTINEL", *words))]
+
+    primaries = {text_of(entry.get("name")): entry for entry in entries("MASTERS")}
+    if not name and len(primaries) == 1:
+        [name] = primaries
+    if name not in primaries:
+        raise SeveralPrimaries(connection.address, list(primaries), name)
+    primary = sentinel_node(connection, primaries[name], "primary")
+    replicas = [sentinel_node(connection, entry, "replica") for entry in entries("SLAVES", name)]
+    replicas = [replace(each, primary=str(primary.address)) for each in replicas if each.address.port]
+    others = [sentinel_node(connection, entry, "primary").address for entry in entries("SENTINELS", name)]
+    epoch = number(text_of(primaries[name].get("config-epoch")))
     sentinels = [connection.address, *others]
     return System("sentinel", [Shard(primary, replicas)], sentinels, name, sentinel_epoch=epoch)
 

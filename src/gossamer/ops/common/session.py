@@ -25,9 +25,8 @@ COLOURS: Final = (("[OK]", "32"), ("[ERR]", "31"), ("[WARNING]", "33"), ("***", 
 class Stop(Exception):
     """Ends the subcommand. The text, if there is one, is the error message."""
 
-    def __init__(self, text: str = "", status: int = 1, to_stderr: bool = False) -> None:
+    def __init__(self, text: str = "", to_stderr: bool = False) -> None:
         super().__init__(text)
-        self.status = status
         self.to_stderr = to_stderr
 
 
