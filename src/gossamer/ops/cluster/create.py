@@ -133,7 +133,7 @@ def role_plan_of(journaled: dict[str, object], view: ClusterView) -> RolePlan | 
 
 
 def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> RolePlan:
-    """Choose primaries on as many hosts as possible, and replicas on other hosts than their primaries."""
+    """Choose the roles, divide the slots, and print both."""
     replicas = layout.replicas
     count = len(view.members) // (replicas + 1)
     if count < PRIMARIES_MIN:
@@ -144,8 +144,7 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
             f"*** At least {PRIMARIES_MIN * (replicas + 1)} nodes are required."
         )
     session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
-    ordered = interleave_hosts(view.members)
-    primaries, others = ordered[:count], ordered[count:]
+    primaries, attached = choose_roles(view.members, count, dict(layout.zones))
     role_plan = RolePlan({}, {})
     first = 0
     for index, member in enumerate(primaries):
@@ -153,13 +152,20 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
         role_plan.slots[member.node_id] = (first, last)
         session.print_line(f"{session.primary.capitalize()}[{index}] -> Slots {first} - {last}")
         first = last + 1
-    zones = {member.node_id: zone_of(member, dict(layout.zones)) for member in view.members}
-    attached = spread(primaries, others, zones)
     for replica, primary in attached:
         session.print_line(f"Adding replica {replica} to {primary}")
         role_plan.primary_of[replica.node_id] = primary.node_id
     report_spread(session, attached)
     return role_plan
+
+
+def choose_roles(
+    members: Sequence[Member], count: int, zones: dict[str, str]
+) -> tuple[list[Member], list[tuple[Member, Member]]]:
+    """Choose `count` primaries on as many hosts as possible. Returns them, and the `spread` of the other nodes."""
+    ordered = interleave_hosts(members)
+    zones_by_id = {member.node_id: zone_of(member, zones) for member in members}
+    return ordered[:count], spread(ordered[:count], ordered[count:], zones_by_id)
 
 
 def interleave_hosts(members: Sequence[Member]) -> list[Member]:

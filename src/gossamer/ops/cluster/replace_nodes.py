@@ -20,28 +20,13 @@ from typing import Final
 from gossamer.base.info import number_in
 from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.create import (
-    NOT_EMPTY,
-    interleave_hosts,
-    is_empty,
-    replicate,
-    spread,
-    wait_to_join,
-    zone_of,
-)
+from gossamer.ops.cluster.create import NOT_EMPTY, choose_roles, is_empty, replicate, wait_to_join
 from gossamer.ops.cluster.members import confirm_forgotten, connect_new, forget_everywhere, reset_removed
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import describe_quorum, quorum_of, wait_for_removal, wait_for_status
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
-from gossamer.ops.cluster.view import (
-    ClusterView,
-    Member,
-    NoCluster,
-    join_member,
-    serving,
-    settled_view,
-)
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, serving, settled_view
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.quorum import MEMBERS_MIN
@@ -126,10 +111,7 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
     problems = sorted({problem for old in primaries for one in new if (problem := cannot_load(old, one))})
     if problems:
         raise Stop("\n".join(f"[ERR] {problem}" for problem in problems))
-    ordered = interleave_hosts(new)
-    heirs, others = ordered[: len(primaries)], ordered[len(primaries) :]
-    zones = {member.node_id: zone_of(member, {}) for member in new}
-    attached = spread(heirs, others, zones)
+    heirs, attached = choose_roles(new, len(primaries), {})
     shards = []
     for old, heir in zip(primaries, heirs, strict=True):
         replicas = [replica for replica, primary in attached if primary is heir]
