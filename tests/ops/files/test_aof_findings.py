@@ -76,7 +76,7 @@ def test_every_cut_is_kept_up_to_its_longest_complete_prefix(checksums: bool):
         assert fault is not None and fault.kind == TORN
         assert fault.keep_bytes == kept
         assert fault.keep_commands == complete_commands(data[:kept])
-        assert fault.lost_commands - fault.found_commands == findings.commands - fault.keep_commands
+        assert fault.lost_commands - fault.found.commands == findings.commands - fault.keep_commands
 
 
 def test_every_flipped_bit_of_a_file_with_checksums_is_found_and_never_kept():
@@ -107,7 +107,7 @@ def test_a_wrong_checksum_costs_its_batch_and_what_follows():
     assert fault is not None
     assert fault.reason == f"Checksum is wrong: bytes {second} to {second + len(pieces[2])} are damaged"
     assert (fault.keep_bytes, fault.keep_commands) == (second, 1)
-    assert (fault.found_commands, fault.found_offset) == (3, second + len(pieces[2]) + 42)
+    assert (fault.found.commands, fault.found.offset) == (3, second + len(pieces[2]) + 42)
     assert fault.lost_commands == 5
 
 
@@ -119,7 +119,7 @@ def test_damage_without_checksums_is_truncated_after_the_last_complete_unit():
         fault = findings_of(bytes(damaged)).fault
         assert fault is not None and fault.kind == DAMAGED
         assert (fault.keep_bytes, fault.keep_commands) == (kept, commands)
-        assert fault.found_commands == fault.lost_commands == 1
+        assert fault.found.commands == fault.lost_commands == 1
 
 
 def test_damage_inside_a_unit_costs_the_whole_unit():
@@ -151,8 +151,8 @@ def test_a_damaged_length_is_distinguished_from_a_torn_write_by_the_commands_aft
     fault = findings_of(bytes(damaged)).fault
     assert fault is not None and fault.kind == TORN
     assert fault.keep_commands == 1
-    assert fault.found_commands == 18
-    assert fault.found_offset == 2 * len(SET) + 4
+    assert fault.found.commands == 18
+    assert fault.found.offset == 2 * len(SET) + 4
 
 
 @pytest.mark.parametrize(
@@ -167,7 +167,7 @@ def test_unbalanced_transactions_are_damage(data: bytes, reason: str):
     assert fault is not None and fault.kind == DAMAGED
     assert fault.reason == reason
     assert fault.keep_bytes in (0, len(SET))
-    assert fault.found_commands == 1
+    assert fault.found.commands == 1
 
 
 def snapshot(keys: int) -> bytes:

@@ -3,6 +3,7 @@
 import io
 import random
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -61,7 +62,8 @@ class Case:
 
         quiet = Progress(io.StringIO(), False)
         try:
-            return check(str(self.directory / path), options or CheckAofOptions(), quiet, lines.append, ask)
+            with patch.multiple("gossamer.ops.files.check_aof", print_line=lines.append, ask=ask):
+                return check(str(self.directory / path), options or CheckAofOptions(), quiet)
         finally:
             self.said = "\n".join(lines)
 

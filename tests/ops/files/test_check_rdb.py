@@ -2,7 +2,9 @@
 
 import io
 import os
+from contextlib import redirect_stdout
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -44,9 +46,11 @@ def findings_of(data: bytes) -> RdbFindings:
 
 
 def report_of(path: Path, salvage: str = "") -> tuple[bool, str]:
-    lines: list[str] = []
-    sound = check_rdb(str(path), QUIET, lines.append, salvage, NOW_MS)
-    return sound, "\n".join(lines)
+    with redirect_stdout(io.TextIOWrapper(io.BytesIO(), "utf-8")) as output:
+        with patch("gossamer.ops.files.check_rdb.now_ms", return_value=NOW_MS):
+            sound = check_rdb(str(path), QUIET, salvage)
+    output.seek(0)
+    return sound, output.read().removesuffix("\n")
 
 
 def test_a_valid_file_is_counted(tmp_path: Path):

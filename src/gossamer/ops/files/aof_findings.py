@@ -20,7 +20,7 @@ wrong are not kept.
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
 from gossamer.base.errors import CorruptError
@@ -59,12 +59,20 @@ _NAME: Final = re.compile(rb"[A-Za-z][A-Za-z0-9._|-]*\Z")
 
 
 @dataclass
+class Found:
+    """How many commands can be read after the damage, and the offset of the first one."""
+
+    commands: int = 0
+    offset: int = -1
+
+
+@dataclass
 class Fault:
     """What is wrong. A cut at `keep_bytes` keeps `keep_commands`, and loses `lost_commands` complete ones.
 
     Everything up to `readable_bytes` can be read. This is more than `keep_bytes` if a part of it fails its
-    checksum. At least `found_commands` of the lost commands follow the damage, from `found_offset` on; there
-    may be more, since the search skips what it cannot read.
+    checksum. At least the `found` ones of the lost commands follow the damage; there may be more, since the
+    search skips what it cannot read.
     """
 
     kind: str
@@ -76,8 +84,7 @@ class Fault:
     lost_commands: int
     readable_bytes: int = 0
     readable_commands: int = 0
-    found_commands: int = 0
-    found_offset: int = -1
+    found: Found = field(default_factory=Found)
 
 
 @dataclass
@@ -219,19 +226,7 @@ class AofScan:
         end, commands = self.complete_end, self.complete_commands
         found = find_commands(self.file, int(self.scanner.offset) + 1, self.findings.size_bytes)
         lost = self.findings.commands - commands + found.commands
-        return Fault(
-            kind,
-            reason,
-            offset,
-            self.doing(),
-            end,
-            commands,
-            lost,
-            end,
-            commands,
-            found.commands,
-            found.offset,
-        )
+        return Fault(kind, reason, offset, self.doing(), end, commands, lost, end, commands, found)
 
     def damage(self, error: CorruptError) -> Fault:
         fault = self.fault_at(DAMAGED, error.reason, error.offset)
@@ -269,7 +264,7 @@ class AofScan:
                 if not any(matches(self.file, complete_item_end + 1, _BATCH_LINE, _ITEM_BYTES)):
                     # No batch follows, so this one is torn and its commands were never acknowledged.
                     # If another batch followed, the length of this one would be damaged instead.
-                    fault.found_commands, fault.found_offset = 0, -1
+                    fault.found = Found()
             elif head.startswith(b"#"):
                 fault.reason = "The file ends inside an annotation"
         return fault
@@ -290,14 +285,6 @@ class AofScan:
 
 
 # -- after the damage ---------------------------------------------------------------------------------------
-
-
-@dataclass
-class Found:
-    """How many commands can be read after the damage, and the offset of the first one."""
-
-    commands: int = 0
-    offset: int = -1
 
 
 def find_commands(file: BinaryIO, start: int, size_bytes: int) -> Found:
@@ -352,10 +339,7 @@ def matches(
     file.seek(start)
     data = b""
     searched = 0
-    while True:
-        more = file.read(READ_BYTES)
-        if not more:
-            return
+    while more := file.read(READ_BYTES):
         data += more
         for match in pattern.finditer(data, searched):
             yield start + match.start(), match.group()

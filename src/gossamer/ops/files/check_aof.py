@@ -10,13 +10,12 @@ Invariant: only the last file of a data set is ever cut. Files after a cut would
 
 import os
 import sys
-import time
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.console import ask, print_error, print_line
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings, AofScan
 from gossamer.ops.files.aof_repair import (
     PART_SUFFIX,
@@ -33,7 +32,7 @@ from gossamer.ops.files.check_rdb import (
     open_file,
     time_text,
 )
-from gossamer.persistence.manifest import BASE, AofFile, Manifest, ManifestError
+from gossamer.persistence.manifest import BASE, Manifest, ManifestError
 
 MANIFEST_SUFFIX: Final = ".manifest"
 DEFAULT_DIRECTORY: Final = "appendonlydir"
@@ -57,8 +56,7 @@ class DataSet:
 
     manifest_path: str = ""
     members: list[Member] = field(default_factory=list)
-    history: list[str] = field(default_factory=list)
-    unlisted: list[str] = field(default_factory=list)  # files with names like parts, but not in the manifest
+    notes: list[str] = field(default_factory=list)  # on other files in the directory
 
 
 @dataclass
@@ -123,17 +121,15 @@ def read_data_set(manifest_path: str) -> DataSet:
         text = file.read(MANIFEST_MAX_BYTES)
     manifest = Manifest.parse(text)
     directory = os.path.dirname(manifest_path)
-    members = [member_of(entry, directory) for entry in manifest.files()]
-    return DataSet(
-        manifest_path,
-        members,
-        [entry.name for entry in manifest.history],
-        unlisted_files(manifest_path, manifest),
-    )
-
-
-def member_of(entry: AofFile, directory: str) -> Member:
-    return Member("base" if entry.kind == BASE else "incr", os.path.join(directory, entry.name))
+    data_set = DataSet(manifest_path)
+    for entry in manifest.files():
+        role = "base" if entry.kind == BASE else "incr"
+        data_set.members.append(Member(role, os.path.join(directory, entry.name)))
+    if history := [entry.name for entry in manifest.history]:
+        data_set.notes.append(f"history, removed at the next start: {', '.join(history)}")
+    if unlisted := unlisted_files(manifest_path, manifest):
+        data_set.notes.append(f"not in the manifest, so never loaded: {', '.join(unlisted)}")
+    return data_set
 
 
 def unlisted_files(manifest_path: str, manifest: Manifest) -> list[str]:
@@ -153,13 +149,7 @@ def unlisted_files(manifest_path: str, manifest: Manifest) -> list[str]:
 # -- the check ----------------------------------------------------------------------------------------------
 
 
-def check(
-    path: str,
-    options: CheckAofOptions,
-    progress: Progress,
-    print_line: Callable[[str], None],
-    ask: Callable[[str], str],
-) -> bool:
+def check(path: str, options: CheckAofOptions, progress: Progress) -> bool:
     """Check a data set, and cut it if the user wants and confirms that. Returns whether it is valid then.
 
     Raises CheckError, ManifestError and OSError.
@@ -171,11 +161,11 @@ def check(
         examine(member, options.until_s, progress)
         for line in member_lines(member):
             print_line(line)
-    for line in directory_lines(data_set):
-        print_line(line)
+    for note in data_set.notes:
+        print_line(f"note: {note}")
     if options.until_s >= 0:
-        younger = file_to_truncate(data_set, options.until_s, print_line)
-        return younger is None or agree_and_cut(data_set, younger, options, print_line, ask)
+        younger = file_to_truncate(data_set, options.until_s)
+        return younger is None or agree_and_cut(data_set, younger, options)
     faulty = [member for member in data_set.members if is_faulty(member)]
     if not faulty:
         print_line("sound: everything can be loaded")
@@ -185,7 +175,7 @@ def check(
             raise CheckError(f"cannot be repaired: {reason}")
         print_line(f"cannot be repaired by --fix: {reason}")
     elif options.fix:
-        return agree_and_cut(data_set, faulty[0], options, print_line, ask)
+        return agree_and_cut(data_set, faulty[0], options)
     else:
         print_line("--fix cuts the damaged end off, after asking")
     return False
@@ -198,9 +188,7 @@ def examine(member: Member, until_s: int, progress: Progress) -> None:
         member.missing = str(error)
         return
     with file, progress.showing(os.path.basename(member.path), size_bytes):
-        member.findings = AofScan(file, member.path, size_bytes, progress).run(
-            int(time.time() * 1000), until_s
-        )
+        member.findings = AofScan(file, member.path, size_bytes, progress).run(now_ms(), until_s)
 
 
 def is_faulty(member: Member) -> bool:
@@ -297,23 +285,13 @@ def fault_lines(findings: AofFindings) -> list[str]:
             f"{fault.readable_bytes:,}, can be read, but a checksum says that something is wrong there or near: "
             "--keep-unverified keeps them"
         )
-    if fault.found_commands:
+    if fault.found.commands:
         lines.append(
-            f"{number_of(fault.found_commands, 'command')} can be read behind the damage, from offset "
-            f"{fault.found_offset:,} on"
+            f"{number_of(fault.found.commands, 'command')} can be read behind the damage, from offset "
+            f"{fault.found.offset:,} on"
         )
-    if fault.found_commands and fault.kind != DAMAGED:
+    if fault.found.commands and fault.kind != DAMAGED:
         lines.append("this may be a damaged length, not a torn end: look before you cut")
-    return lines
-
-
-def directory_lines(data_set: DataSet) -> list[str]:
-    """Notes on other files in the directory of the data set."""
-    lines = []
-    if data_set.history:
-        lines.append(f"note: history, removed at the next start: {', '.join(data_set.history)}")
-    if data_set.unlisted:
-        lines.append(f"note: not in the manifest, so never loaded: {', '.join(data_set.unlisted)}")
     return lines
 
 
@@ -349,12 +327,12 @@ def cut_request(member: Member, options: CheckAofOptions) -> CutRequest:
     fault = findings.fault
     assert fault is not None
     # No server would load a torn end anyway. To lose more than that, the user must type "yes" in full.
-    careful = fault.kind == DAMAGED or fault.found_commands > 0
+    careful = fault.kind == DAMAGED or fault.found.commands > 0
     keep_bytes = fault.readable_bytes if options.keep_unverified else fault.keep_bytes
     return CutRequest(member.path, findings.size_bytes, keep_bytes, options.backup, careful)
 
 
-def file_to_truncate(data_set: DataSet, until_s: int, print_line: Callable[[str], None]) -> Member | None:
+def file_to_truncate(data_set: DataSet, until_s: int) -> Member | None:
     """The file with writes after a time, if any. It must be the last one, and there must be no damage before."""
     for member in data_set.members:
         findings = member.findings
@@ -389,9 +367,7 @@ def file_to_truncate(data_set: DataSet, until_s: int, print_line: Callable[[str]
     return None
 
 
-def state_file_to_retire(
-    data_set: DataSet, request: CutRequest, options: CheckAofOptions, print_line: Callable[[str], None]
-) -> str:
+def state_file_to_retire(data_set: DataSet, request: CutRequest, options: CheckAofOptions) -> str:
     """The quorum state file to remove if the cut may drop acknowledged writes; else empty.
 
     That file holds the member ID of a server with `durability quorum`. A torn end contains no acknowledged writes.
@@ -413,13 +389,7 @@ def state_file_to_retire(
     return ""
 
 
-def agree_and_cut(
-    data_set: DataSet,
-    member: Member,
-    options: CheckAofOptions,
-    print_line: Callable[[str], None],
-    ask: Callable[[str], str],
-) -> bool:
+def agree_and_cut(data_set: DataSet, member: Member, options: CheckAofOptions) -> bool:
     """Ask the user, cut, and check the file again. Returns whether the data set is valid then."""
     request = cut_request(member, options)
     lost_bytes = request.size_bytes - request.keep_bytes
@@ -427,7 +397,7 @@ def agree_and_cut(
         f"This will shrink {request.path} from {request.size_bytes} bytes, with {lost_bytes} bytes, to "
         f"{request.keep_bytes} bytes. No server may be running on it."
     )
-    state_file = state_file_to_retire(data_set, request, options, print_line)
+    state_file = state_file_to_retire(data_set, request, options)
     with servers_excluded(request.path):
         if not options.yes:
             answer = (
@@ -450,7 +420,7 @@ def agree_and_cut(
 def run(path: str, options: CheckAofOptions, show_progress: bool | None = None) -> int:
     """Run `gossamer check-aof`. Returns 0 if the data set is valid or was repaired, 1 otherwise."""
     try:
-        return 0 if check(path, options, Progress(sys.stderr, show_progress), print_line, ask) else 1
+        return 0 if check(path, options, Progress(sys.stderr, show_progress)) else 1
     except ManifestError as fault:
         line_suffix = f", line {fault.line_number}" if fault.line_number else ""
         print_line(f"{path}: manifest DAMAGED{line_suffix}: {fault.reason}")

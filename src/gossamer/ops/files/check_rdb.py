@@ -7,8 +7,7 @@ file. The checked file is never changed.
 import os
 import stat
 import sys
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
@@ -17,6 +16,7 @@ from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.whole_file import sync_directory
+from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, content_from, scan_rdb, shown
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import MAGIC_REDIS, MAGIC_VALKEY, OPCODE_EOF, TYPE_MODULE_2, VERSION_WITH_CHECKSUM
@@ -156,16 +156,12 @@ def not_rdb_hint(head: bytes) -> list[str]:
 # -- one file -----------------------------------------------------------------------------------------------
 
 
-def check_rdb(
-    path: str, progress: Progress, print_line: Callable[[str], None], salvage: str = "", now_ms: int = -1
-) -> bool:
+def check_rdb(path: str, progress: Progress, salvage: str = "") -> bool:
     """Check a file and print the result. Returns whether it is valid. Raises CheckError and OSError."""
     file, size_bytes = open_file(path)
     with file:
         with progress.showing(os.path.basename(path), size_bytes):
-            findings = scan_rdb(
-                file, path, size_bytes, int(time.time() * 1000) if now_ms < 0 else now_ms, progress
-            )
+            findings = scan_rdb(file, path, size_bytes, now_ms(), progress)
         file.seek(0)
         head = file.read(16)
         trailing = size_bytes - findings.read_bytes if findings.complete else 0
@@ -175,7 +171,7 @@ def check_rdb(
         if salvage and is_intact:
             print_line(f"{INDENT}nothing to salvage: the file is sound")
         elif salvage:
-            save_rest(file, findings, salvage, print_line)
+            save_rest(file, findings, salvage)
         return is_intact
 
 
@@ -207,7 +203,7 @@ def report_lines(findings: RdbFindings, head: bytes, trailing: int) -> Iterable[
 # -- salvage ------------------------------------------------------------------------------------------------
 
 
-def save_rest(file: BinaryIO, findings: RdbFindings, target: str, print_line: Callable[[str], None]) -> None:
+def save_rest(file: BinaryIO, findings: RdbFindings, target: str) -> None:
     """Write the part before the damage as a new, complete file. Raises CheckError and OSError."""
     if findings.version == 0:
         raise CheckError("nothing can be salvaged: the header is damaged, or of a newer version")
@@ -218,17 +214,15 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str, print_line: Ca
         raise CheckError(f"cannot create {target}: {error.strerror}") from error
     with open(descriptor, "wb") as output:
         checksum = 0
-        remaining = findings.counts.end_offset
-        source = None
-        while remaining > 0:
-            try:
-                source = source or content_from(file, findings.size_bytes, 0)
-                data = source.read_exactly(min(COPY_BYTES, remaining))
-            except CorruptError:
-                raise CheckError(f"{findings.name} became shorter while it was read") from None
-            checksum = crc64(data, checksum)
-            output.write(data)
-            remaining -= len(data)
+        end_offset = findings.counts.end_offset
+        try:
+            source = content_from(file, findings.size_bytes, 0)
+            for offset in range(0, end_offset, COPY_BYTES):
+                data = source.read_exactly(min(COPY_BYTES, end_offset - offset))
+                checksum = crc64(data, checksum)
+                output.write(data)
+        except CorruptError:
+            raise CheckError(f"{findings.name} became shorter while it was read") from None
         end = bytes([OPCODE_EOF])
         output.write(end)
         if findings.version >= VERSION_WITH_CHECKSUM:
@@ -245,7 +239,7 @@ def run(paths: list[str], salvage: str = "", show_progress: bool | None = None) 
     status = 0
     for path in paths:
         try:
-            if not check_rdb(path, progress, print_line, salvage):
+            if not check_rdb(path, progress, salvage):
                 status = 1
         except CheckError as error:
             print_error(f"gossamer check-rdb: {error}")

@@ -6,11 +6,11 @@ Gossamer's own output: only the last file is truncated, never while a server use
 
 import os
 import sys
-import time
 from typing import Final
 
 from gossamer.ops.common.console import ask, print_line
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.dataset import now_ms
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, Fault
 from gossamer.ops.files.aof_repair import CutRequest, cut_file, servers_excluded
 from gossamer.ops.files.check_aof import (
@@ -38,7 +38,7 @@ def check_rdb(paths: list[str], show_progress: bool | None) -> int:
         try:
             file, size_bytes = open_file(path)
             with file, progress.showing(os.path.basename(path), size_bytes):
-                findings = scan_rdb(file, path, size_bytes, int(time.time() * 1000), progress)
+                findings = scan_rdb(file, path, size_bytes, now_ms(), progress)
         except (CheckError, OSError) as error:
             print_line(f"Fatal error: {error}")
             status = 1
@@ -184,7 +184,7 @@ class AofCheck:
         return self.truncate(request, False, f"Successfully truncated AOF {name} to timestamp {until_s}")
 
     def truncate(self, request: CutRequest, asks: bool, success: str) -> bool:
-        state_file = state_file_to_retire(self.data_set, request, self.options, print_line)
+        state_file = state_file_to_retire(self.data_set, request, self.options)
         with servers_excluded(request.path):
             if asks and ask("Continue? [y/N]: ").strip().lower() not in ("y", "yes"):
                 print_line("Aborting...")
