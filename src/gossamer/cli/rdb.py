@@ -133,10 +133,10 @@ def report(arguments: Arguments) -> None:
 
 def diff(arguments: Arguments) -> None:
     from gossamer.ops.common.progress import Progress
-    from gossamer.ops.files import rdb_tool
+    from gossamer.ops.files import rdb_diff
 
     selection = selection_of(arguments)
-    rdb_tool.diff(
+    rdb_diff.diff(
         find(arguments, [arguments.old]),
         find(arguments, [arguments.new]),
         selection,

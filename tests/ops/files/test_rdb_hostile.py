@@ -8,7 +8,6 @@ import pytest
 
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
-from gossamer.ops.files.rdb_text import JsonText
 from gossamer.rdb.conversion import Converter
 from gossamer.rdb.digest_records import Partitioner
 from gossamer.rdb.elements import ElementReader
@@ -19,6 +18,7 @@ from gossamer.rdb.measure import Measurer
 from gossamer.rdb.memory_table import MemoryTable
 from gossamer.rdb.reader import RawValueHandler, Reader, Visitor
 from gossamer.rdb.summary import Summary
+from gossamer.rdb.text import JsonText
 from gossamer.rdb.writer import Writer
 from rdb.content import DUMPS, LEGACY, read_data
 

@@ -6,12 +6,14 @@ Owns the totals and the texts. The digests and their join are those of `gossamer
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterator, Sequence
+import json
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from gossamer.ops.common.console import print_line
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.data.digest import Digest
 from gossamer.ops.data.digest_table import DigestTable
@@ -19,8 +21,8 @@ from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_reading import Head, Selection, read_source
-from gossamer.ops.files.rdb_report import short, table, time_text
-from gossamer.ops.files.rdb_text import spelled_cell, utf8_of
+from gossamer.ops.files.rdb_report import short, spelled_cell, table, time_text
+from gossamer.rdb.escapes import utf8_of
 from gossamer.rdb.key_records import KeyRecords
 from gossamer.rdb.measure import KINDS
 from gossamer.rdb.summary import character_classes, prefix_above, prefix_of
@@ -31,26 +33,18 @@ CSV_HEADER: Final = "change,database,type,key,size_before,size_after,expiry_befo
 WHAT: Final = ("added", "removed", "changed", "expiry")  # "expiry": only the expire time has changed
 
 
-class Record(NamedTuple):
-    kind: int
-    memory_bytes: int
-    expire_at_ms: int
-
-
-@dataclass(frozen=True)
-class Change:
-    """A key that differs between the two sides. Its record is None on a side without the key."""
+class Change(NamedTuple):
+    """A key that differs between the two sides. The pairs hold the values before and after."""
 
     what: str
     database: int
     key: bytes
-    before: Record | None
-    after: Record | None
+    kind: str
+    memory_bytes: tuple[int | None, int | None]  # None on a side without the key
+    expire_at_ms: tuple[int, int]  # -1: no expire time, or no key
 
     def grown_bytes(self) -> int:
-        return (self.after.memory_bytes if self.after else 0) - (
-            self.before.memory_bytes if self.before else 0
-        )
+        return (self.memory_bytes[1] or 0) - (self.memory_bytes[0] or 0)
 
 
 @dataclass
@@ -62,15 +56,13 @@ class Growth:
 
 
 class Difference:
-    """The totals, and the keys that have changed most."""
+    """The totals of both sides, and the number of changes of each kind."""
 
-    def __init__(self, separators: bytes, largest: int) -> None:
+    def __init__(self, separators: bytes) -> None:
         self.classes = character_classes(separators)
-        self.keep = largest
         self.counts = dict.fromkeys(WHAT, 0)
         self.total = Growth()
         self.prefixes: dict[bytes, Growth] = {}
-        self.heap: list[tuple[int, int, Change]] = []
 
     def add_key(self, side: int, key: bytes, memory_bytes: int) -> None:
         prefix = prefix_of(key, self.classes)
@@ -80,16 +72,21 @@ class Difference:
             growth.keys[side] += 1
             growth.memory[side] += memory_bytes
 
-    def record(self, change: Change) -> None:
-        self.counts[change.what] += 1
-        entry = (abs(change.grown_bytes()), -sum(self.counts.values()), change)
-        if len(self.heap) < self.keep:
-            heapq.heappush(self.heap, entry)
-        elif self.heap:
-            heapq.heappushpop(self.heap, entry)
-
-    def largest(self) -> list[Change]:
-        return [change for _, _, change in sorted(self.heap, key=lambda entry: entry[:2], reverse=True)]
+    def compare(
+        self, old: Sequence[Source], new: Sequence[Source], selection: Selection, progress: Progress
+    ) -> Iterator[Change]:
+        """Read two sides, each of one or more snapshots. Yields and counts every key that differs."""
+        with closing(DigestTable()) as before, closing(DigestTable()) as after:
+            for side, (sources, digests) in enumerate(((old, before), (new, after))):
+                with seen_keys() as names:
+                    seen = names if len(sources) > 1 else None
+                    on_key = partial(self.add_key, side)
+                    for source in sources:
+                        records = KeyRecords(digests.partitioner, on_key, selection.key_filter(), seen)
+                        read_source(source, records, Head(records), progress)
+            for change in changes_between(before, after):
+                self.counts[change.what] += 1
+                yield change
 
 
 def change_of(before: Digest | None, after: Digest | None) -> str:
@@ -110,36 +107,36 @@ def changes_between(old: DigestTable, new: DigestTable) -> Iterator[Change]:
             for name, (before, after, before_bytes, after_bytes) in batch.items():
                 before, after = before and Digest(*before), after and Digest(*after)
                 if what := change_of(before, after):
-                    was = before and Record(before.kind, before_bytes, before.expire_at_ms)
-                    yield Change(
-                        what, *name, was, after and Record(after.kind, after_bytes, after.expire_at_ms)
-                    )
+                    kind = KINDS[(after or before).kind].decode()
+                    sizes = before_bytes if before else None, after_bytes if after else None
+                    times = before.expire_at_ms if before else -1, after.expire_at_ms if after else -1
+                    yield Change(what, *name, kind, sizes, times)
 
 
-def compare(
+def diff(
     old: Sequence[Source],
     new: Sequence[Source],
     selection: Selection,
     separators: bytes,
-    largest: int,
+    limit: int,
+    form: str,
     progress: Progress,
-    on_change: Callable[[Change], None] | None = None,
-) -> Difference:
-    """Compare two sides, each of one or more snapshots. `on_change` is called for every key that differs."""
-    difference = Difference(separators, largest)
-    with closing(DigestTable()) as before, closing(DigestTable()) as after:
-        for side, (sources, digests) in enumerate(((old, before), (new, after))):
-            with seen_keys() as names:
-                seen = names if len(sources) > 1 else None
-                on_key = partial(difference.add_key, side)
-                for source in sources:
-                    records = KeyRecords(digests.partitioner, on_key, selection.key_filter(), seen)
-                    read_source(source, records, Head(records), progress)
-        for change in changes_between(before, after):
-            difference.record(change)
-            if on_change is not None:
-                on_change(change)
-    return difference
+) -> None:
+    """Print what has changed. `form` is "text", "json" or "csv"."""
+    difference = Difference(separators)
+    changes = difference.compare(old, new, selection, progress)
+    if form == "csv":
+        print(CSV_HEADER)
+        for change in changes:
+            print(csv_line(change))
+        return
+    # Asked for none, `nlargest` would not run the comparison.
+    largest = heapq.nlargest(limit or 1, changes, key=lambda change: abs(change.grown_bytes()))[:limit]
+    if form == "json":
+        print(json.dumps(difference_object(difference, largest), indent=1))
+    else:
+        for line in difference_lines(difference, largest, limit):
+            print_line(line)
 
 
 # -- output -------------------------------------------------------------------------------------------------
@@ -149,24 +146,15 @@ def signed_size(size: int) -> str:
     return ("+" if size > 0 else "-" if size < 0 else "") + size_text(abs(size))
 
 
-def kind_text(change: Change) -> str:
-    record = change.after or change.before
-    assert record is not None
-    return KINDS[record.kind].decode()
-
-
 def csv_line(change: Change) -> str:
     """A change as a CSV line, with the columns of CSV_HEADER."""
-    sizes = [str(record.memory_bytes) if record else "" for record in (change.before, change.after)]
-    times = [
-        str(record.expire_at_ms) if record and record.expire_at_ms != -1 else ""
-        for record in (change.before, change.after)
-    ]
+    sizes = ["" if size is None else str(size) for size in change.memory_bytes]
+    times = ["" if at_ms == -1 else str(at_ms) for at_ms in change.expire_at_ms]
     key = spelled_cell(change.key, "").decode()
-    return ",".join([change.what, str(change.database), kind_text(change), key, *sizes, *times])
+    return ",".join([change.what, str(change.database), change.kind, key, *sizes, *times])
 
 
-def difference_lines(difference: Difference, limit: int) -> Iterator[str]:
+def difference_lines(difference: Difference, largest: list[Change], limit: int) -> Iterator[str]:
     """The difference as lines for a terminal."""
     total = difference.total
     counts = difference.counts
@@ -186,15 +174,14 @@ def difference_lines(difference: Difference, limit: int) -> Iterator[str]:
     if rows:
         yield ""
         yield from table(["prefix", "keys before", "after", "memory before", "after", "change"], rows)
-    changes = difference.largest()[:limit]
-    if changes:
+    if largest:
         yield ""
         yield from table(
             ["key", "change", "type", "db", "memory", "expires"],
             [
-                [short(c.key), c.what, kind_text(c), str(c.database), signed_size(c.grown_bytes())]
-                + [time_text(c.after.expire_at_ms) if c.after else ""]
-                for c in changes
+                [short(c.key), c.what, c.kind, str(c.database), signed_size(c.grown_bytes())]
+                + [time_text(c.expire_at_ms[1])]
+                for c in largest
             ],
             3,
         )
@@ -204,7 +191,7 @@ def grown(growth: Growth) -> int:
     return growth.memory[1] - growth.memory[0]
 
 
-def difference_object(difference: Difference) -> dict[str, object]:
+def difference_object(difference: Difference, largest: list[Change]) -> dict[str, object]:
     """The difference as values for JSON."""
     return {
         **difference.counts,
@@ -216,9 +203,9 @@ def difference_object(difference: Difference) -> dict[str, object]:
         ],
         "largest": [
             {
-                "key": utf8_of(c.key), "change": c.what, "type": kind_text(c), "database": c.database,
-                "memory_bytes": [c.before.memory_bytes if c.before else 0, c.after.memory_bytes if c.after else 0],
+                "key": utf8_of(c.key), "change": c.what, "type": c.kind, "database": c.database,
+                "memory_bytes": [size or 0 for size in c.memory_bytes],
             }
-            for c in difference.largest()
+            for c in largest
         ],
     }  # fmt: skip

@@ -26,10 +26,10 @@ from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, SnapshotFile
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_reading import Head, ToolError, read_source
-from gossamer.ops.files.rdb_text import backslashed
 from gossamer.rdb.ambiguous import form_of_file
 from gossamer.rdb.conversion import LOST_MODULE, Converter
 from gossamer.rdb.entries import EntryReader
+from gossamer.rdb.escapes import backslashed
 from gossamer.rdb.foreign import LOST_PROTECTION
 from gossamer.rdb.format import (
     MAGIC_COMPRESSED,

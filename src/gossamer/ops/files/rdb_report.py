@@ -6,13 +6,15 @@ web page from the same report.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final, cast
 
+from gossamer.ops.common.console import printable
 from gossamer.ops.common.progress import size_text
-from gossamer.ops.files.rdb_text import utf8_of
+from gossamer.rdb.escapes import spelled_key, utf8_of
 from gossamer.rdb.measure import ENCODINGS
 from gossamer.rdb.memory import table_slots
 from gossamer.rdb.summary import SEPARATOR, character_classes
@@ -28,6 +30,8 @@ POINTER_BYTES: Final = 8
 LEAST_SHARE: Final = 0.01  # the terminal omits prefixes with a smaller share of the total
 DEEPEST: Final = 4
 KEY_CHARACTERS: Final = 80
+FORMULA: Final = re.compile(rb"[=+\-@\t\r]")
+NEEDS_QUOTES: Final = re.compile(rb'[,"\r\n]')
 
 Row = list[int]
 
@@ -218,7 +222,7 @@ def section_lines(report: Report, section: str, limit: int) -> list[str]:
     texts: dict[str, Callable[[int], str]] = {"expiry": lambda n: TTL_GROUPS[n], "sizes": bucket_text}
     text = texts.get(section, str)
     title = {"databases": "database", "expiry": "expires", "sizes": "size of a key", "slots": "slot"}[section]
-    return table([title, *counted], [[text(name), *cells([*row, 0, 0], whole)] for name, row in ordered])
+    return table([title, *counted], [[text(name), *cells(row, whole)] for name, row in ordered])
 
 
 def report_lines(report: Report, sections: Sequence[str], limit: int) -> Iterator[str]:
@@ -233,6 +237,17 @@ def report_lines(report: Report, sections: Sequence[str], limit: int) -> Iterato
 
 
 # -- for programs -------------------------------------------------------------------------------------------
+
+
+def spelled_cell(key: bytes, escape: str) -> bytes:
+    """Encode a key for CSV: it cannot end its cell, control a terminal, or act as a formula in a spreadsheet.
+
+    `escape` is one of ESCAPES. If it is empty, all printable characters stay as they are.
+    """
+    text = spelled_key(key, escape) if escape else printable(utf8_of(key)).encode()
+    if FORMULA.match(text):
+        text = b"'" + text
+    return b'"' + text.replace(b'"', b'""') + b'"' if NEEDS_QUOTES.search(text) or not text else text
 
 
 def row_object(row: Row) -> dict[str, int]:

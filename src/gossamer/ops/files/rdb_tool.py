@@ -1,4 +1,4 @@
-"""`gossamer rdb`: runs its subcommands from beginning to end.
+"""`gossamer rdb`: runs the report and the exports from beginning to end.
 
 Owns the steps from the sources to the output. Must not know how arguments are parsed.
 """
@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
+from tempfile import SpooledTemporaryFile
 from typing import Final
 
 from gossamer.ops.common.console import print_error, print_line, printable
@@ -18,27 +19,17 @@ from gossamer.ops.data.dataset import loss_lines
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.snapshot_file import writing
 from gossamer.ops.data.sources import Source
-from gossamer.ops.files.rdb_diff import (
-    CSV_HEADER,
-    Change,
-    compare,
-    csv_line,
-    difference_lines,
-    difference_object,
-)
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, measure_source, read_source
-from gossamer.ops.files.rdb_report import report_lines, report_object
+from gossamer.ops.files.rdb_report import report_lines, report_object, spelled_cell
 from gossamer.ops.files.rdb_summary import ReportRequest, summarize
-from gossamer.ops.files.rdb_text import spelled_cell, text_format
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.elements import ElementReader
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
 from gossamer.rdb.memory_table import MemoryTable
 from gossamer.rdb.reader import KeyAttributes, RawValueHandler
-from gossamer.rdb.text import ProtocolText, TextVisitor
+from gossamer.rdb.text import DiffText, JsonText, KeysText, KeyValsText, ProtocolText, TextVisitor, Write
 
-COMMANDS: Final = ("json", "diff", "justkeys", "justkeyvals", "memory", "protocol")
 BUFFER_BYTES: Final = 1 << 18
 
 
@@ -112,6 +103,16 @@ class KeysOnlyHandler(RawValueHandler):
         skip_value(source, attributes.value_type, self.is_valkey_file)
 
 
+def text_format(request: TextRequest, write: Write) -> TextVisitor:
+    if request.command == "protocol":
+        return ProtocolText(write, request.escape, request.expires, request.later_s)
+    if request.command == "json":
+        first_database = min(request.selection.databases, default=0)
+        return JsonText(write, request.escape, lambda: SpooledTemporaryFile(1 << 20), first_database)
+    formats = {"diff": DiffText, "justkeys": KeysText, "justkeyvals": KeyValsText}
+    return formats[request.command](write, request.escape)
+
+
 def write_text(sources: Sequence[Source], request: TextRequest, output: Output, progress: Progress) -> None:
     """Write the keys of all snapshots in one of rdbtools' formats."""
     if request.command == "memory":
@@ -122,8 +123,7 @@ def write_text(sources: Sequence[Source], request: TextRequest, output: Output, 
             measure_source(source, table, progress, request.selection.key_filter(), True, request.server)
         table.end()
         return
-    first = min(request.selection.databases, default=0)
-    text = text_format(request.command, output.write, request.escape, request.expires, request.later_s, first)
+    text = text_format(request, output.write)
     try:
         write_keys(sources, request, text, progress)
     finally:
@@ -197,28 +197,3 @@ def report(
         if page:
             print_line("")
             print_line(f"the page is {page}")
-
-
-def diff(
-    old: Sequence[Source],
-    new: Sequence[Source],
-    selection: Selection,
-    separators: bytes,
-    largest: int,
-    form: str,
-    progress: Progress,
-) -> None:
-    """Print what has changed. `form` is "text", "json" or "csv"."""
-    on_change: Callable[[Change], None] | None = None
-    if form == "csv":
-        print(CSV_HEADER)
-
-        def on_change(change: Change) -> None:
-            print(csv_line(change))
-
-    found = compare(old, new, selection, separators, largest, progress, on_change)
-    if form == "json":
-        print(json.dumps(difference_object(found), indent=1))
-    elif form == "text":
-        for line in difference_lines(found, largest):
-            print_line(line)
