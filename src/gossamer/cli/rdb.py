@@ -17,6 +17,7 @@ from gossamer.cli.values import number
 
 if TYPE_CHECKING:
     from gossamer.ops.data.sources import Source
+    from gossamer.ops.files.rdb_files import WriteOptions
     from gossamer.ops.files.rdb_reading import Selection
 
 TYPES: Final = (
@@ -147,16 +148,15 @@ def diff(arguments: Arguments) -> None:
     )
 
 
-def accepted_losses(arguments: Arguments, is_strict: bool) -> tuple[str, ...]:
-    from gossamer.ops.files.rdb_files import ANY_LOSS, BOOKKEEPING, DOWNGRADES
+def write_options(arguments: Arguments, is_strict: bool) -> WriteOptions:
+    from gossamer.ops.common.progress import Progress
+    from gossamer.ops.files.rdb_files import ANY_LOSS, BOOKKEEPING, DOWNGRADES, WriteOptions
 
-    if arguments.allow_loss:
-        return ANY_LOSS
-    return (BOOKKEEPING,) if is_strict else DOWNGRADES
+    accepted = ANY_LOSS if arguments.allow_loss else (BOOKKEEPING,) if is_strict else DOWNGRADES
+    return WriteOptions(arguments.to, arguments.force, accepted, Progress(sys.stderr, arguments.progress))
 
 
 def convert(arguments: Arguments) -> None:
-    from gossamer.ops.common.progress import Progress
     from gossamer.ops.files import rdb_files
     from gossamer.ops.files.rdb_reading import ToolError
 
@@ -165,39 +165,19 @@ def convert(arguments: Arguments) -> None:
         raise ToolError(
             f"found {len(sources)} snapshots; convert takes one, gossamer rdb merge takes several"
         )
-    progress = Progress(sys.stderr, arguments.progress)
-    print_all(
-        rdb_files.convert(
-            sources[0],
-            arguments.output,
-            arguments.to,
-            progress,
-            arguments.force,
-            arguments.keep_modules,
-            accepted_losses(arguments, arguments.strict),
-        )
-    )
+    options = write_options(arguments, arguments.strict)
+    print_all(rdb_files.convert(sources[0], arguments.output, arguments.keep_modules, options))
 
 
 def merge(arguments: Arguments) -> None:
-    from gossamer.ops.common.progress import Progress
     from gossamer.ops.files import rdb_files
 
-    print_all(
-        rdb_files.merge(
-            find(arguments, arguments.sources),
-            arguments.output,
-            arguments.to,
-            arguments.duplicates,
-            Progress(sys.stderr, arguments.progress),
-            arguments.force,
-            accepted_losses(arguments, arguments.strict),
-        )
-    )
+    sources = find(arguments, arguments.sources)
+    options = write_options(arguments, arguments.strict)
+    print_all(rdb_files.merge(sources, arguments.output, arguments.duplicates, options))
 
 
 def split(arguments: Arguments) -> None:
-    from gossamer.ops.common.progress import Progress
     from gossamer.ops.files import rdb_files
     from gossamer.ops.files.rdb_reading import ToolError
 
@@ -211,19 +191,8 @@ def split(arguments: Arguments) -> None:
     if len(ranges) > 1 and "{}" not in arguments.output:
         raise ToolError("the output name needs {} as a placeholder for the file number")
     paths = [arguments.output.replace("{}", str(index)) for index in range(len(ranges))]
-    progress = Progress(sys.stderr, arguments.progress)
     sources = find(arguments, arguments.sources)
-    print_all(
-        rdb_files.split(
-            sources,
-            paths,
-            ranges,
-            arguments.to,
-            progress,
-            arguments.force,
-            accepted_losses(arguments, is_strict=True),
-        )
-    )
+    print_all(rdb_files.split(sources, paths, ranges, write_options(arguments, is_strict=True)))
 
 
 def export_option(*flags: str, help: str, **settings: Any) -> Option:

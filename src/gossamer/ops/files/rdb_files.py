@@ -6,9 +6,10 @@ Owns which RDB version each server reads, and which losses fail the job. Values 
 
 from __future__ import annotations
 
-import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
@@ -19,7 +20,7 @@ from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
-from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, key_text, loss_lines
+from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, key_text, loss_lines, now_ms
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.reader import Discarding
@@ -65,7 +66,16 @@ DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE
 ANY_LOSS: Final = ("",)
 
 Ranges = Sequence[tuple[int, int]]
-Accepted = tuple[str, ...]  # the losses that are not errors, by the beginning of their descriptions
+
+
+@dataclass(frozen=True)
+class WriteOptions:
+    """The options that `convert`, `merge` and `split` share."""
+
+    target: str  # the server that will load the files; empty: as the sources
+    replaces: bool
+    accepted: tuple[str, ...]  # the losses that are not errors, by the beginning of their descriptions
+    progress: Progress
 
 
 def target_version(name: str) -> int:
@@ -88,7 +98,7 @@ class Transfer(Head):
         self.files = files
         self.route = route
         self.keeps_modules = keeps_modules
-        self.converter = Converter(self.count, files[0].version, keeps_modules, int(time.time() * 1000))
+        self.converter = Converter(self.count, files[0].version, keeps_modules, now_ms())
         super().__init__(self.converter)
         self.is_first = True  # the aux fields of later snapshots are not copied
         self.read = 0
@@ -118,16 +128,16 @@ class Transfer(Head):
         for file in self.files:
             file.add_extras(self.extras, self.keeps_modules)
 
-    def run(self, sources: Sequence[Source], progress: Progress, accepted: Accepted) -> list[str]:
+    def run(self, sources: Sequence[Source], options: WriteOptions) -> list[str]:
         """Complete the files, and return the report. A loss raises ToolError unless it is accepted."""
         for source in sources:
-            read_source(source, self.converter, self, progress)
+            read_source(source, self.converter, self, options.progress)
             self.is_first = False
         converter, losses = self.converter, self.converter.losses
         self.read += losses.counts.get(LOST_MODULE, 0)
         dropped = self.read - self.filtered - converter.keys
         self.files[0].report(self.extras, losses, self.keeps_modules)
-        if not all(what.startswith(accepted) for what in losses.counts):
+        if not all(what.startswith(options.accepted) for what in losses.counts):
             drops_modules = not self.keeps_modules and (self.extras.modules or LOST_MODULE in losses.counts)
             advice = "--keep-modules carries the data of modules, " if drops_modules else ""
             raise ToolError(
@@ -138,9 +148,8 @@ class Transfer(Head):
         counts = (
             f"{converter.keys:,} {'would be ' * is_dry_run()}written ({converter.rewritten:,} re-encoded)"
         )
-        counts += f", {self.filtered:,} filtered out" * bool(self.filtered) + f", {dropped:,} dropped" * bool(
-            dropped
-        )
+        counts += f", {self.filtered:,} filtered out" if self.filtered else ""
+        counts += f", {dropped:,} dropped" if dropped else ""
         lost = [f"lost: {line}" for line in loss_lines(losses)]
         return [f"{self.read:,} keys read: {counts}", *(lost or ["nothing is lost"] * (not self.filtered))]
 
@@ -196,20 +205,12 @@ def known_form(sources: Sequence[Source], target: str) -> int:
     return forms.pop() if len(forms) == 1 else UNKNOWN
 
 
-def convert(
-    source: Source,
-    path: str,
-    target: str,
-    progress: Progress,
-    replaces: bool,
-    keeps_modules: bool,
-    accepted: Accepted,
-) -> list[str]:
+def convert(source: Source, path: str, keeps_modules: bool, options: WriteOptions) -> list[str]:
     """Write a snapshot for another server. Returns the report."""
-    version = target_version(target)
-    with SnapshotFile(path, version, replaces, back_lengths=known_form([source], target)) as file:
+    version, form = target_version(options.target), known_form([source], options.target)
+    with SnapshotFile(path, version, options.replaces, back_lengths=form) as file:
         transfer = Transfer([file], lambda database, key: file.writer, keeps_modules)
-        return transfer.run([source], progress, accepted)
+        return transfer.run([source], options)
 
 
 def equal_ranges(parts: int) -> list[Ranges]:
@@ -230,28 +231,21 @@ def ranges_of_cluster(word: str, access: Access) -> list[Ranges]:
 
 
 def split(
-    sources: Sequence[Source],
-    paths: Sequence[str],
-    ranges: Sequence[Ranges],
-    target: str,
-    progress: Progress,
-    replaces: bool,
-    accepted: Accepted,
+    sources: Sequence[Source], paths: Sequence[str], ranges: Sequence[Ranges], options: WriteOptions
 ) -> list[str]:
     """Write each key into the file of its slot. Keys outside all ranges are omitted, which is reported."""
-    version = known_version(sources, target)
-    form = known_form(sources, target)
+    version = known_version(sources, options.target)
+    form = known_form(sources, options.target)
     with ExitStack() as resources, KeyTable() as seen:
         files = [
-            resources.enter_context(SnapshotFile(path, version, replaces, back_lengths=form))
+            resources.enter_context(SnapshotFile(path, version, options.replaces, back_lengths=form))
             for path in paths
         ]
         owners: list[Writer | None] = [None] * SLOT_COUNT
         for file, each in zip(files, ranges, strict=True):
             for first, last in each:
                 owners[first : last + 1] = [file.writer] * (last + 1 - first)
-        counts = dict.fromkeys(paths, 0)
-        names = {file.writer: file.path for file in files}
+        counts: Counter[Writer] = Counter()
 
         def route(database: int, key: bytes) -> Writer | None:
             writer = owners[key_slot(key)]
@@ -260,16 +254,17 @@ def split(
                     raise ToolError(
                         f"key {key_text(key)} is in several snapshots; use gossamer rdb merge first"
                     )
-                counts[names[writer]] += 1
+                counts[writer] += 1
             return writer
 
         transfer = Transfer(files, route)
-        _, *losses = transfer.run(sources, progress, accepted)
-    left_out = transfer.filtered
+        _, *losses = transfer.run(sources, options)
     lines = [
-        f"{path}: {count:,} keys{' would be written' * is_dry_run()}" for path, count in counts.items()
-    ] + losses
-    return lines + ([f"{left_out:,} keys belong to none of the slots, and were left out"] if left_out else [])
+        f"{file.path}: {counts[file.writer]:,} keys{' would be written' * is_dry_run()}" for file in files
+    ]
+    if transfer.filtered:
+        losses.append(f"{transfer.filtered:,} keys belong to none of the slots, and were left out")
+    return lines + losses
 
 
 def repeated_keys(sources: Sequence[Source], progress: Progress) -> dict[tuple[int, bytes], int]:
@@ -281,28 +276,21 @@ def repeated_keys(sources: Sequence[Source], progress: Progress) -> dict[tuple[i
     return repeated.counts
 
 
-def merge(
-    sources: Sequence[Source],
-    path: str,
-    target: str,
-    duplicates: str,
-    progress: Progress,
-    replaces: bool,
-    accepted: Accepted,
-) -> list[str]:
+def merge(sources: Sequence[Source], path: str, duplicates: str, options: WriteOptions) -> list[str]:
     """Write several snapshots into one file."""
     if any(source.size_bytes < 0 for source in sources):
         raise ToolError(
             "merge reads each source twice, so it needs files; for a live system use gossamer restore SOURCE OUT.rdb"
         )
-    version = known_version(sources, target)
-    repeated = repeated_keys(sources, progress) if len(sources) > 1 else {}
+    version = known_version(sources, options.target)
+    repeated = repeated_keys(sources, options.progress) if len(sources) > 1 else {}
     if repeated and duplicates == "refuse":
         example = backslashed(next(iter(repeated))[1][:60]).decode()
         raise ToolError(
             f"{len(repeated):,} keys are in several snapshots, such as {example}; --duplicates first or last chooses"
         )
-    with SnapshotFile(path, version, replaces, back_lengths=known_form(sources, target)) as file:
+    form = known_form(sources, options.target)
+    with SnapshotFile(path, version, options.replaces, back_lengths=form) as file:
         left = dict(repeated)
 
         def route(database: int, key: bytes) -> Writer | None:
@@ -313,4 +301,4 @@ def merge(
             wanted = repeated[name] - 1 if duplicates == "first" else 0
             return file.writer if left[name] == wanted else None
 
-        return Transfer([file], route).run(sources, progress, accepted)
+        return Transfer([file], route).run(sources, options)
