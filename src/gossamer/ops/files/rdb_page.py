@@ -13,12 +13,12 @@ import json
 from importlib.resources import files
 from typing import Any, Final
 
+from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.ops.files.rdb_report import MEMORY, PrefixNode, Report, report_object, row_object, time_text
 
 NODES_BELOW_MAX: Final = 199  # the page draws a tile for each of these prefixes, and one for the other keys
 DEEPEST: Final = 12
-SLOT_BARS: Final = 128
-SLOTS_A_BAR: Final = 16384 // SLOT_BARS
+SLOTS_A_BAR: Final = 128
 SCRIPT_BEGIN: Final = "<script>"
 SCRIPT_END: Final = "</script>"
 
@@ -43,19 +43,14 @@ def node_object(node: PrefixNode, depth: int = 0) -> dict[str, Any]:
 
 
 def slot_objects(report: Report) -> list[dict[str, int]]:
-    bars = [[0, 0] for _ in range(SLOT_BARS)]
-    for slot, row in report.rows["slots"].items():
-        bars[slot // SLOTS_A_BAR][0] += row[0]
-        bars[slot // SLOTS_A_BAR][1] += row[MEMORY]
-    return [
-        {
-            "first": index * SLOTS_A_BAR,
-            "last": (index + 1) * SLOTS_A_BAR - 1,
-            "keys": keys,
-            "memory_bytes": size,
-        }
-        for index, (keys, size) in enumerate(bars)
+    bars = [
+        {"first": first, "last": first + SLOTS_A_BAR - 1, "keys": 0, "memory_bytes": 0}
+        for first in range(0, SLOT_COUNT, SLOTS_A_BAR)
     ]
+    for slot, row in report.rows["slots"].items():
+        bars[slot // SLOTS_A_BAR]["keys"] += row[0]
+        bars[slot // SLOTS_A_BAR]["memory_bytes"] += row[MEMORY]
+    return bars
 
 
 def embedded(value: object) -> str:

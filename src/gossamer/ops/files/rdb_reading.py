@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
 from gossamer.base.errors import CorruptError, UnsupportedError
 from gossamer.base.limits import Limits
@@ -22,9 +22,6 @@ from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KeyFilter, KeyStatsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes, RawValueHandler, Reader, Visitor
-
-# The server whose memory use is estimated; "auto" is the one that wrote the file.
-SERVERS: Final = ("auto", "redis", "valkey")
 
 
 class ToolError(Exception):
@@ -151,6 +148,6 @@ def measure_source(
     in_detail: bool = False,
     server: str = "auto",
 ) -> None:
-    """Call a visitor for every key of a snapshot."""
+    """Call a visitor for every key. Sizes are those of `server`: "redis", "valkey", or "auto" for the file's writer."""
     measurer = Measurer(visitor, server == "valkey", in_detail, keys)
     read_source(source, measurer, WriterHead(measurer) if server == "auto" else Head(measurer), progress)

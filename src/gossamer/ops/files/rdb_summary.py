@@ -9,7 +9,7 @@ from __future__ import annotations
 import multiprocessing
 import os
 from collections.abc import Iterator, Sequence
-from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
+from concurrent.futures import FIRST_COMPLETED, ProcessPoolExecutor, wait
 from dataclasses import dataclass
 from io import StringIO
 from typing import Any, Final
@@ -32,7 +32,6 @@ class ReportRequest:
     separators: bytes = b":"
     largest: int = 20
     server: str = "auto"
-    now_ms: int = 0
 
 
 @dataclass(frozen=True)
@@ -51,14 +50,10 @@ class SharedProgress(Progress):
         super().__init__(StringIO(), False)
         self.done = done
         self.shares = shares
-        self.started_bytes = 0
 
     def advance(self, more_bytes: int) -> None:
-        self.started_bytes += more_bytes
-        if self.started_bytes >= self.shares:
-            with self.done.get_lock():
-                self.done.value += self.started_bytes // self.shares
-            self.started_bytes %= self.shares
+        with self.done.get_lock():
+            self.done.value += more_bytes / self.shares
 
 
 DONE: list[Any] = []  # in a worker process: the counter that all workers share
@@ -78,7 +73,7 @@ def sum_source(
     source: Source, request: ReportRequest, progress: Progress, share: int = 0, shares: int = 1
 ) -> dict[str, object]:
     """The totals of one snapshot, or of a share of its keys."""
-    summary = Summary(request.now_ms or source.clock.now_ms(), request.separators, request.largest)
+    summary = Summary(source.clock.now_ms(), request.separators, request.largest)
     measure_source(
         source, summary, progress, request.selection.key_filter(share, shares), False, request.server
     )
@@ -110,21 +105,19 @@ def add_in_parallel(
     report: Report, units: list[Unit], total_bytes: int, request: ReportRequest, progress: Progress, jobs: int
 ) -> None:
     context = multiprocessing.get_context("fork")
-    done = context.Value("q", 0)
+    done = context.Value("d", 0)
     title = os.path.basename(units[0].path) if len({unit.path for unit in units}) == 1 else "snapshots"
     workers = min(jobs or usable_cores(), len(units))
     with (
         progress.showing(title, total_bytes),
         ProcessPoolExecutor(workers, context, set_counter, (done,)) as pool,
     ):
-        names: dict[Future[dict[str, object]], str] = {
-            pool.submit(sum_unit, unit, request): unit.path for unit in units
-        }
+        names = {pool.submit(sum_unit, unit, request): unit.path for unit in units}
         try:
             waiting = set(names)
             while waiting:
                 ready, waiting = wait(waiting, POLL_S, FIRST_COMPLETED)
-                progress.advance(done.value - progress.done_bytes)
+                progress.advance(int(done.value) - progress.done_bytes)
                 for future in ready:
                     report.add(names[future], future.result())
         finally:
