@@ -200,10 +200,8 @@ class ObjectReader:
         return iter(result.stream(min_chunk_size=CHUNK_BYTES))
 
     def next_chunk(self) -> Any:
-        chunks, self.chunks = (
-            self.chunks or self.download(),
-            None,
-        )  # a stream that has failed is not used again
+        chunks = self.chunks or self.download()
+        self.chunks = None  # a stream that has failed is not used again
         chunk = next(chunks, b"")
         self.chunks = chunks
         return chunk
@@ -225,21 +223,39 @@ class UploadLost(Exception):
     """An upload failed temporarily, and has no local copy. Writing the file again may succeed."""
 
 
-class MultipartUpload:
-    """An upload in parts, which starts over from a local copy if the library gives up on a part.
+class ObjectUpload:
+    """An upload, after which the object exists. Less than one part is handed to `put` whole.
 
-    Only the library can resend a single part, and it does not after a status such as S3's 400 RequestTimeout.
+    An upload in parts starts over from a local copy if the library gives up on a part. Only the library can resend a
+    single part, and it does not after a status such as S3's 400 RequestTimeout.
     """
 
-    def __init__(self, url: str, path: str, retries: Retries) -> None:
+    def __init__(self, url: str, path: str, retries: Retries, put: Callable[[str, bytes], None]) -> None:
         self.retries = retries
+        self.put_whole = partial(put, path)
         self.new_attempt = partial(UploadAttempt, url, path, retries)
-        self.attempt = self.new_attempt()
+        self.attempt: UploadAttempt | None = None
+        self.pending = bytearray()
         self.sent_bytes = 0
         self.spool: IO[bytes] | None = None  # holds `sent_bytes`
 
+    def write(self, data: bytes) -> None:
+        self.pending += data
+        if len(self.pending) >= PART_BYTES:
+            self.send(bytes(self.pending))
+            self.pending.clear()
+
+    def finish(self) -> None:
+        if self.attempt is None:
+            self.put_whole(bytes(self.pending))
+            return
+        if self.pending:
+            self.send(bytes(self.pending))
+        self.send(b"")
+
     def send(self, part: bytes) -> None:
         """Hand over a part. An empty one completes the object."""
+        self.attempt = self.attempt or self.new_attempt()
         try:
             self.attempt.send(part)
         except TemporaryFailure as failure:
@@ -274,9 +290,11 @@ class MultipartUpload:
             self.spool.close()
         self.spool = None
 
-    def abort(self) -> None:
+    def abandon(self) -> None:
+        self.pending.clear()
         self.drop_spool()
-        self.attempt.abort()
+        if self.attempt is not None:
+            self.attempt.abort()
 
 
 class UploadAttempt:

@@ -7,6 +7,7 @@ where they were.
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import select
@@ -22,6 +23,7 @@ from typing import IO, Final, TypeVar
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.suppress import SuppressIf
+from gossamer.ops.common.whole_file import INCOMPLETE
 from gossamer.ops.stores.retries import Retries, TemporaryFailure
 
 INIT, VERSION = 1, 2
@@ -81,17 +83,13 @@ class Answer:
 
     def __init__(self, kind: int, body: bytes) -> None:
         self.kind = kind
-        self.body = body
-        self.position = 0
+        self.body = io.BytesIO(body)
 
     def number(self, size: int = 4) -> int:
-        self.position += size
-        return int.from_bytes(self.body[self.position - size : self.position], "big")
+        return int.from_bytes(self.body.read(size), "big")
 
     def text(self) -> bytes:
-        size = self.number()
-        self.position += size
-        return self.body[self.position - size : self.position]
+        return self.body.read(self.number())
 
     def attributes(self) -> tuple[int, int]:
         """Read the attributes of a file. Returns its size in bytes and its mode."""
@@ -263,13 +261,6 @@ class SftpClient:
     def ask(self, kind: int, body: bytes) -> Answer:
         return self.retrying(lambda channel: channel.ask(kind, body))
 
-    def create(self, path: str) -> SftpFile:
-        with self.writing(path):
-            return SftpFile(self, path, WRITES_NEW)
-
-    def open(self, path: str) -> SftpFile:
-        return SftpFile(self, path, READS)
-
     def rename(self, old: str, new: str) -> None:
         """Rename, and replace an existing file. Uses an extension of OpenSSH, because plain RENAME does not replace."""
         channel = self.channel
@@ -339,9 +330,9 @@ def list_folder(channel: Channel, path: str) -> list[tuple[str, int, bool]]:
 
 
 class SftpFile:
-    """A remote file, which is written or read from the beginning."""
+    """A remote file, which is read from the beginning; `SftpUpload` writes one."""
 
-    def __init__(self, client: SftpClient, path: str, flags: int) -> None:
+    def __init__(self, client: SftpClient, path: str, flags: int = READS) -> None:
         self.client = client
         self.name = path
         self.path = text(path)
@@ -372,20 +363,6 @@ class SftpFile:
             lambda on: on.ask_each(kind, [self.handle_on(on) + body for body in bodies])
         )
 
-    def write(self, data: bytes) -> None:
-        self.buffer += data
-        while len(self.buffer) >= AHEAD * BLOCK_BYTES:
-            self.write_batch()
-
-    def write_batch(self) -> None:
-        batch = bytes(self.buffer[: AHEAD * BLOCK_BYTES])
-        blocks = [text(batch[start : start + BLOCK_BYTES]) for start in range(0, len(batch), BLOCK_BYTES)]
-        with self.client.writing(self.name):
-            for answer in self.transfer(WRITE, blocks):
-                answer.checked()
-        self.position += len(batch)
-        del self.buffer[: len(batch)]
-
     def read(self, size: int) -> bytes:
         if not self.buffer:
             self.read_batch()
@@ -404,14 +381,44 @@ class SftpFile:
                 if len(block) < BLOCK_BYTES:
                     return  # a short read: the next block would not begin where this one ends
 
-    def sync(self) -> None:
-        """Write the rest, and force the file to the remote disk if the server supports that."""
-        self.write_batch()
-        with ignoring(UNSUPPORTED), self.client.writing(self.name):
-            self.client.retrying(lambda on: on.ask(EXTENDED, text("fsync@openssh.com") + self.handle_on(on)))
-
     def close(self) -> None:
         if self.channel is not None and self.channel.close.alive:
             with suppress(ConnectionLost):  # losing the connection closes the file too
                 self.channel.ask(CLOSE, self.handle)
         self.channel = None
+
+
+class SftpUpload(SftpFile):
+    """A new file, which gets its name when it is complete."""
+
+    def __init__(self, client: SftpClient, path: str) -> None:
+        with client.writing(path):
+            super().__init__(client, path + INCOMPLETE, WRITES_NEW)
+
+    def write(self, data: bytes) -> None:
+        self.buffer += data
+        while len(self.buffer) >= AHEAD * BLOCK_BYTES:
+            self.write_batch()
+
+    def write_batch(self) -> None:
+        batch = bytes(self.buffer[: AHEAD * BLOCK_BYTES])
+        blocks = [text(batch[start : start + BLOCK_BYTES]) for start in range(0, len(batch), BLOCK_BYTES)]
+        with self.client.writing(self.name):
+            for answer in self.transfer(WRITE, blocks):
+                answer.checked()
+        self.position += len(batch)
+        del self.buffer[: len(batch)]
+
+    def finish(self) -> None:
+        """Write the rest, force the file to the remote disk if the server supports that, and rename it."""
+        self.write_batch()
+        with ignoring(UNSUPPORTED), self.client.writing(self.name):
+            self.client.retrying(lambda on: on.ask(EXTENDED, text("fsync@openssh.com") + self.handle_on(on)))
+        self.close()
+        self.client.rename(self.name, self.name.removesuffix(INCOMPLETE))
+
+    def abandon(self) -> None:
+        # If the connection is lost, the file stays; its name shows that it is incomplete.
+        with suppress(SftpFailure, TemporaryFailure, OSError):
+            self.close()
+            self.client.connected().ask(REMOVE, self.path)

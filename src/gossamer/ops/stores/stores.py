@@ -28,17 +28,16 @@ from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile, sync_directory
 from gossamer.ops.stores.object_store import (
     PART_BYTES,
     ExtraMissing,
-    MultipartUpload,
     ObjectReader,
+    ObjectUpload,
     UploadLost,
     is_object_url,
     list_objects,
     open_store,
     request,
 )
-from gossamer.ops.stores.retries import Retries, TemporaryFailure
-from gossamer.ops.stores.sftp import ABSENT, REMOVE, RMDIR, SftpClient, SftpFailure
-from gossamer.ops.stores.sftp import text as sftp_text
+from gossamer.ops.stores.retries import Retries
+from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure, SftpFile, SftpUpload
 
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
 # Likely mistakes, not local folders: locations as scp and restic write them, a URL that lost a slash, and a ~ that no
@@ -265,38 +264,6 @@ class Folder:
 # -- object stores ------------------------------------------------------------------------------------------
 
 
-class ObjectUpload:
-    """An upload in parts. The object exists only after the last part."""
-
-    def __init__(self, objects: Objects, path: str) -> None:
-        self.objects = objects
-        self.path = path
-        self.pending = bytearray()
-        self.parts: MultipartUpload | None = None
-
-    def write(self, data: bytes) -> None:
-        self.pending += data
-        if len(self.pending) >= PART_BYTES:
-            self.parts = self.parts or MultipartUpload(self.objects.url, self.path, self.objects.retries)
-            self.parts.send(bytes(self.pending))
-            self.pending.clear()
-
-    def finish(self) -> None:
-        if self.parts is None:
-            store = self.objects.store if len(self.pending) <= SMALL_BYTES else self.objects.uploader
-            data = bytes(self.pending)
-            request(self.objects.retries, lambda: store.put(self.path, data, use_multipart=False))
-            return
-        if self.pending:
-            self.parts.send(bytes(self.pending))
-        self.parts.send(b"")
-
-    def abandon(self) -> None:
-        self.pending.clear()
-        if self.parts is not None:
-            self.parts.abort()
-
-
 class Objects:
     def __init__(self, url: str, retries: Retries) -> None:
         self.url = url
@@ -309,7 +276,11 @@ class Objects:
         return open_store(self.url, uploads=True)[0]
 
     def begin(self, name: str) -> Upload:
-        return ObjectUpload(self, self.root + name)
+        return ObjectUpload(self.url, self.root + name, self.retries, self.put)
+
+    def put(self, path: str, data: bytes) -> None:
+        store = self.store if len(data) <= SMALL_BYTES else self.uploader
+        request(self.retries, lambda: store.put(path, data, use_multipart=False))
 
     def open(self, name: str) -> Readable:
         return ObjectReader(self.store, self.root + name, self.retries)
@@ -351,27 +322,6 @@ class Objects:
 # -- another machine ----------------------------------------------------------------------------------------
 
 
-class SftpUpload:
-    def __init__(self, client: SftpClient, path: str) -> None:
-        self.client = client
-        self.path = path
-        self.file = client.create(path + INCOMPLETE)
-
-    def write(self, data: bytes) -> None:
-        self.file.write(data)
-
-    def finish(self) -> None:
-        self.file.sync()
-        self.file.close()
-        self.client.rename(self.path + INCOMPLETE, self.path)
-
-    def abandon(self) -> None:
-        # If the connection is lost, the file stays; its name shows that it is incomplete.
-        with suppress(SftpFailure, TemporaryFailure, OSError):
-            self.file.close()
-            self.client.connected().ask(REMOVE, sftp_text(self.path + INCOMPLETE))
-
-
 class Sftp:
     def __init__(self, url: str, retries: Retries) -> None:
         parts = urlsplit(url)
@@ -387,7 +337,7 @@ class Sftp:
         return SftpUpload(self.client, path)
 
     def open(self, name: str) -> Readable:
-        return self.client.open(f"{self.root}/{name}")
+        return SftpFile(self.client, f"{self.root}/{name}")
 
     def claim(self, folder: str) -> bool:
         return self.client.make_new_folder(f"{self.root}/{folder}")
