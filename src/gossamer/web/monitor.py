@@ -69,8 +69,8 @@ def page_document(navigation: str = "", more_style: str = "") -> tuple[bytes, st
 def reading_document(reading: Reading) -> dict[str, Any]:
     """A reading for JSON, without the raw fields."""
     return {
-        "at": reading.at,
-        "systems": [asdict(system) for system in reading.systems],
+        "at": reading.sample.at,
+        "systems": [asdict(system) for system in reading.sample.systems],
         "rows": [vars(row) for row in reading.rows],
         "columns": reading.columns,
         "alerts": [vars(alert) for alert in reading.alerts],
@@ -197,7 +197,7 @@ class MonitorRequest(PageRequest):
                 self.answer(HTTPStatus.BAD_REQUEST, b"Name the node.\n")
                 return
             reading = self.feed().latest
-            assert reading is not None and reading.sample is not None
+            assert reading is not None
             sample = reading.sample
             self.act(lambda monitor: node_actions.fail_over(monitor, sample, node))
 

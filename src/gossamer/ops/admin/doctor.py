@@ -34,7 +34,7 @@ from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
-from gossamer.ops.monitor.monitor import Monitor, connect_leniently
+from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Reading, Readings, version_of
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample
 
@@ -118,7 +118,7 @@ def run_doctor(
 
 
 def gather(targets: list[Target], connect: Connect) -> Evidence:
-    with closing(Monitor(targets, connect=connect_leniently)) as monitor:
+    with closing(Monitor(targets)) as monitor:
         readings = Readings()
         first = monitor.poll()
         readings.add_sample(first)
@@ -192,7 +192,6 @@ def is_open(address: Address, access: Access, connect: Connect) -> bool:
 
 
 def sample_of(evidence: Evidence) -> Sample:
-    assert evidence.reading.sample is not None
     return evidence.reading.sample
 
 

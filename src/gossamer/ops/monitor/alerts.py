@@ -45,14 +45,6 @@ class Alert:
     since: float = 0.0
 
 
-@dataclass
-class Disconnection:
-    """When, and at which offset, a replica lost its link to the primary."""
-
-    since: float
-    offset: float  # where the replica was in the replication stream
-
-
 class AlertEvaluator:
     """Finds the alerts of each sample. Samples must come in the order of time."""
 
@@ -60,10 +52,10 @@ class AlertEvaluator:
         self.roles: dict[str, str] = {}
         self.primaries: dict[tuple[str, int], str] = {}  # shard -> its last primary that answered
         self.lags: dict[str, deque[float]] = {}
-        self.cuts: dict[str, Disconnection] = {}
+        self.unlinked_since: dict[str, float] = {}  # when a replica lost its link to the primary
         self.events: list[Alert] = []  # past events, which stay visible for REMEMBER_S
         self.since: dict[tuple[str, str], float] = {}
-        self.offsets: dict[str, float] = {}
+        self.offsets: dict[str, float] = {}  # where a replica was in the stream when it last had its link
         self.rejected: dict[str, float] = {}
 
     def evaluate(self, sample: Sample, rows: list[Row]) -> list[Alert]:
@@ -150,24 +142,24 @@ class AlertEvaluator:
         """An alert if the primary's backlog is too short for what the replica missed without its link."""
         primary = sample.primary_of(node)
         is_linked = node.status.is_linked
-        if node.address not in self.cuts:
+        if node.address not in self.unlinked_since:
             if is_linked:
                 self.offsets[node.address] = node.status.offset
             elif node.address in self.offsets:
-                self.cuts[node.address] = Disconnection(sample.at, self.offsets[node.address])
+                self.unlinked_since[node.address] = sample.at
             return
         if primary is None:
             return
-        cut = self.cuts[node.address]
-        missed = primary.status.offset - cut.offset
+        unlinked_s = sample.at - self.unlinked_since[node.address]
+        missed = primary.status.offset - self.offsets[node.address]
         kept = primary.number("repl_backlog_size")
         if is_linked:
-            del self.cuts[node.address]
+            del self.unlinked_since[node.address]
         if missed <= kept:
             return
         alert = Alert(
             WARNING, "backlog", node.address, "The backlog is too small for the last disconnection",
-            f"In the {sample.at - cut.since:.0f} s without its primary it missed {size(missed)}; {primary.address} "
+            f"In the {unlinked_s:.0f} s without its primary it missed {size(missed)}; {primary.address} "
             f"keeps {size(kept)}, so a full synchronisation is needed. A repl-backlog-size above {size(missed)} "
             "avoids that.",
             sample.at,

@@ -94,7 +94,7 @@ class Feed:
             with self.news:
                 self.latest = reading
                 self.number += 1
-                self.history.append(Point(reading.at, {name: reading.columns[name] for name in CHARTED}))
+                self.history.append(Point(sample.at, {name: reading.columns[name] for name in CHARTED}))
                 self.news.notify_all()
             yield reading
 

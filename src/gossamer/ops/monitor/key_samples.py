@@ -52,7 +52,7 @@ class KeySampler:
         """Scan until stopped, one step each second."""
         while not stopped.wait(1.0):
             reading = latest()
-            if reading is not None and reading.sample is not None:
+            if reading is not None:
                 self.step(reading.sample.nodes)
         for walk in self.walks.values():
             walk.close()
@@ -88,8 +88,8 @@ class KeySampler:
 
     def walk(self, what: str, address: str) -> Generator[None]:
         """Scan all databases of a server again and again, and yield after each step."""
-        node_address, link = self.monitor.find(address)
-        with self.monitor.connect(node_address, link.access) as connection:
+        link = self.monitor.find(address)
+        with link.connect() as connection:
             node, selected = self.wanted[what, address], 0
             if node.fields.get("cluster_enabled") == "1" and node.role == REPLICA:
                 connection.call("READONLY")
@@ -109,7 +109,7 @@ class KeySampler:
         self, what: str, node: NodeSample, connection: Connection, database: int, keys: list[bytes]
     ) -> None:
         """Measure the keys from one reply to SCAN, and keep those with the highest numbers."""
-        own = self.monitor.find(node.address)[1].own
+        own = self.monitor.find(node.address).own
         own[COMMANDS] += 1
         keys = keys[: self.quota() * 2]  # SCAN may return more keys than requested
         numbers = []
@@ -132,8 +132,7 @@ class KeySampler:
     def hot_slots(self, address: str) -> list[KeyRow]:
         """The slots that use most processor time; none if the server does not count it."""
         try:
-            node_address, link = self.monitor.find(address)
-            with self.monitor.connect(node_address, link.access) as connection:
+            with self.monitor.find(address).connect() as connection:
                 reply = connection.call(
                     "CLUSTER", "SLOT-STATS", "ORDERBY", "CPU-USEC", "LIMIT", SLOTS_SHOWN, "DESC"
                 )

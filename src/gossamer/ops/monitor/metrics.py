@@ -121,7 +121,6 @@ def escaped(text: str) -> str:
 def exposition(reading: Reading) -> str:
     """The complete answer to a scrape."""
     metrics = Exposition()
-    assert reading.sample is not None
     # This one has no labels, so Prometheus sets its `instance` to the monitor's address, as for its own `up`.
     metrics.add("monitor_up", {}, 1)
     for node, row in zip(reading.sample.nodes, reading.rows, strict=True):
@@ -133,7 +132,7 @@ def exposition(reading: Reading) -> str:
         if node.fields:
             add_fields(metrics, node, labels)
             add_server(metrics, node, row, labels)
-    for system in reading.systems:
+    for system in reading.sample.systems:
         metrics.add("cluster_slots_uncovered", {"system": system.name}, system.uncovered_slots)
     for alert in reading.alerts:
         where = {"kind": alert.kind, "severity": alert.severity, "where": alert.where}

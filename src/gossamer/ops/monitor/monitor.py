@@ -30,7 +30,7 @@ from gossamer.ops.common.client import (
     is_expired_login,
     text_of,
 )
-from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
+from gossamer.ops.common.discovery import SeveralPrimaries, System, discover
 from gossamer.ops.common.passwords import RenewablePassword
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Access, Address, Target
@@ -59,7 +59,8 @@ def connect_leniently(address: Address, access: Access) -> Connection:
 class MonitorLink:
     """The connection to one server, or the attempt to make one, and the requests of the current round."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, address: Address, access: Access) -> None:
+        self.address = address
         self.access = access
         self.connection: Connection | None = None
         self.attempt: Future[Connection] | None = None
@@ -70,6 +71,10 @@ class MonitorLink:
         self.requests: list[tuple[Word, ...]] = []
         self.replies: list[Reply] = []
         self.sent_at = 0.0
+
+    def connect(self) -> Connection:
+        """A new connection to the server, which the caller closes."""
+        return connect_leniently(self.address, self.access)
 
     def collect_connection(self, now: float) -> None:
         """Collect the result of an attempt to connect, if there is one."""
@@ -114,7 +119,7 @@ class MonitorLink:
         for words, reply in zip(self.requests, self.replies, strict=True):
             if isinstance(reply, ErrorReply):
                 if is_expired_login(reply):
-                    raise Unreachable(self.connection.address, f"{LOGIN_REFUSED}: {text_of(reply.message)}")
+                    raise Unreachable(self.address, f"{LOGIN_REFUSED}: {text_of(reply.message)}")
                 if words == SLOWLOG_LEN and is_denial(reply.message):
                     self.has_slow_log = False
                 answer.problem = answer.problem or reply.message.decode("utf-8", "replace")
@@ -143,15 +148,8 @@ class MonitorLink:
 class Monitor:
     """Follows one or several systems. `poll()` returns a sample; `close()` ends the monitor."""
 
-    def __init__(
-        self,
-        targets: list[Target],
-        timeout_s: float = 1.0,
-        finds_others: bool = True,
-        connect: Connect = connect_leniently,
-    ) -> None:
+    def __init__(self, targets: list[Target], timeout_s: float = 1.0, finds_others: bool = True) -> None:
         self.timeout_s = timeout_s
-        self.connect = connect
         self.collects_command_stats = False  # also ask for calls and times of every command
         self.collects_slow_log = False
         self.request_lock = threading.Lock()  # keeps a poll from running inside a batch of key sampling
@@ -166,7 +164,7 @@ class Monitor:
             system = FollowedSystem(target)
             try:
                 if finds_others:
-                    system.found(discover(target, connect))
+                    system.found(discover(target, connect_leniently))
                 else:
                     system.given(target.seeds)
             except (Unreachable, Refused, SeveralPrimaries) as error:
@@ -182,11 +180,11 @@ class Monitor:
     def knows(self, address: Address) -> bool:
         return any(address in system.addresses() for system in self.systems)
 
-    def find(self, address: str) -> tuple[Address, MonitorLink]:
+    def find(self, address: str) -> MonitorLink:
         """A server by the address that its sample has. Raises Unreachable."""
         for each, link in list(self.links.items()):
             if str(each) == address:
-                return each, link
+                return link
         raise Unreachable(Address(address), "it left the system")
 
     def close(self) -> None:
@@ -223,7 +221,7 @@ class Monitor:
             if search.exception() is None:
                 system.found(search.result())
         elif search is None and (not system.kind or not any(answer.fields for answer in answers.values())):
-            self.searches[system.name] = self.pool.submit(discover, system.target, self.connect)
+            self.searches[system.name] = self.pool.submit(discover, system.target, connect_leniently)
 
     def renew_links(self) -> None:
         """Close connections to servers that left, open missing ones, and wait a moment for the new ones."""
@@ -233,10 +231,10 @@ class Monitor:
         now = time.monotonic()
         fresh = []
         for address, access in wanted.items():
-            link = self.links.setdefault(address, MonitorLink(access))
+            link = self.links.setdefault(address, MonitorLink(address, access))
             link.collect_connection(now)
             if link.needs_connection() and link.attempt is None and now >= link.retry_at:
-                link.attempt = self.pool.submit(self.connect, address, access)
+                link.attempt = self.pool.submit(connect_leniently, address, access)
                 if not link.problem:
                     fresh.append(link.attempt)
         if fresh:

@@ -22,7 +22,7 @@ from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, SessionOptions, Stop
-from gossamer.ops.common.targets import PASSWORD_VARIABLE, Address, LocationError
+from gossamer.ops.common.targets import PASSWORD_VARIABLE, LocationError
 from gossamer.ops.monitor.monitor import Monitor, MonitorLink
 from gossamer.ops.monitor.samples import REPLICA, Sample, number_of
 
@@ -85,7 +85,7 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
         raise ActionError(f"{system.name} is read-only in the targets file")
     if node.role != REPLICA:
         raise ActionError(f"{address} is not a replica: select the replica to promote")
-    node_address, _ = member(monitor, address)
+    node_address = member(monitor, address).address
     target = replace(system.target, seeds=tuple(system.sentinels) or (node_address,))
     output = io.StringIO()
     try:
@@ -144,8 +144,8 @@ def backups(location: str) -> Table:
 
 def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str, str]]:
     """Arguments and environment for `gossamer cli`, with the monitor's login, TLS, route and restrictions."""
-    node_address, link = member(monitor, address)
-    access = link.access
+    link = member(monitor, address)
+    node_address, access = link.address, link.access
     user, password = access.user, access.password
     if access.sentinel_password and any(node_address in system.sentinels for system in monitor.systems):
         user, password = access.sentinel_user, access.sentinel_password
@@ -178,7 +178,7 @@ def no_member(address: str) -> ActionError:
     return ActionError(f"{printable(address)} is not a server of this system")
 
 
-def member(monitor: Monitor, address: str) -> tuple[Address, MonitorLink]:
+def member(monitor: Monitor, address: str) -> MonitorLink:
     try:
         return monitor.find(address)
     except Unreachable:
@@ -187,9 +187,8 @@ def member(monitor: Monitor, address: str) -> tuple[Address, MonitorLink]:
 
 def ask(monitor: Monitor, address: str, *words: bytes | str | int) -> object:
     """Send a request to one member over a new connection, and return the reply."""
-    node_address, link = member(monitor, address)
     try:
-        with monitor.connect(node_address, link.access) as connection:
+        with member(monitor, address).connect() as connection:
             return connection.call(*words)
     except (Unreachable, Refused) as error:
         raise ActionError(printable(str(error))) from None

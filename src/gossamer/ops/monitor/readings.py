@@ -19,16 +19,7 @@ from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.monitor.alerts import Alert, AlertEvaluator
 from gossamer.ops.monitor.command_costs import CommandCost, costliest
 from gossamer.ops.monitor.rows import Number, Row
-from gossamer.ops.monitor.samples import (
-    OWN,
-    PRIMARY,
-    REPLICA,
-    SENTINEL,
-    NodeSample,
-    Sample,
-    SystemSample,
-    by_shard,
-)
+from gossamer.ops.monitor.samples import OWN, PRIMARY, REPLICA, SENTINEL, NodeSample, Sample, by_shard
 
 
 @dataclass
@@ -57,14 +48,12 @@ class KeyFindings:
 class Reading:
     """Everything that can be shown about one moment."""
 
-    at: float
-    systems: list[SystemSample]
+    sample: Sample  # the sample that this reading was made from
     rows: list[Row]
     columns: dict[str, Number]  # the columns of redis-stat, by its names, over all servers
-    alerts: list[Alert] = field(default_factory=list)
+    alerts: list[Alert]
+    commands: list[CommandCost]
     keys: KeyFindings | None = None  # only if keys are sampled
-    sample: Sample | None = None  # the sample that this reading was made from
-    commands: list[CommandCost] = field(default_factory=list)
 
 
 # Name of a column in redis-stat -> field of INFO.
@@ -112,13 +101,14 @@ class Readings:
 
     def add_sample(self, sample: Sample) -> Reading:
         rows = [self.row(node, sample) for node in sample.nodes]
-        reading = Reading(sample.at, sample.systems, rows, self.columns(sample), sample=sample)
-        reading.commands = costliest(
+        commands = costliest(
             (self.before[node.address], node, elapsed_s)
             for node in sample.nodes
             if (elapsed_s := self.elapsed_s(node))
         )
-        reading.alerts = self.alert_evaluator.evaluate(sample, rows)
+        reading = Reading(
+            sample, rows, self.columns(sample), self.alert_evaluator.evaluate(sample, rows), commands
+        )
         for node in sample.nodes:
             if node.fields:
                 self.before[node.address] = node
@@ -156,7 +146,7 @@ class Readings:
         for label, name in CPU.items():
             seconds = total_rate(name)
             columns[label] = None if seconds is None else round(seconds * 100)
-        columns["keys"] = sum(keys_of(node) for node in holders(nodes))
+        columns["keys"] = sum(float(key_count(node.fields)) for node in holders(nodes))
         columns["hit%/s"] = percent(columns["hit/s"], columns["mis/s"])
         used = sum(node.number("used_memory") for node in nodes)
         weighted = sum(node.number("mem_fragmentation_ratio") * node.number("used_memory") for node in nodes)
@@ -186,7 +176,7 @@ class Readings:
         row.resident_bytes = node.number("used_memory_rss")
         row.clients = node.number("connected_clients")
         row.blocked = node.number("blocked_clients")
-        row.keys = keys_of(node)
+        row.keys = float(key_count(node.fields))
         row.answer_ms = node.answer_ms
         row.quorum = quorum_text(node.status.quorum)
         if node.role == REPLICA:
@@ -217,11 +207,6 @@ def holders(nodes: list[NodeSample]) -> list[NodeSample]:
         for members in by_shard(nodes).values()
         for holder in ([node for node in members if node.role == PRIMARY] or members[:1])
     ]
-
-
-def keys_of(node: NodeSample) -> float:
-    """The number of keys in all databases."""
-    return float(key_count(node.fields))
 
 
 def version_of(node: NodeSample) -> str:

@@ -112,7 +112,7 @@ class LinePrinter:
 
     def show_members(self, reading: Reading) -> None:
         """Print the servers that the following totals include."""
-        for system in reading.systems:
+        for system in reading.sample.systems:
             rows = [row for row in reading.rows if row.system == system.name]
             self.print_line(
                 f"{system.name}: {system.kind or 'not reached yet'}, {len(rows)} server{'s' if len(rows) != 1 else ''}",
@@ -172,15 +172,15 @@ def plain(value: Number) -> str:
 
 def shown(name: str, value: Number) -> str:
     """A number for people, in the width of its column."""
-    if value is None:
-        return "-"
     if name == "time":
         return time.strftime("%H:%M:%S", time.localtime(value))
     return short(value, name in BYTES)
 
 
-def short(value: float, is_bytes: bool = False) -> str:
-    """Three digits and a unit: 12.3k, 1.05M. Units of bytes are powers of 1024: 916K, 1.5G."""
+def short(value: Number, is_bytes: bool = False) -> str:
+    """Three digits and a unit: 12.3k, 1.05M. Units of bytes are powers of 1024: 916K, 1.5G. Unknown is `-`."""
+    if value is None:
+        return "-"
     base = 1024 if is_bytes else 1000
     unit = ""
     for unit in ("", "K" if is_bytes else "k", "M", "G", "T"):  # noqa: B007

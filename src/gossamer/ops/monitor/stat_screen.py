@@ -49,12 +49,8 @@ COLOURS: Final = {
 }
 
 
-def number(value: Number) -> str:
-    return "-" if value is None else short(value)
-
-
 def size(value: Number) -> str:
-    return "-" if value is None else short(value, True)
+    return short(value, True)
 
 
 def share(value: Number) -> str:
@@ -75,10 +71,10 @@ COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...
     ("server", lambda row: row.address, lambda row: row.address),
     ("role", lambda row: row.role, lambda row: row.role),
     ("state", lambda row: row.state, lambda row: row.state),
-    ("cmd/s", lambda row: number(row.commands), lambda row: -(row.commands or 0)),
+    ("cmd/s", lambda row: short(row.commands), lambda row: -(row.commands or 0)),
     ("memory", memory, lambda row: -row.memory_bytes),
-    ("keys", lambda row: number(row.keys), lambda row: -row.keys),
-    ("clients", lambda row: number(row.clients), lambda row: -row.clients),
+    ("keys", lambda row: short(row.keys), lambda row: -row.keys),
+    ("clients", lambda row: short(row.clients), lambda row: -row.clients),
     ("hit%", lambda row: share(row.hit_percent), lambda row: row.hit_percent or 0),
     (
         "lag",
@@ -91,10 +87,10 @@ COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...
     ("quorum", lambda row: row.quorum, lambda row: row.quorum),
 )
 CHARTS: Final = (
-    ("cmd/s", "commands/s", number),
+    ("cmd/s", "commands/s", short),
     ("hit%/s", "hit %", share),
     ("mem", "memory", size),
-    ("cl", "clients", number),
+    ("cl", "clients", short),
 )
 
 
@@ -130,8 +126,8 @@ class QuestionScreen(ModalScreen[bool]):
     """Asks the user to confirm a change."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
-        Binding("y", "answer(True)", "Yes"),
-        Binding("n,escape", "answer(False)", "No"),
+        Binding("y", "dismiss(True)", "Yes"),
+        Binding("n,escape", "dismiss(False)", "No"),
     ]
     CSS = """
     QuestionScreen { align: center middle; }
@@ -144,9 +140,6 @@ class QuestionScreen(ModalScreen[bool]):
 
     def compose(self) -> ComposeResult:
         yield Static(Text(f"{self.question}  (y/n)"))
-
-    def action_answer(self, answer: bool) -> None:
-        self.dismiss(answer)
 
 
 class NamesScreen(ModalScreen[str]):
@@ -203,7 +196,7 @@ class StatScreen(App[None]):
     def __init__(self, options: StatOptions, allows_actions: bool, shell: list[str]) -> None:
         """Opens the feed before the screen opens, so that its errors stay visible."""
         super().__init__()
-        self.feed = open_feed(options)
+        self.feed = Feed(options)
         self.allows_actions = allows_actions
         self.shell = shell
         self.reading: Reading | None = None
@@ -239,6 +232,8 @@ class StatScreen(App[None]):
     def watch_feed(self) -> None:
         """Follow the open feed in a separate thread."""
         feed = self.feed
+        if feed.monitor is not None:
+            feed.monitor.collects_command_stats = True
         try:
             for reading in feed.readings():
                 if feed is not self.feed or not self.is_running:
@@ -257,8 +252,10 @@ class StatScreen(App[None]):
 
     def show_reading(self, reading: Reading) -> None:
         self.reading = reading
-        names = ", ".join(f"{system.name} ({system.kind or 'not reached yet'})" for system in reading.systems)
-        clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(reading.at))
+        names = ", ".join(
+            f"{system.name} ({system.kind or 'not reached yet'})" for system in reading.sample.systems
+        )
+        clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(reading.sample.at))
         up = sum(row.state != "down" for row in reading.rows)
         state = "" if self.is_unpaused.is_set() else "  paused"
         head = f" {names}   {up} of {len(reading.rows)} servers answer   {clock}{state}"
@@ -326,7 +323,7 @@ class StatScreen(App[None]):
     def show_keys(self, keys: KeyFindings) -> None:
         table = self.query_one("#keys", DataTable)
         table.clear()
-        for what, rows, form in (("big", keys.biggest, size), ("hot", keys.hottest, number)):
+        for what, rows, form in (("big", keys.biggest, size), ("hot", keys.hottest, short)):
             for row in rows:
                 table.add_row(*map(Text, (what, row.name, row.kind, form(row.number), row.address)))
 
@@ -385,10 +382,10 @@ class StatScreen(App[None]):
         table = [
             {
                 "command": cost.name,
-                "calls/s": number(cost.calls),
+                "calls/s": short(cost.calls),
                 "cpu%": share(cost.time_us / 1e4),
-                "mean us": number(cost.time_us / cost.calls),
-                "p99 us": number(cost.p99_us),
+                "mean us": short(cost.time_us / cost.calls),
+                "p99 us": short(cost.p99_us),
             }
             for cost in (self.reading.commands if self.reading else [])
         ]
@@ -416,14 +413,13 @@ class StatScreen(App[None]):
 
     def action_fail_over(self) -> None:
         address, monitor, reading = self.chosen(), self.feed.monitor, self.reading
-        if not self.allows_actions or monitor is None or reading is None or reading.sample is None:
+        if not self.allows_actions or monitor is None or reading is None:
             self.notify("Actions are disabled: start with --allow-actions to fail over.")
             return
-        sample = reading.sample
 
         def act(agreed: bool | None) -> None:
             if agreed:
-                self.promote(monitor, sample, address)
+                self.promote(monitor, reading.sample, address)
 
         self.push_screen(QuestionScreen(f"Make {address} the primary of its shard?"), act)
 
@@ -466,7 +462,7 @@ class StatScreen(App[None]):
         former = self.feed
         try:
             target = parse_target(f"@{name}", former.options.access)
-            self.feed = open_feed(replace(former.options, targets=[target]))
+            self.feed = Feed(replace(former.options, targets=[target]))
         except (TargetError, Unreachable, Refused, SeveralPrimaries, RecordingError) as error:
             self.show_error(error)
             return
@@ -474,13 +470,6 @@ class StatScreen(App[None]):
         self.shown = []
         self.query_one("#servers", DataTable).clear()
         self.watch_feed()
-
-
-def open_feed(options: StatOptions) -> Feed:
-    feed = Feed(options)
-    if feed.monitor is not None:
-        feed.monitor.collects_command_stats = True
-    return feed
 
 
 def line_of(row: Row) -> list[str]:
