@@ -36,6 +36,7 @@ EMPTY: Final = {
     SET: b"(empty set)\n",
     PUSH: b"(empty push)\n",
 }
+LABELS: Final = {ERROR: b"(error) ", INTEGER: b"(integer) ", DOUBLE: b"(double) "}
 MARKS: Final = {MAP: b"#", SET: b"~"}  # the character after the number of an element; else ")"
 NUMBERS: Final = frozenset((INTEGER, DOUBLE, BIG_NUMBER))
 JSON_ESCAPES: Final = {code: f"\\u{code:04x}" for code in range(32)} | {
@@ -87,12 +88,6 @@ def raw(reply: KindReply, between: bytes) -> bytes:
 def standard(reply: KindReply, prefix: bytes) -> bytes:
     """For people: types, quoted bytes and numbered elements. `prefix` indents all lines but the first."""
     kind = reply.kind
-    if kind == ERROR:
-        return b"(error) %b\n" % reply.text
-    if kind == INTEGER:
-        return b"(integer) %b\n" % reply.text
-    if kind == DOUBLE:
-        return b"(double) %b\n" % reply.text
     if kind == STRING:
         return quote(reply.text) + b"\n"
     if kind == NULL:
@@ -100,7 +95,7 @@ def standard(reply: KindReply, prefix: bytes) -> bytes:
     if kind == BOOLEAN:
         return b"(%b)\n" % truth(reply)
     if kind not in EMPTY:
-        return reply.text + b"\n"
+        return LABELS.get(kind, b"") + reply.text + b"\n"
     items = items_of(reply)
     if not items:
         return EMPTY[kind]

@@ -126,31 +126,29 @@ def history_file() -> Path:
     return Path(os.environ.get("REDISCLI_HISTFILE") or Path.home() / ".gossamer_history")
 
 
-class Editor:
-    """Reads the lines of a session."""
+def help_line(text: str) -> str:
+    """The help text for a line: the remaining arguments, and what the command does."""
+    words, last = typed_words(text)
+    name, count = command_help.command_of(words or [last])
+    if not name:
+        return ""
+    summary = command_help.records()[name].get("summary", "")
+    return f"{name.upper()} {command_help.next_arguments(name, words[count:])}  \u2014  {summary}"
 
-    def __init__(self, look: Look, explain: Callable[[str], str]) -> None:
-        """`explain` returns the help text for a line, which is shown at the bottom of the window."""
-        self.explain = explain
-        self.session: PromptSession[str] = PromptSession(
-            completer=CommandCompleter(look),
-            lexer=CommandLexer(),
-            history=LineHistory(history_file()),
-            complete_in_thread=True,
-            enable_history_search=True,
-            bottom_toolbar=self.help_line,
-        )
 
-    def help_line(self) -> str:
-        return self.explain(self.session.default_buffer.document.text_before_cursor)
+def line_reader(look: Look) -> Callable[[str], str]:
+    """A function that prompts for the next line. It raises KeyboardInterrupt for Ctrl-C and EOFError for Ctrl-D."""
+    session: PromptSession[str] = PromptSession(
+        completer=CommandCompleter(look),
+        lexer=CommandLexer(),
+        history=LineHistory(history_file()),
+        complete_in_thread=True,
+        enable_history_search=True,
+        bottom_toolbar=lambda: help_line(session.default_buffer.document.text_before_cursor),
+    )
+    return session.prompt
 
-    def read_line(self, prompt: str) -> str:
-        """Read the next line. Raises KeyboardInterrupt for Ctrl-C and EOFError for Ctrl-D."""
-        return self.session.prompt(prompt)
 
-    def read_answer(self, question: str) -> str:
-        """Like `read_line`, without completion and history.
-
-        The built-in `input` is not used, because it can miss a Ctrl-C just after its prompt.
-        """
-        return PromptSession[str]().prompt(question)
+def read_answer(question: str) -> str:
+    """Read a line without completion and history. The built-in `input` can miss a Ctrl-C just after its prompt."""
+    return PromptSession[str]().prompt(question)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 import termios
 from collections.abc import Callable, Iterator, Sequence
@@ -72,10 +73,7 @@ class TerminalShell(Shell):
 
     def find_completions(self, begin: bytes, key: bytes) -> list[bytes]:
         """Find keys, or fields of the hash `key`, by prefix. Uses a separate connection with a short timeout."""
-        pattern = (
-            b"".join(b"\\" + bytes([c]) if c in b"*?[]\\^" else bytes([c]) for c in begin.strip(b"\"'"))
-            + b"*"
-        )
+        pattern = re.sub(rb"[*?\[\]\\^]", rb"\\\g<0>", begin.strip(b"\"'")) + b"*"
         command: list[Word] = ["HSCAN", key] if key else ["SCAN"]
         found: list[bytes] = []
         cursor = b"0"
@@ -94,17 +92,6 @@ class TerminalShell(Shell):
         except (Unreachable, Refused):
             self.completion_connection = None
         return sorted(found)[:FOUND_MAX]
-
-    def help_line(self, text: str) -> str:
-        """The help text for a line: the remaining arguments, and what the command does."""
-        from gossamer.ops.shell import command_help
-
-        words, last = command_help.typed_words(text)
-        name, count = command_help.command_of(words or [last])
-        if not name:
-            return ""
-        summary = command_help.records()[name].get("summary", "")
-        return f"{name.upper()} {command_help.next_arguments(name, words[count:])}  \u2014  {summary}"
 
     def is_confirmed(self, line: str, ask: Callable[[str], str]) -> bool:
         """Whether the line may run. Asks first if it destroys data or blocks the server."""
@@ -154,13 +141,13 @@ def run_terminal(options: ShellOptions) -> int:
     with terminal_flags(off=termios.ECHO | termios.ICANON | termios.ISIG | termios.IEXTEN):
         shell.write(shell.prompt().encode("utf-8", "surrogateescape"))
         try:
-            from gossamer.ops.shell.terminal import Editor
+            from gossamer.ops.shell.terminal import line_reader, read_answer
         except ImportError:
             pass
         else:
-            editor = Editor(shell.find_completions, shell.help_line)
+            read_line = line_reader(shell.find_completions)
             shell.write(b"\r" if os.environ.get("TERM") == "dumb" else b"\r\x1b[K")
-            return read_lines(shell, editor.read_line, editor.read_answer)
+            return read_lines(shell, read_line, read_answer)
     print_error("\nCompletion and help need prompt_toolkit: pip install 'WHEEL_OR_CLONE[ops]'")
     return read_lines(shell, input, input)
 
