@@ -23,7 +23,7 @@ from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.read_commands import command_name, is_read
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.router import Request
-from gossamer.ops.shell.command_help import records, syntax, tokens
+from gossamer.ops.shell.command_help import command_of, records, syntax, tokens
 from gossamer.resp.reply_reader import ErrorReply
 
 
@@ -113,11 +113,10 @@ def keys_of(router: SourceRouter, words: Sequence[bytes]) -> list[bytes]:
     except Refused as error:
         if error.code() != "NOPERM":
             return []
-        for count in (2, 1):  # fall back on the command docs: is the first argument a key?
-            record = records().get(b" ".join(words[:count]).lower().decode("latin-1"), {})
-            if [each["name"] for each in record.get("arguments", [])[:1]] == ["key"]:
-                return list(words[count : count + 1])
-        return []
+        # Fall back on the command docs: is the first argument a key?
+        name, count = command_of([word.decode("latin-1") for word in words[:2]])
+        arguments = records().get(name, {}).get("arguments", [])
+        return list(words[count : count + 1]) if arguments and arguments[0]["name"] == "key" else []
     return [key for key in as_list(found) if isinstance(key, bytes)]
 
 

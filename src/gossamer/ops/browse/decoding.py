@@ -129,14 +129,12 @@ class TreeBuilder:
                 self.characters += len(value.name)
                 return ["object", [[n, self.node(each, depth + 1)] for n, each in value.parts()], value.name]
             if isinstance(value, Pairs):
-                return ["object", [[self.name(n, depth), self.node(each, depth + 1)] for n, each in value]]
+                members = [[inline(self.node(n, depth + 1)), self.node(each, depth + 1)] for n, each in value]
+                return ["object", members]
             label = [value.label] if isinstance(value, Sequenced) else []
             return ["array", [self.node(each, depth + 1) for each in value], *label]
         finally:
             self.open.remove(id(value))
-
-    def name(self, value: object, depth: int) -> str:
-        return inline(self.node(value, depth + 1))
 
 
 def inline(node: Node) -> str:

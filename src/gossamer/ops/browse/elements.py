@@ -26,6 +26,7 @@ SUSPECT_ELEMENT_BYTES: Final = 1024  # a larger mean element size may be due to 
 SEARCH_S: Final = 0.3
 SEARCH_COUNT: Final = 1000
 ARRAY_LAST_INDEX: Final = (1 << 64) - 2
+SCANS: Final = {"hash": ("HSCAN", 2), "set": ("SSCAN", 1), "zset": ("ZSCAN", 2)}  # with the items per element
 LENGTH_COMMANDS: Final = {
     "string": "STRLEN",
     "hash": "HLEN",
@@ -94,25 +95,27 @@ def number_in(position: str) -> int:
     return int(position)
 
 
+@dataclass
 class Collection:
     """The pages of one key. An empty position is the first page."""
 
-    def __init__(self, key: Key, kind: str, size: Size, confirmed: bool = False) -> None:
-        self.key = key
-        self.kind = kind
-        self.size = size
-        self.confirmed = confirmed
-        self.count = max(1, min(PAGE_ELEMENTS, PAGE_BYTES // max(size.element_bytes(), 1)))
-        self.pattern = b"*"
-        self.descending = False
-        self.read_bytes: float = BLOCKING_BYTES  # the most bytes of hash values that one page reads
+    key: Key
+    kind: str
+    size: Size
+    confirmed: bool = False
+    pattern: bytes = b"*"
+    descending: bool = False
+    read_bytes: float = BLOCKING_BYTES  # the most bytes of hash values that one page reads
+
+    def __post_init__(self) -> None:
+        self.count = max(1, min(PAGE_ELEMENTS, PAGE_BYTES // max(self.size.element_bytes(), 1)))
 
     def page(self, position: str) -> Page:
         if self.kind == "hash":
             return self.hash_page(position)
         self.check_elements()
         if self.kind == "set" or (self.kind == "zset" and self.pattern != b"*"):
-            return self.scan_page(position, self.scan_members)
+            return self.scan_page(position, self.scan)
         readers = {
             "list": self.list_page,
             "zset": self.rank_page,
@@ -163,16 +166,10 @@ class Collection:
             if not cursor or len(elements) >= self.count or time.monotonic() > deadline_s:
                 return Page(elements, f"{cursor}-0-{count}" if cursor else None)
 
-    def scan(self, command: str, cursor: int, count: int, width: int) -> tuple[int, list[Element]]:
+    def scan(self, cursor: int, count: int) -> tuple[int, list[Element]]:
+        command, width = SCANS[self.kind]
         following, items = self.key.call(command, cursor, "MATCH", self.pattern, "COUNT", count)
         return int(following), elements_of(items, width)
-
-    def scan_members(self, cursor: int, count: int) -> tuple[int, list[Element]]:
-        return (
-            self.scan("SSCAN", cursor, count, 1)
-            if self.kind == "set"
-            else self.scan("ZSCAN", cursor, count, 2)
-        )
 
     def scan_fields(self, cursor: int, count: int) -> tuple[int, list[Element]]:
         """Fields without their values, if the server has HSCAN NOVALUES."""
@@ -183,7 +180,7 @@ class Collection:
         if is_short and self.pattern == b"*":
             return 0, elements_of(sorted(self.key.call("HKEYS")), 1)
         self.check_elements()
-        return self.scan("HSCAN", cursor, count, 2)
+        return self.scan(cursor, count)
 
     def hash_page(self, position: str) -> Page:
         self.count = PAGE_ELEMENTS if self.size.has_outliers and not self.confirmed else self.count

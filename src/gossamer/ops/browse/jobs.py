@@ -41,9 +41,6 @@ class Job:
     def work(self) -> None:
         raise NotImplementedError
 
-    def start(self) -> None:
-        threading.Thread(target=self.run, name=type(self).__name__, daemon=True).start()
-
     def run(self) -> None:
         try:
             self.work()
@@ -95,7 +92,7 @@ class Jobs(Generic[J]):
                     raise BrowseError("Other changes are still running; wait for them.")
                 self.drop(oldest)
             self.by_id[job.id] = job
-        job.start()
+        threading.Thread(target=job.run, name=type(job).__name__, daemon=True).start()
         return job
 
     def find(self, is_wanted: Callable[[J], bool]) -> J | None:

@@ -23,7 +23,9 @@ class Pairs(list[tuple[Any, Any]]):
 class Sequenced(list[Any]):
     """The items of a list, tuple or set. `label` names the type, and is empty for a list."""
 
-    label = ""
+    def __init__(self, label: str, items: list[Any]) -> None:
+        super().__init__(items)
+        self.label = label
 
 
 class Symbol(str):
@@ -40,12 +42,6 @@ class Call:
 
     def parts(self) -> Iterator[tuple[str, object]]:
         return ((name, value) for name, value in self.fields.items() if not isinstance(value, list) or value)
-
-
-def sequence(label: str, items: list[Any]) -> Sequenced:
-    found = Sequenced(items)
-    found.label = label
-    return found
 
 
 def pairs_of(items: list[Any]) -> Pairs:
@@ -121,11 +117,11 @@ class StackMachine:
         if name.endswith("GET") or name == "DUP":
             return self.stack[-1] if name == "DUP" else self.memo[argument]
         if name in TUPLE_SIZES:
-            return sequence("tuple", self.pop(TUPLE_SIZES[name]))
+            return Sequenced("tuple", self.pop(TUPLE_SIZES[name]))
         if name in COLLECTIONS:
-            return sequence(COLLECTIONS[name], self.pop_to_mark())
+            return Sequenced(COLLECTIONS[name], self.pop_to_mark())
         if name in ("EMPTY_LIST", "EMPTY_SET"):
-            return sequence("set" if name == "EMPTY_SET" else "", [])
+            return Sequenced("set" if name == "EMPTY_SET" else "", [])
         if name in ("EMPTY_DICT", "DICT"):
             return pairs_of(self.pop_to_mark() if name == "DICT" else [])
         if name in ("GLOBAL", "STACK_GLOBAL"):

@@ -43,27 +43,23 @@ BATCH_KEYS: Final = 200
 STEP_KEYS: Final = 100  # for the scan rate, one step through a large value counts as this many keys
 
 
-def query(router: SourceRouter, db_index: int, commands: Iterable[tuple[bytes, Sequence[Word]]]) -> list[Any]:
+def query(router: SourceRouter, db_index: int, commands: dict[bytes, Sequence[Word]]) -> dict[bytes, Any]:
     """The reply to one command for each key."""
-    requests = [Request(db_index, key, [words]) for key, words in commands]
+    requests = [Request(db_index, key, [words]) for key, words in commands.items()]
     router.run(requests)
-    return [request.replies[0] for request in requests]
+    return {request.key: request.replies[0] for request in requests}
 
 
 def small_keys(router: SourceRouter, db_index: int, kinds: dict[bytes, str]) -> list[bytes]:
     """The keys that DUMP serializes quickly. MEMORY USAGE is sent only for keys known to have few elements."""
     counted = [key for key, kind in kinds.items() if kind in LENGTH_COMMANDS and kind != "string"]
-    lengths = query(router, db_index, ((key, (LENGTH_COMMANDS[kinds[key]], key)) for key in counted))
+    lengths = query(router, db_index, {key: (LENGTH_COMMANDS[kinds[key]], key) for key in counted})
     long = {
-        k for k, n in zip(counted, lengths, strict=True) if not isinstance(n, int) or n > EXACT_MAX_ELEMENTS
+        key for key, length in lengths.items() if not isinstance(length, int) or length > EXACT_MAX_ELEMENTS
     }
     short = [key for key in kinds if key not in long]
-    sizes = query(router, db_index, ((key, ("MEMORY", "USAGE", key, "SAMPLES", 0)) for key in short))
-    return [
-        key
-        for key, size in zip(short, sizes, strict=True)
-        if isinstance(size, int) and size <= STRING_MAX_BYTES
-    ]
+    sizes = query(router, db_index, {key: ("MEMORY", "USAGE", key, "SAMPLES", 0) for key in short})
+    return [key for key, size in sizes.items() if isinstance(size, int) and size <= STRING_MAX_BYTES]
 
 
 class Comparison(Job):
@@ -112,15 +108,16 @@ class Comparison(Job):
             self.counts.update(row[2] for row in rows)
 
     def verdicts(self, db_index: int, keys: list[bytes]) -> Iterator[tuple[bytes, str, str]]:
-        ours = query(self.backup, db_index, ((key, ("TYPE", key)) for key in keys))
+        ours = query(self.backup, db_index, {key: ("TYPE", key) for key in keys})
         try:
-            theirs = query(self.live, db_index, ((key, ("TYPE", key)) for key in keys))
+            theirs = query(self.live, db_index, {key: ("TYPE", key) for key in keys})
         except NoDatabase as error:
             self.walks[1].note(f"Keys of the backup count as missing: {error}")
-            theirs = [b"none"] * len(keys)
+            theirs = dict.fromkeys(keys, b"none")
         on_both: dict[bytes, str] = {}
         missing: dict[bytes, str] = {}
-        for key, backup_kind, live_kind in zip(keys, ours, theirs, strict=True):
+        for key in keys:
+            backup_kind, live_kind = ours[key], theirs[key]
             if isinstance(live_kind, ErrorReply):
                 if live_kind.code() != b"NOPERM":
                     raise Refused(self.live.owner_of(key), live_kind)
@@ -131,8 +128,7 @@ class Comparison(Job):
                 (missing if live_kind == b"none" else on_both)[key] = backup_kind.decode("latin-1")
             else:
                 yield key, CHANGED, backup_kind.decode("latin-1")
-        ttls = query(self.backup, db_index, ((key, ("PTTL", key)) for key in missing))
-        for key, ttl_ms in zip(missing, ttls, strict=True):
+        for key, ttl_ms in query(self.backup, db_index, {key: ("PTTL", key) for key in missing}).items():
             yield key, EXPIRED if 0 <= ttl_ms <= self.age_ms(key) else MISSING, missing[key]
         small = small_keys(self.live, db_index, on_both)
         small = small_keys(self.backup, db_index, {key: on_both[key] for key in small})

@@ -218,8 +218,7 @@ def editable(key: Key, kind: str, name: bytes) -> Document:
 
 
 def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Document:
-    collection = Collection(key, kind, size, request.confirmed)
-    collection.pattern, collection.descending = request.pattern, request.descending
+    collection = Collection(key, kind, size, request.confirmed, request.pattern, request.descending)
     elements, following = collection.page(request.position)
     rows = [
         {
@@ -232,9 +231,8 @@ def collection_page(key: Key, kind: str, size: Size, request: PageRequest) -> Do
     ]
     if kind == "hash" and elements:
         names = [element.name for element in elements]
-        for row, ttl_ms in zip(
-            rows, key.call_if_available("HPTTL", "FIELDS", len(names), *names) or (), strict=False
-        ):
+        ttls = key.call_if_available("HPTTL", "FIELDS", len(names), *names) or ()
+        for row, ttl_ms in zip(rows, ttls, strict=False):
             row["ttl_ms"] = ttl_ms if ttl_ms >= 0 else None
     document: Document = {"rows": rows, "next": following}
     if kind == "stream":
