@@ -17,7 +17,7 @@ from prompt_toolkit.document import Document
 from campaigns.shells import Person, resize, run_here
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.shell.shell import ShellOptions
-from gossamer.ops.shell.terminal import CommandCompleter, LineHistory
+from gossamer.ops.shell.terminal import CommandCompleter, LineHistory, help_line
 from gossamer.ops.shell.terminal_shell import TerminalShell
 from gossamer.ops.shell.value_view import explain
 from support.servers import ServerProcess, wait_until
@@ -52,10 +52,10 @@ def test_commands_options_keys_and_fields_are_completed(shell):
 
 
 def test_the_next_argument_is_hinted(shell):
-    assert shell.help_line("set ").startswith("SET key value ")
-    assert shell.help_line("set k ").startswith("SET value ")
-    assert shell.help_line("set k v EX ").startswith("SET seconds ")
-    assert shell.help_line("nosuch ") == ""
+    assert help_line("set ").startswith("SET key value ")
+    assert help_line("set k ").startswith("SET value ")
+    assert help_line("set k v EX ").startswith("SET seconds ")
+    assert help_line("nosuch ") == ""
 
 
 def test_destructive_commands_ask_for_confirmation(shell):

@@ -137,7 +137,7 @@ def test_a_mixed_cluster_is_shown_right_through_kill_failover_and_reshard() -> N
             )
             nodes = watching.nodes()
             assert (nodes[new].shard, nodes[old].shard) == (1, 1) and not nodes[old].slots
-            assert watching.last is not None and watching.last.systems[0].uncovered_slots == 0
+            assert watching.last is not None and watching.last.sample.systems[0].uncovered_slots == 0
 
             source, target = cluster.nodes[1], cluster.nodes[2]
             for node in (target, source):
@@ -154,7 +154,7 @@ def test_servers_that_were_merely_named_are_not_mistaken_for_one_system() -> Non
         other.client().call("SET", "a", "1")
         with Watching(target_of(one), target_of(other)) as watching:
             reading = watching.look()
-            assert [system.kind for system in reading.systems] == ["single", "single"]
+            assert [system.kind for system in reading.sample.systems] == ["single", "single"]
             assert reading.columns["keys"] == 1 and not reading.alerts
 
 

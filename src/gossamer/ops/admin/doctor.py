@@ -324,7 +324,7 @@ def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
 
 
 def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
-    kind = next((s.kind for s in evidence.reading.systems if s.name == node.system), "single")
+    kind = next((s.kind for s in sample_of(evidence).systems if s.name == node.system), "single")
     mine = [n for n in nodes if (n.system, n.shard, n.role) == (node.system, node.shard, REPLICA)]
     if not mine:
         if (kind == "cluster" and not node.slots) or node.status.guard_refuses_replicas:
