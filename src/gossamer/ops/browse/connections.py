@@ -11,8 +11,7 @@ import hashlib
 from typing import Final
 
 from gossamer.ops.browse.text import clipped
-from gossamer.ops.common.client import TIMEOUT_S, Connection, Reply
-from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.client import Connection, Reply
 from gossamer.resp.reply_reader import DEPTH_MAX, LINE_MAX_BYTES, ErrorReply
 
 STRING_MAX_BYTES: Final = 1 << 20
@@ -33,11 +32,9 @@ class ClippedList(list[Reply]):
 
 
 class ClippingConnection(Connection):
-    def __init__(self, address: Address, access: Access | None = None, timeout_s: float = TIMEOUT_S) -> None:
-        self.buffer = b""
-        self.position = 0
-        self.bytes_left = self.elements_left = 0
-        super().__init__(address, access, timeout_s)
+    buffer = b""
+    position = 0
+    bytes_left = elements_left = 0  # what may still be kept of the current reply
 
     def set_timeout(self, timeout_s: float | None) -> None:
         """Set the timeout, capped at REPLY_TIMEOUT_S because a user is waiting for the page."""

@@ -59,10 +59,6 @@ class SharedProgress(Progress):
 DONE: list[Any] = []  # in a worker process: the counter that all workers share
 
 
-def set_counter(done: Any) -> None:
-    DONE[:] = [done]
-
-
 def sum_unit(unit: Unit, request: ReportRequest) -> dict[str, object]:
     return sum_source(
         file_source(unit.path), request, SharedProgress(DONE[0], unit.shares), unit.share, unit.shares
@@ -110,7 +106,7 @@ def add_in_parallel(
     workers = min(jobs or usable_cores(), len(units))
     with (
         progress.showing(title, total_bytes),
-        ProcessPoolExecutor(workers, context, set_counter, (done,)) as pool,
+        ProcessPoolExecutor(workers, context, DONE.append, (done,)) as pool,
     ):
         names = {pool.submit(sum_unit, unit, request): unit.path for unit in units}
         try:
