@@ -51,7 +51,7 @@ def test_commands_options_keys_and_fields_are_completed(shell):
     assert "KEEPTTL" in completed(shell, "set user:1 v k")
 
 
-def test_the_next_argument_is_hinted(shell):
+def test_the_next_argument_is_hinted():
     assert help_line("set ").startswith("SET key value ")
     assert help_line("set k ").startswith("SET value ")
     assert help_line("set k v EX ").startswith("SET seconds ")
