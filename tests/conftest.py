@@ -4,6 +4,7 @@ GOSSAMER_TEST_MODE is compiled, interpreted or installed (either); the run refus
 GOSSAMER_REQUIRE_PEERS=1 turns every skipped comparison with a peer into a failure.
 """
 
+import gc
 import os
 import re
 import shutil
@@ -17,7 +18,9 @@ from hypothesis.internal.conjecture import providers
 
 from gossamer.base import build
 from gossamer.base.compat import Compat
+from support.fork_server import ForkServer
 from support.programs import OPTIONAL, absent_program
+from support.servers import ServerProcess, server_environment
 
 pytest_plugins = ["support.fixtures"]
 
@@ -29,6 +32,7 @@ if hasattr(providers, "_local_constants") and "GOSSAMER_EXAMPLES" not in os.envi
     providers._get_local_constants = lambda: providers._local_constants
 
 PEERS = ("redis-server", "redis-cli", "redis-benchmark", "valkey-server", "node")
+FORK_SERVER = ForkServer(server_environment())
 
 
 def peers_required() -> bool:
@@ -71,6 +75,23 @@ def directory_left_as_found() -> Iterator[None]:
     before = os.getcwd()
     yield
     os.chdir(before)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def forked_servers(request: pytest.FixtureRequest) -> None:
+    """The tests in server/ are about the process itself, so each of their servers gets a new interpreter."""
+    ServerProcess.fork_server = None if request.path.parent.name == "server" else FORK_SERVER
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector away from the millions of objects that last as long as the run."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import gossamer
+from support.fork_server import ForkedProcess, ForkServer
 from support.wire import Argument, Reply, WireClient, parse_info
 
 T = TypeVar("T")
@@ -126,11 +127,19 @@ def program_of(kind: str) -> list[str]:
     return [path]
 
 
+def server_environment() -> dict[str, str]:
+    path = dict.fromkeys(
+        [str(PACKAGE_ROOT), *filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))]
+    )
+    return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
+
+
 class ServerProcess:
     """One running server. `port`, `directory` and `log` are where to find it."""
 
     start_timeout_s = START_TIMEOUT_S
     start_poll_s = 0.01
+    fork_server: ForkServer | None = None  # set by conftest.py
 
     def __init__(
         self,
@@ -146,7 +155,7 @@ class ServerProcess:
         self._owns_directory = directory is None
         self.directory = directory or Path(tempfile.mkdtemp(prefix=f"{kind}-"))
         self.log = self.directory / "server.log"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | ForkedProcess | None = None
         if start:
             self.start()
 
@@ -164,15 +173,19 @@ class ServerProcess:
 
     def start(self) -> None:
         """Start and wait until it answers."""
-        environment = dict(os.environ)
-        environment["PYTHONPATH"] = os.pathsep.join(
-            [str(PACKAGE_ROOT), *filter(None, [environment.get("PYTHONPATH")])]
-        )
+        words, environment = self.command_line(), server_environment()
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                self.command_line(), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                cwd=self.directory, env=environment,
-            )  # fmt: skip
+            if self.fork_server is not None and self.fork_server.can_start(words, environment):
+                self.process = self.fork_server.start(words, environment, self.directory, log.fileno())
+            else:
+                self.process = subprocess.Popen(
+                    words,
+                    stdin=subprocess.DEVNULL,
+                    stdout=log,
+                    stderr=log,
+                    cwd=self.directory,
+                    env=environment,
+                )
         atexit.register(self._kill)
         deadline = time.monotonic() + self.start_timeout_s
         while not self.answers():

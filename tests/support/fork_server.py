@@ -1,0 +1,142 @@
+"""Starts Gossamer servers for tests by forking a process that has already imported the server.
+
+Imports are nine tenths of a server's start, and the suite starts thousands. A forked server runs `gossamer.__main__`
+with its own arguments, environment, directory and log. Tests of the process itself (its title, memory, start and
+restart) need a new interpreter; conftest.py decides which tests fork.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import runpy
+import select
+import signal
+import socket
+import subprocess
+import sys
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+COMMAND = [sys.executable, "-m", "gossamer"]
+READ_AT_START = ("PYTHON", "LD_", "MALLOC_", "LANG", "LC_", "TZ")  # by the interpreter or the C library
+# Each has its own hash seed. They take turns, so that a primary and its replicas iterate over sets in different orders.
+TEMPLATES = 3
+
+
+class ForkedProcess:
+    """The part of `subprocess.Popen` that tests use. The process's parent reports its pid, then its exit status."""
+
+    def __init__(self, args: Sequence[str], reports: socket.socket) -> None:
+        self.args = args
+        self.reports = reports
+        self.returncode: int | None = None
+        self.pid = self.next_report()
+
+    def next_report(self) -> int:
+        report = self.reports.recv(4, socket.MSG_WAITALL)
+        assert len(report) == 4, f"the parent of {self.args} has ended"
+        return int.from_bytes(report, "big", signed=True)
+
+    def poll(self) -> int | None:
+        with suppress(subprocess.TimeoutExpired):
+            self.wait(0)
+        return self.returncode
+
+    def wait(self, timeout: float | None = None) -> int:
+        if self.returncode is None:
+            poller = select.poll()
+            poller.register(self.reports, select.POLLIN)
+            if not poller.poll(None if timeout is None else timeout * 1000):
+                raise subprocess.TimeoutExpired(self.args, timeout or 0)
+            self.returncode = self.next_report()
+            self.reports.close()
+        return self.returncode
+
+    def send_signal(self, number: int) -> None:
+        if self.poll() is None:
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+    def terminate(self) -> None:
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+
+class ForkServer:
+    """The template processes for one environment. They end with this process."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self.environment = environment
+        self.templates: deque[tuple[socket.socket, subprocess.Popen[bytes]]] = deque()
+
+    def can_start(self, args: Sequence[str], environment: Mapping[str, str]) -> bool:
+        names = [name for name in {*environment, *self.environment} if name.startswith(READ_AT_START)]
+        is_same = all(environment.get(name) == self.environment.get(name) for name in names)
+        return is_same and list(args[:3]) == COMMAND and args[3] in ("serve", "sentinel")
+
+    def start(
+        self, args: Sequence[str], environment: Mapping[str, str], directory: Path, log: int
+    ) -> ForkedProcess:
+        if len(self.templates) < TEMPLATES:
+            ours, theirs = socket.socketpair()
+            with theirs:
+                command = [sys.executable, "-P", __file__]
+                self.templates.appendleft(
+                    (ours, subprocess.Popen(command, stdin=theirs, env=self.environment, cwd="/"))
+                )
+        requests = self.templates[0][0]
+        self.templates.rotate(-1)
+        ours, theirs = socket.socketpair()
+        with theirs:
+            socket.send_fds(requests, [b"."], [theirs.fileno(), log])
+        ours.sendall(json.dumps([list(map(str, args)), dict(environment), str(directory)]).encode() + b"\n")
+        return ForkedProcess(args, ours)
+
+
+def fork_for_each_request() -> tuple[list[str], dict[str, str], str, int]:
+    """Returns only in a new server's process: its arguments, environment, directory and log."""
+    requests = socket.socket(fileno=0)
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    while descriptors := socket.recv_fds(requests, 1, 2)[1]:
+        reports, log = socket.socket(fileno=descriptors[0]), descriptors[1]
+        with reports:
+            if os.fork() == 0:
+                requests.close()
+                os.set_inheritable(os.open(os.devnull, os.O_RDONLY), True)  # becomes standard input
+                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                with reports.makefile("rb") as request:
+                    args, environment, directory = json.loads(request.readline())
+                if (pid := os.fork()) == 0:
+                    return args, environment, directory, log
+                signal.signal(signal.SIGINT, signal.SIG_IGN)
+                with suppress(OSError):  # the tests have ended
+                    reports.sendall(pid.to_bytes(4, "big"))
+                    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+                    reports.sendall(status.to_bytes(4, "big", signed=True))
+                os._exit(0)
+        os.close(log)
+    sys.exit(0)
+
+
+def main() -> None:
+    from gossamer.cli.main import load_server
+
+    load_server()
+    args, environment, directory, log = fork_for_each_request()
+    os.dup2(log, 1)
+    os.dup2(log, 2)
+    os.close(log)
+    os.chdir(directory)
+    os.environ.clear()
+    os.environ.update(environment)
+    sys.orig_argv, sys.argv = args, args[2:]
+    runpy.run_module("gossamer", run_name="__main__", alter_sys=True)
+
+
+if __name__ == "__main__":
+    main()
