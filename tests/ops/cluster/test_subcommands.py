@@ -58,6 +58,8 @@ def test_create_names_the_nodes_that_cannot_reach_each_other(nodes: ClusterOfPro
         status, output, _ = run(["create", *words, "--yes", "--wait", "4"])
         assert status == 1 and time.monotonic() - started_s < 60, "the default of --wait"
         assert f"cannot reach 127.0.0.1:{again.port} on its bus port {wrong_bus[1]}" in output
+        lines = [line for line in output.splitlines() if "cannot reach" in line]
+        assert len(lines) == len(set(lines)), "a node with two handshakes is named once"
 
 
 def test_a_cluster_grows_is_balanced_restarted_and_forgets_dead_nodes(

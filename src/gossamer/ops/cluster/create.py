@@ -336,19 +336,18 @@ def knows_all(member: Member, others: Sequence[Member]) -> bool:
 
 def unreachable_pairs(members: Sequence[Member]) -> list[str]:
     """Each node that cannot reach another one's bus port. Nodes that only wait for gossip are left out."""
-    lines = []
-    for member in members:
-        for node in member.known:
-            if node.is_connected and "handshake" not in node.flags:
-                continue
-            bus = node.bus_port or node.address.port + 10000
-            lines.append(f"{member} cannot reach {node.address} on its bus port {bus}")
+    lines = [
+        f"{member} cannot reach {node.address} on its bus port {node.bus_port or node.address.port + 10000}"
+        for member in members
+        for node in member.known
+        if not node.is_connected or "handshake" in node.flags
+    ]
     if not lines:
         for member in members:
             missing = [str(other) for other in members if not knows_all(member, [other])]
             if missing:
                 lines.append(f"{member} does not know {', '.join(missing)}")
-    return lines
+    return list(dict.fromkeys(lines))  # a node may have several handshakes with one address
 
 
 def replicate(session: Session, replica: Member, primary_id: str) -> None:
