@@ -11,7 +11,7 @@ import pytest
 
 from gossamer.ops.cluster.create import interleave_hosts, spread
 from gossamer.ops.cluster.key_mover import BatchSizer
-from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json, moves_to_journal
+from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json
 from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
 from gossamer.ops.cluster.reshard import TRIES, ask_count, choose_slots
 from gossamer.ops.cluster.view import Member, ranges_text
@@ -90,7 +90,7 @@ def test_the_pace_follows_how_long_keys_take(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_a_journal_is_found_by_the_same_arguments_until_the_work_is_done(tmp_path: Path, capsys) -> None:
     moves = [Move(1, "a", "b"), Move(2, "a", "b"), Move(9, "a", "c")]
-    Journal("reshard", ["x"], str(tmp_path)).write({"moves": moves_to_journal(moves)})
+    Journal("reshard", ["x"], str(tmp_path)).write_moves(moves)
     assert capsys.readouterr().err == ""
     assert Journal("reshard", ["y"], str(tmp_path)).read() == {}
     found = Journal("reshard", ["x"], str(tmp_path))

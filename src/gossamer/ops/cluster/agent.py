@@ -12,6 +12,7 @@ connections, so a killed agent leaves nothing behind.
 from __future__ import annotations
 
 import math
+import re
 import secrets
 import time
 from collections.abc import Iterable
@@ -208,12 +209,8 @@ class Agent:
         mine = f"{NAME}:{self.token}"
         for member in self.state.members:
             member.call("CLIENT", "SETNAME", mine)
-        others = set()
-        for member in self.state.members:
-            for line in text_of(member.call("CLIENT", "LIST")).split("\n"):
-                name = next((word[5:] for word in line.split(" ") if word.startswith("name=")), "")
-                if name.startswith(f"{NAME}:") and name != mine:
-                    others.add(name)
+        clients = "\n".join(text_of(member.call("CLIENT", "LIST")) for member in self.state.members)
+        others = set(re.findall(rf" name=({NAME}:\S*)", clients)) - {mine}
         if others and min(others) < mine:
             self.release_lock()
         return not others

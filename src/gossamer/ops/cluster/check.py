@@ -120,8 +120,7 @@ def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
     session.print_line(f">>> Performing Cluster Check (using node {view.members[0]})")
     if not quiet:
         for member in view.members:
-            for line in describe(view, member):
-                session.print_line(line)
+            session.print_line("\n".join(describe(view, member)))
     if view.agrees():
         session.print_line("[OK] All nodes agree about slots configuration.")
     else:

@@ -223,17 +223,14 @@ def spread(
 def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
     on_same_machine = sum(replica.machine == primary.machine for replica, primary in attached)
     siblings = len(attached) - len({(replica.machine, primary.node_id) for replica, primary in attached})
-    if not on_same_machine and not siblings:
+    if on_same_machine:
+        problem = f"are in the same host as their {session.primary}"
+    elif siblings:
+        problem = f"of the same {session.primary} are in the same host"
+    else:
         return
     session.print_line(f">>> Trying to optimize {session.replicas} allocation for anti-affinity")
-    if on_same_machine:
-        session.print_line(
-            f"[WARNING] Some {session.replicas} are in the same host as their {session.primary}"
-        )
-    else:
-        session.print_line(
-            f"[WARNING] Some {session.replicas} of the same {session.primary} are in the same host"
-        )
+    session.print_line(f"[WARNING] Some {session.replicas} {problem}")
 
 
 def report_role_plan(session: Session, view: ClusterView, role_plan: RolePlan) -> None:
@@ -301,8 +298,7 @@ def wait_to_join(
         meet_all(newcomers, all_nodes)
 
     def all_know_all() -> bool:
-        for member in all_nodes:
-            member.read()
+        ClusterView(all_nodes).reread()
         return all(knows_all(member, all_nodes) for member in all_nodes)
 
     if is_shown:

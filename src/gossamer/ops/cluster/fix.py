@@ -96,12 +96,8 @@ class Fixer:
         """
         product, version, _ = product_of(member)
         others = [other for other in self.view.primaries() if other is not member]
-        if (
-            product != "redis"
-            or int(version.partition(".")[0]) < 8
-            or self.session.options.dry_run
-            or not others
-        ):
+        hides_keys = product == "redis" and int(version.partition(".")[0]) >= 8
+        if not hides_keys or self.session.options.dry_run or not others:
             return member.counts(slots)
         hidden = sorted(set(slots) - member.slots() - set(member.me.importing))
         owners = self.view.owners()
@@ -292,8 +288,7 @@ class Fixer:
         if not self.session.options.dry_run:
             self.claim_slot(slot, owner)
             owner.me.slots.append((slot, slot))
-            if strays:
-                self.move_keys_to_owner(slot, owner, strays)
+            self.move_keys_to_owner(slot, owner, strays)
 
     def replace_lost(self, node: DiscoveredNode) -> None:
         """Promote a replica of a dead primary: the best way to cover the slots, because the replica has the keys."""

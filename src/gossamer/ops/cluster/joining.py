@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.create import interleave_hosts, knows_all
@@ -47,16 +46,14 @@ MOVES_AT_ONCE: Final = 512  # then the state is examined again
 
 def next_step(state: State, wanted: DesiredLayout) -> Step | None:
     """The next thing to do; None if everything is as wanted."""
-    clusters = [family for family in families(state.members) if family.has_slots()]
+    clusters = [family for family in families(state.members) if any(n.slots for m in family for n in m.known)]
     if len(clusters) > 1:
-        names = " and ".join(str(family.members[0]) for family in clusters)
+        names = " and ".join(str(family[0]) for family in clusters)
         return Wait(f"there are two clusters, that of {names}: neither is touched")
-    is_ours = set(clusters[0].ids) if clusters else set()
+    is_ours = {member.node_id for family in clusters for member in family}
     members = [m for m in state.members if m.node_id in is_ours or m.node_id not in state.with_keys]
-    if not clusters:
-        reason = reason_to_wait(state, members, wanted)
-        if reason:
-            return Wait(reason)
+    if not clusters and (reason := reason_to_wait(state, members, wanted)):
+        return Wait(reason)
     pairs = unconnected_pairs(state, members)
     if pairs:
         met = {other for _, other in pairs}
@@ -98,26 +95,16 @@ def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayou
 # -- families -----------------------------------------------------------------------------------------------
 
 
-@dataclass
-class Family:
-    """Nodes that know each other, directly or indirectly. It is enough if one of two nodes knows the other."""
-
-    members: list[Member]
-    ids: set[str]
-
-    def has_slots(self) -> bool:
-        return any(node.slots for member in self.members for node in member.known)
-
-
-def families(members: Sequence[Member]) -> list[Family]:
-    found: list[Family] = []
+def families(members: Sequence[Member]) -> list[list[Member]]:
+    """Group nodes that know each other, directly or indirectly. It is enough if one of two nodes knows the other."""
+    known = {m.node_id: {node.node_id for node in m.known if "handshake" not in node.flags} for m in members}
+    found: list[list[Member]] = []
     for member in members:
-        known = {node.node_id for node in member.known if "handshake" not in node.flags}
-        family = Family([member], known | {member.node_id})
-        for other in [other for other in found if other.ids & family.ids]:
-            family.members = other.members + family.members
-            family.ids |= other.ids
-            found.remove(other)
+        family = [member]
+        for other in list(found):
+            if any(known[each.node_id] & known[member.node_id] for each in other):
+                family = other + family
+                found.remove(other)
         found.append(family)
     return found
 

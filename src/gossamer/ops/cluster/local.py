@@ -58,7 +58,9 @@ def run_up(
             )
     options.seeds, options.yes = addresses, True
     layout = replace(layout, durability="")  # the nodes got it as an argument
-    status = run_create(session, layout) if is_lone(session, addresses[0]) else wait_until_ok(session)
+    first = join_member(session, addresses[0])
+    first.connection.close()
+    status = run_create(session, layout) if len(first.known) == 1 else wait_until_ok(session)
     nodes = " ".join(map(str, addresses[:shards]))
     session.print_line(
         f"[OK] Up: {nodes}\nconnect:  gossamer cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
@@ -116,12 +118,6 @@ def pid_in(directory: Path) -> str:
         return (directory / "pid").read_text(encoding="ascii").strip()
     except OSError:
         return ""
-
-
-def is_lone(session: Session, address: Address) -> bool:
-    member = join_member(session, address)
-    member.connection.close()
-    return len(member.known) == 1
 
 
 def wait_until_ok(session: Session) -> int:

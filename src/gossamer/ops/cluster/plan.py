@@ -159,15 +159,14 @@ class Journal:
                 f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
             )
 
+    def write_moves(self, moves: Sequence[Move]) -> None:
+        self.write({"moves": [asdict(move) for move in moves]})
+
     def end(self) -> None:
         """Remove the journal: the work is done."""
         if self.path is not None and not is_dry_run():
             with suppress(OSError):
                 self.path.unlink(missing_ok=True)
-
-
-def moves_to_journal(moves: Sequence[Move]) -> list[dict[str, object]]:
-    return [asdict(move) for move in moves]
 
 
 def moves_from_journal(content: object) -> list[Move]:

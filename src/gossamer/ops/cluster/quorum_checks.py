@@ -91,6 +91,21 @@ def wait_for_spare_member(session: Session, view: ClusterView, member: Member) -
     )
 
 
+def wait_to_rejoin(session: Session, view: ClusterView, member: Member) -> None:
+    """Wait until a restarted member of a shard with `durability quorum` confirms writes again."""
+    primary = serving_primary_of(view, member)
+    if not quorum_of(member).state:
+        raise Stop(f"[ERR] {member} came back without durability quorum, so no other node is restarted.")
+
+    def is_counted(status: QuorumStatus) -> bool:
+        member_id = quorum_of(member).member_id
+        online = [each.member_id for each in status.members if each not in status.offline()]
+        return status.is_serving and member_id in online
+
+    if primary is not None:
+        require_status(session, primary, is_counted, f"{member} is back, but confirms no writes")
+
+
 def refuse_needed_member(session: Session, view: ClusterView, member: Member) -> None:
     """Raise Stop unless this running node can be removed from the shard's quorum permanently."""
     primary = serving_primary_of(view, member)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, key_sizes, moves_to_journal
+from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, key_sizes
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
@@ -77,7 +77,7 @@ def move_batches(mover: Mover, batches: list[list[Move]], journal: Journal) -> i
     session, view = mover.session, mover.view
     moves = [move for batch in batches for move in batch]
     report_moves(session, view, moves)
-    journal.write({"moves": moves_to_journal(moves)})
+    journal.write_moves(moves)
     for batch in batches:
         source, target = mover.ends(batch[0])
         session.print_line(f"Moving {len(batch)} slots from {source} to {target}")

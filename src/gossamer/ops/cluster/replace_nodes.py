@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
 from typing import Final
 
@@ -87,13 +87,11 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
 def live_seed(session: Session, seeds: Sequence[Address]) -> Address:
     """An address whose node belongs to the cluster: old nodes may have left, and new ones not yet joined."""
     for seed in seeds:
-        try:
+        with suppress(Unreachable, Refused, NoCluster):
             member = join_member(session, seed)
-        except (Unreachable, Refused, NoCluster):
-            continue
-        member.connection.close()
-        if any(node.slots for node in member.known):
-            return seed
+            member.connection.close()
+            if any(node.slots for node in member.known):
+                return seed
     raise Stop("[ERR] None of the nodes that were named belongs to the cluster.")
 
 

@@ -11,15 +11,7 @@ from itertools import islice
 from typing import Final
 
 from gossamer.ops.cluster.check import check, describe
-from gossamer.ops.cluster.plan import (
-    Journal,
-    MigrationOptions,
-    Move,
-    cost_of,
-    moves_from_journal,
-    moves_json,
-    moves_to_journal,
-)
+from gossamer.ops.cluster.plan import Journal, MigrationOptions, Move, cost_of, moves_from_journal, moves_json
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, settled_view
@@ -92,7 +84,7 @@ def after_failovers(view: ClusterView, owners: dict[int, list[Member]], move: Mo
 def carry_out(mover: Mover, moves: Sequence[Move], journal: Journal) -> int:
     """Make the moves, and keep them in the journal meanwhile."""
     if not journal.read():
-        journal.write({"moves": moves_to_journal(moves)})
+        journal.write_moves(moves)
     mover.carry_out(moves)
     journal.end()
     mover.session.document["moved"] = len(moves)

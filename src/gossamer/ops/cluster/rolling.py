@@ -15,17 +15,11 @@ from gossamer.base.info import key_count
 from gossamer.ops.cluster.best_copy import is_volatile, refuse_worse_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import RESUME, Journal
-from gossamer.ops.cluster.quorum_checks import (
-    quorum_of,
-    require_status,
-    serving_primary_of,
-    wait_for_spare_member,
-)
+from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_spare_member, wait_to_rejoin
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, open_view
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.replication import best_replica, status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.waiting import wait_for
@@ -82,33 +76,16 @@ def refuse_unsaved(member: Member) -> None:
         raise Stop(f"[ERR] {member} would restart without durability quorum: run CONFIG REWRITE on it first.")
 
 
-def wait_to_rejoin(session: Session, view: ClusterView, member: Member) -> None:
-    """Wait until a restarted member of a shard with `durability quorum` confirms writes again."""
-    primary = serving_primary_of(view, member)
-    if not quorum_of(member).state:
-        raise Stop(f"[ERR] {member} came back without durability quorum, so no other node is restarted.")
-
-    def is_counted(status: QuorumStatus) -> bool:
-        member_id = quorum_of(member).member_id
-        online = [each.member_id for each in status.members if each not in status.offline()]
-        return status.is_serving and member_id in online
-
-    if primary is not None:
-        require_status(session, primary, is_counted, f"{member} is back, but confirms no writes")
-
-
 def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
     if done:
         session.print_line(f">>> Resuming: {done} nodes are restarted already.")
     for number, member in enumerate(order, 1):
-        how = "replica"
-        if member.is_primary:
-            has_replica = bool(view.replicas_of(member.node_id))
-            how = (
-                "primary; a replica takes over first"
-                if has_replica
-                else "primary WITHOUT a replica: its slots pause"
-            )
+        if not member.is_primary:
+            how = "replica"
+        elif view.replicas_of(member.node_id):
+            how = "primary; a replica takes over first"
+        else:
+            how = "primary WITHOUT a replica: its slots pause"
         session.print_line(f"  {number}. {member} ({how})")
     session.document["order"] = [str(member) for member in order]
 

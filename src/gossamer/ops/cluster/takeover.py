@@ -80,10 +80,9 @@ def is_linked(member: Member, other: Member) -> bool:
 
 
 def has_later_epoch(voter: Member, successor: Member) -> bool:
-    try:
+    with suppress(Refused):  # the user may lack permission for CLUSTER INFO
         return voter.figure("cluster_current_epoch") > successor.figure("cluster_current_epoch")
-    except Refused:  # the user may lack permission for CLUSTER INFO
-        return False
+    return False
 
 
 def share_of_votes(view: ClusterView, successor: Member) -> float:
@@ -219,11 +218,10 @@ class Takeover:
 
     def is_pending(self) -> bool:
         """Whether the successor is still a replica. False if that cannot be determined."""
-        try:
+        with suppress(Refused):
             self.successor.read()
-        except Refused:
-            return False
-        return not self.successor.is_primary
+            return not self.successor.is_primary
+        return False
 
     def failure(self, problem: str) -> Stop:
         if self.successor.is_primary:

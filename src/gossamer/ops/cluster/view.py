@@ -48,13 +48,12 @@ def address_at(text: str) -> Address:
 
 def ip_of(address: Address) -> str:
     """The IP address of a host: CLUSTER MEET accepts no names."""
-    try:
+    with suppress(ValueError):
         return str(ipaddress.ip_address(address.host))
-    except ValueError:
-        try:
-            return str(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)[0][4][0])
-        except OSError as error:
-            raise Unreachable(address, error.strerror or str(error)) from None
+    try:
+        return str(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)[0][4][0])
+    except OSError as error:
+        raise Unreachable(address, error.strerror or str(error)) from None
 
 
 def slots_of(node: DiscoveredNode) -> list[int]:
