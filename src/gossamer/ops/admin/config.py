@@ -166,13 +166,14 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
 
 
 def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, wanted: Settings) -> None:
+    system = opened.system
     settings = {str(server): server.settings() for server in opened.servers}
     warnings = [
         f"{stale} Run `gossamer config set TARGET masterauth ...`."
-        for stale in stale_logins(opened.system, settings, target.access, session.connect)
+        for stale in stale_logins(system.kind, system.shards, settings, target.access, session.connect)
     ]
-    if "requirepass" in wanted and opened.system.sentinels:
-        name = opened.system.sentinel_name
+    if "requirepass" in wanted and system.sentinels:
+        name = system.sentinel_name
         warnings.append(f"Each Sentinel needs the new password too: SENTINEL SET {name} auth-pass ...")
     session.document["warnings"] = warnings
     for warning in warnings:

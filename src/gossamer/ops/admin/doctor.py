@@ -20,23 +20,17 @@ from gossamer.ops.admin.quorum_findings import QUORUM_KINDS, quorum_findings
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
-from gossamer.ops.common.discovery import (
-    Connect,
-    DiscoveredNode,
-    SeveralPrimaries,
-    System,
-    as_list,
-    parse_nodes,
-)
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, SeveralPrimaries, as_list, parse_nodes
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.session import Session, stop_on
+from gossamer.ops.common.suppress import SuppressIf
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import Reading, Readings, version_of
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
 
 SAMPLE_INTERVAL_S: Final = 2.0  # between the two samples, to measure the rate of writes
 BACKLOG_MIN_S: Final = 60.0  # enough for a replica that restarts, or a network switch that reboots
@@ -107,7 +101,7 @@ def run_doctor(
         for row in evidence.reading.rows:
             if row.role == PRIMARY and row.quorum:
                 session.print_line(f"Quorum of {row.address}: {row.quorum}")
-        count = sum(node.role != SENTINEL for node in sample_of(evidence).nodes)
+        count = sum(node.role != SENTINEL for node in evidence.reading.sample.nodes)
         noticed = len(findings) - len(serious)
         mark = "[ERR]" if serious else "[OK]"
         session.print_line(f"{mark} {count} servers: {len(serious)} problems, {noticed} notices.")
@@ -149,20 +143,18 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
             if is_open(address, link.access, connect):
                 evidence.passwordless.append(str(address))
         for system in monitor.systems:
-            members = System(system.kind, system.shards)
-            evidence.stale_logins += stale_logins(members, evidence.settings, system.access(), connect)
+            evidence.stale_logins += stale_logins(
+                system.kind, system.shards, evidence.settings, system.access(), connect
+            )
         return evidence
 
 
 def open_slots_of(connection: Connection) -> list[int]:
     """The migrating and importing slots of one node. A node reports only its own."""
-    try:
+    with SuppressIf(Refused, lambda error: error.code() in ("LOADING", "BUSY")):
         nodes = parse_nodes(text_of(connection.call("CLUSTER", "NODES")), connection.address)
-    except Refused as error:
-        if error.code() not in ("LOADING", "BUSY"):
-            raise
-        return []
-    return sorted({slot for node in nodes for slot in (*node.migrating, *node.importing)})
+        return sorted({slot for node in nodes for slot in (*node.migrating, *node.importing)})
+    return []
 
 
 def quorum_of(connection: Connection, name: str) -> str:
@@ -191,17 +183,13 @@ def is_open(address: Address, access: Access, connect: Connect) -> bool:
 # -- checks -------------------------------------------------------------------------------------------------
 
 
-def sample_of(evidence: Evidence) -> Sample:
-    return evidence.reading.sample
-
-
 def examine(evidence: Evidence) -> list[Finding]:
     """All findings, the most severe first. A finding that several servers share names them all."""
     findings = [
         Finding(a.severity, a.kind, a.where, a.text, a.why, REMEDIES.get(a.kind, "No action is needed."))
         for a in evidence.reading.alerts
     ]
-    nodes = [node for node in sample_of(evidence).nodes if node.fields and node.role != SENTINEL]
+    nodes = [node for node in evidence.reading.sample.nodes if node.fields and node.role != SENTINEL]
     for node in nodes:
         findings += [*limits(node), *persistence(node, evidence), *exposure(node, evidence)]
         findings += [*unchecked(node, evidence), *open_slots(node, evidence)]
@@ -209,7 +197,7 @@ def examine(evidence: Evidence) -> list[Finding]:
         if node.role == PRIMARY:
             findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
     findings += [*room_to_fork(nodes), *sentinels(evidence), *unlike(nodes, evidence)]
-    findings += powerful_users(sample_of(evidence).nodes, evidence.users, evidence.settings)
+    findings += powerful_users(evidence.reading.sample.nodes, evidence.users, evidence.settings)
     findings += quorum_findings(nodes, evidence.settings)
     findings += [
         Finding(
@@ -257,13 +245,9 @@ def limits(node: NodeSample) -> Iterator[Finding]:
         )  # fmt: skip
 
 
-def saves(settings: dict[str, str]) -> bool:
-    return bool(settings.get("save")) or settings.get("appendonly") == "yes"
-
-
 def persistence(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
     settings = evidence.settings.get(node.address)
-    if settings is None or saves(settings):
+    if settings is None or settings.get("save") or settings.get("appendonly") == "yes":
         return
     has_replicas = node.status.connected_replicas > node.status.stream_readers
     if node.role == PRIMARY and has_replicas and not node.status.guard:
@@ -324,7 +308,7 @@ def backlog(node: NodeSample, evidence: Evidence) -> Iterator[Finding]:
 
 
 def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) -> Iterator[Finding]:
-    kind = next((s.kind for s in sample_of(evidence).systems if s.name == node.system), "single")
+    kind = next((s.kind for s in evidence.reading.sample.systems if s.name == node.system), "single")
     mine = [n for n in nodes if (n.system, n.shard, n.role) == (node.system, node.shard, REPLICA)]
     if not mine:
         if (kind == "cluster" and not node.slots) or node.status.guard_refuses_replicas:
@@ -388,7 +372,7 @@ def sentinels(evidence: Evidence) -> Iterator[Finding]:
                 CRITICAL, "no-quorum", address, "The Sentinels cannot agree on a failover", answer,
                 "Start those that are missing; SENTINEL RESET removes those that are gone for good.",
             )  # fmt: skip
-    count = len([node for node in sample_of(evidence).nodes if node.role == SENTINEL])
+    count = len([node for node in evidence.reading.sample.nodes if node.role == SENTINEL])
     if 0 < count < SENTINELS_MIN:
         yield Finding(
             WARNING, "few-sentinels", ", ".join(evidence.quorums), f"There are only {count} Sentinels",
@@ -471,7 +455,7 @@ def differing_users(members: Sequence[NodeSample], evidence: Evidence) -> Iterat
 
 def voters(system: str, evidence: Evidence) -> Iterator[Finding]:
     """Check that a cluster with replicas keeps a majority when one primary fails."""
-    nodes = [node for node in sample_of(evidence).nodes if node.system == system]
+    nodes = [node for node in evidence.reading.sample.nodes if node.system == system]
     if sum(bool(node.slots) for node in nodes) not in (1, 2) or all(node.role != REPLICA for node in nodes):
         return
     settings = [evidence.settings[node.address] for node in nodes if node.address in evidence.settings]

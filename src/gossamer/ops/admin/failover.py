@@ -30,7 +30,6 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable, address
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
     DiscoveredNode,
-    Shard,
     as_list,
     discover,
     next_hello,
@@ -88,15 +87,15 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
             request,
         )
     with open_system(target, session.connect) as opened:
-        shard = opened.system.shards[0]
+        address = opened.system.shards[0].primary.address
         if opened.servers and quorum_of(opened.servers[0]).state not in ("", "serving", "pending"):
             group = groups_in(session, target, opened)[0]
             if group.best().status.group:
                 return by_election(session, target, group, request)
-        primary = opened.find(shard.primary.address)
+        primary = opened.find(address)
         if primary is None:
             opened.refuse_absent()
-            raise Stop(f"[ERR] {shard.primary.address} does not answer.")
+            raise Stop(f"[ERR] {address} does not answer.")
         add_named(session, target, opened, request)
         if not primary.is_primary:
             return without_primary(session, opened, request)
@@ -109,7 +108,7 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
             return by_sentinels(session, watcher, request)
         if is_outdated:
             return without_primary(session, opened, request)
-        successor = chosen(session, opened, shard, request)
+        successor = chosen(session, opened, request)
         refuse_guarded(primary, successor)
         if request.force and not rejected_writes(successor):
             session.print_error(f"warning: --force has no effect: {primary} answers")
@@ -173,8 +172,9 @@ def eligible(replicas: list[Replica], primaries: Sequence[Replica]) -> list[Repl
     return [replica for replica in replicas if quorum_of(replica).is_member]
 
 
-def chosen(session: Session, opened: OpenSystem, shard: Shard, request: FailoverRequest) -> InspectedServer:
+def chosen(session: Session, opened: OpenSystem, request: FailoverRequest) -> InspectedServer:
     """The named replica; else the most up-to-date of those that may become a primary."""
+    shard = opened.system.shards[0]
     if request.to is not None:
         found = opened.find(request.to)
         if found is None:
@@ -402,7 +402,7 @@ def chosen_in_sync(session: Session, opened: OpenSystem, request: FailoverReques
     """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
     shard = opened.system.shards[0]
     primary = monitored_primary(opened, shard.primary.address)
-    replica = chosen(session, opened, shard, request)
+    replica = chosen(session, opened, request)
     refuse_guarded(primary, replica)
     if not wait_for(
         lambda: status_of(replica).is_in_sync, 0 if session.options.dry_run else session.options.wait_s
@@ -592,15 +592,13 @@ def in_cluster(session: Session, target: Target, request: FailoverRequest) -> in
             successor = named
             found = view.find(successor.me.primary)
             refuse_non_member(successor, [found] if found else view.replicas_of(successor.me.primary))
-            if found is None and quorum_of(successor).is_member:
-                request = replace(
-                    request, force=True
-                )  # a majority of the members has every acknowledged write
-            if found is None and not request.force:
-                raise Stop(f"[ERR] The primary of {successor} does not answer; --force proceeds without it.")
             primary = found or successor
             if found is not None:
                 refuse_diverged(successor)
+            elif quorum_of(successor).is_member:  # a majority of the members has every acknowledged write
+                request = replace(request, force=True)
+            elif not request.force:
+                raise Stop(f"[ERR] The primary of {successor} does not answer; --force proceeds without it.")
         if primary is not successor:
             check_rejections(session, successor, request)
         is_forced = request.force and (primary is successor or not status_of(successor).is_linked)

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import Connect, System
+from gossamer.ops.common.discovery import Connect, Shard
 from gossamer.ops.common.refusals import is_login_error
 from gossamer.ops.common.targets import Access, Address
 
@@ -26,13 +26,17 @@ class StaleLogin:
 
 
 def stale_logins(
-    system: System, settings: Mapping[str, Mapping[str, str]], access: Access, connect: Connect
+    kind: str,
+    shards: list[Shard],
+    settings: Mapping[str, Mapping[str, str]],
+    access: Access,
+    connect: Connect,
 ) -> Iterator[StaleLogin]:
     """Yield the servers whose `masterauth` is refused. `settings` is the CONFIG GET reply of each address.
 
     A login that differs from `requirepass` is tried before it is reported, because an ACL user may accept it.
     """
-    for shard in system.shards:
+    for shard in shards:
         primary = shard.primary.address
         pairs = [(replica.address, primary) for replica in shard.replicas]
         for server, other in pairs + [(primary, replica.address) for replica in shard.replicas[:1]]:
@@ -42,14 +46,11 @@ def stale_logins(
             if password is None or (not user and password == settings.get(str(other), {}).get("requirepass")):
                 continue
             # Without Sentinel, Cluster or a quorum, a primary never replicates from another server by itself.
-            is_manual = system.kind == "replication" and own.get("durability") != "quorum"
+            is_manual = kind == "replication" and own.get("durability") != "quorum"
             if server == primary and not password and is_manual:
                 continue
-            if is_refused(
-                other,
-                replace(access.without_login(), user=user if password else "", password=password),
-                connect,
-            ):
+            login = replace(access.without_login(), user=user if password else "", password=password)
+            if is_refused(other, login, connect):
                 yield StaleLogin(server, other, server == primary)
 
 
