@@ -13,6 +13,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
+from gossamer.ops.common.suppress import SuppressIf
+
 ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TIMEOUT_S: Final = 5.0
 
@@ -54,14 +56,10 @@ class Api:
 
     def label(self, pod: str, key: str) -> str:
         """The value of a pod's label; empty if the pod or the label does not exist."""
-        try:
-            return str(
-                self.request("GET", "api/v1", f"pods/{pod}")["metadata"].get("labels", {}).get(key, "")
-            )
-        except ApiError as error:
-            if error.status != 404:
-                raise
-            return ""
+        with SuppressIf(ApiError, lambda error: error.status == 404):
+            metadata = self.request("GET", "api/v1", f"pods/{pod}")["metadata"]
+            return str(metadata.get("labels", {}).get(key, ""))
+        return ""
 
     def set_label(self, pod: str, key: str, value: str) -> None:
         """Set a pod's label. An empty value removes it."""
@@ -74,11 +72,8 @@ class Api:
         return {endpoint["addresses"][0] for each in slices for endpoint in each.get("endpoints") or []}
 
     def replicas(self, statefulset: str) -> int:
-        return int(
-            self.request("GET", "apis/apps/v1", f"statefulsets/{statefulset}/scale")["spec"].get(
-                "replicas", 0
-            )
-        )
+        scale = self.request("GET", "apis/apps/v1", f"statefulsets/{statefulset}/scale")
+        return int(scale["spec"].get("replicas", 0))
 
     def scale(self, statefulset: str, before: int, after: int) -> None:
         """Set the number of pods to `after`. Fails if it is no longer `before`."""

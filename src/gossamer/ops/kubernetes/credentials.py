@@ -125,24 +125,16 @@ class Credentials:
 
         A pod of another Helm release is left unchanged.
         """
-        name = announced_name(connection, self.release)
-        pods = self.release.sentinels if is_sentinel(connection, self.release) else self.release.servers
+        if connection.address.port == self.release.sentinels.port:
+            pods, reply = self.release.sentinels, connection.call("SENTINEL", "CONFIG", "GET", "announce-ip")
+        else:
+            is_cluster = self.release.topology == "cluster"
+            directive = "cluster-announce-hostname" if is_cluster else "replica-announce-ip"
+            pods, reply = self.release.servers, connection.call("CONFIG", "GET", directive)
+        name = text_of(next(iter(pairs(reply).values()), b""))
         if pods.ordinal(name) >= 0:
             connection.call("ACL", "SETUSER", self.release.user, *login_rules([password]), *EVERYTHING)
             log(f"added the user {self.release.user} to {name}")
-
-
-def is_sentinel(connection: Connection, release: Release) -> bool:
-    return connection.address.port == release.sentinels.port
-
-
-def announced_name(connection: Connection, release: Release) -> str:
-    if is_sentinel(connection, release):
-        reply = connection.call("SENTINEL", "CONFIG", "GET", "announce-ip")
-    else:
-        directive = "cluster-announce-hostname" if release.topology == "cluster" else "replica-announce-ip"
-        reply = connection.call("CONFIG", "GET", directive)
-    return text_of(next(iter(pairs(reply).values()), b""))
 
 
 def apply_users(connection: Connection, applied: Users, wanted: Users) -> str:

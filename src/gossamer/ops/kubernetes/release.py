@@ -65,16 +65,13 @@ class Pods:
     pattern: str
     port: int
 
-    def name(self, ordinal: int) -> str:
-        return self.pattern.replace("{}", str(ordinal))
-
     def ordinal(self, name: str) -> int:
         """The ordinal in a pod's name; -1 if the name does not belong to this StatefulSet."""
         found = re.fullmatch("([0-9]{1,6})".join(map(re.escape, self.pattern.split("{}"))), name)
         return int(found[1]) if found else -1
 
     def addresses(self, count: int) -> list[Address]:
-        return [Address(self.name(ordinal), self.port) for ordinal in range(count)]
+        return [Address(self.pattern.replace("{}", str(ordinal)), self.port) for ordinal in range(count)]
 
 
 @dataclass(frozen=True)
