@@ -20,6 +20,7 @@ wrong are not kept.
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
@@ -295,7 +296,7 @@ def find_commands(file: BinaryIO, start: int, size_bytes: int) -> Found:
     while position >= 0 and budget_bytes > 0:
         file.seek(position)
         scanner = AofScanner(position, size_bytes)
-        try:
+        with suppress(CorruptError):
             while not scanner.is_past_end:
                 kind = scanner.next()
                 if kind == COMMAND:
@@ -309,8 +310,6 @@ def find_commands(file: BinaryIO, start: int, size_bytes: int) -> Found:
                         break
                     budget_bytes -= len(data)
                     scanner.feed(data)
-        except CorruptError:
-            pass
         if scanner.offset == size_bytes:
             break
         position = find_item(file, int(scanner.offset) + 1)
@@ -319,9 +318,7 @@ def find_commands(file: BinaryIO, start: int, size_bytes: int) -> Found:
 
 def find_item(file: BinaryIO, start: int) -> int:
     """The offset of the next line that looks like an item, from `start` (above 0) on; -1 if there is none."""
-    for offset, _ in matches(file, start - 1, _ITEM, _ITEM_BYTES):
-        return offset
-    return -1
+    return next((offset for offset, _ in matches(file, start - 1, _ITEM, _ITEM_BYTES)), -1)
 
 
 def find_checksum_line(file: BinaryIO, start: int) -> int:

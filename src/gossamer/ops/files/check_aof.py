@@ -87,10 +87,8 @@ def find_data_set(path: str) -> DataSet:
 
 def is_manifest(head: bytes) -> bool:
     """Whether a file with this beginning is a manifest: its first line without a `#` begins with `file`."""
-    for line in head.split(b"\n"):
-        if not line.startswith(b"#"):
-            return line.startswith(b"file ")
-    return False
+    lines = (line for line in head.split(b"\n") if not line.startswith(b"#"))
+    return next(lines, b"").startswith(b"file ")
 
 
 def manifest_in(directory: str) -> str:

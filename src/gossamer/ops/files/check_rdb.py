@@ -77,7 +77,8 @@ def content_lines(findings: RdbFindings) -> list[str]:
         database = counts.databases[index]
         expiring = f", {database.expires:,} with an expiry" if database.expires else ""
         lines.append(f"database {index:<4}{number_of(database.keys, 'key')}{expiring}")
-    for value_type in sorted((each for each, keys in enumerate(counts.forms) if keys), key=form_order):
+    present = [value_type for value_type, keys in enumerate(counts.forms) if keys]
+    for value_type in sorted(present, key=lambda each: FORMS[each][0] if each in FORMS else "~"):
         kind, encoding = FORMS.get(value_type, ("type", str(value_type)))
         name = kind if kind == encoding else f"{kind}, {encoding}"
         lines.append(f"type {value_type & 0xFF:<8}{name}: {number_of(counts.forms[value_type], 'key')}")
@@ -94,10 +95,6 @@ def content_lines(findings: RdbFindings) -> list[str]:
         refused = "; a server without them refuses the keys" if counts.forms[TYPE_MODULE_2] else ""
         lines.append(f"modules      data of {names}{refused}")
     return lines + [f"warning      {text}" for text in findings.warnings]
-
-
-def form_order(value_type: int) -> tuple[str, int]:
-    return FORMS.get(value_type, ("~", ""))[0], value_type
 
 
 def aux_text(name: bytes, value: bytes) -> str:
@@ -144,15 +141,6 @@ def damage_lines(findings: RdbFindings) -> list[str]:
     return lines
 
 
-def not_rdb_hint(head: bytes) -> list[str]:
-    """A hint what the file may be, if it does not begin like an RDB file."""
-    if head[:1] in (b"*", b"#"):
-        return ["it looks like an append only file: see gossamer check-aof"]
-    if head.startswith(b"file "):
-        return ["it looks like the manifest of an append only file: see gossamer check-aof"]
-    return []
-
-
 # -- one file -----------------------------------------------------------------------------------------------
 
 
@@ -186,8 +174,10 @@ def report_lines(findings: RdbFindings, head: bytes, trailing: int) -> Iterable[
         yield f"{findings.name}: DAMAGED"
         if damage is not None:
             yield from (INDENT + line for line in damage_lines(findings))
-            if findings.version == 0:
-                yield from (INDENT + line for line in not_rdb_hint(head))
+            if findings.version == 0 and head[:1] in (b"*", b"#"):
+                yield f"{INDENT}it looks like an append only file: see gossamer check-aof"
+            elif findings.version == 0 and head.startswith(b"file "):
+                yield f"{INDENT}it looks like the manifest of an append only file: see gossamer check-aof"
         else:
             extra = number_of(trailing, "byte")
             yield f"{INDENT}{extra} behind the end of the snapshot, at offset {findings.read_bytes:,}"
@@ -236,16 +226,12 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str) -> None:
 def run(paths: list[str], salvage: str = "", show_progress: bool | None = None) -> int:
     """Check files one after the other. Returns 0 if all are valid, 1 otherwise."""
     progress = Progress(sys.stderr, show_progress)
-    status = 0
+    valid = 0
     for path in paths:
         try:
-            if not check_rdb(path, progress, salvage):
-                status = 1
+            valid += check_rdb(path, progress, salvage)
         except CheckError as error:
             print_error(f"gossamer check-rdb: {error}")
-            status = 1
         except OSError as failure:
-            name = failure.filename or path
-            print_error(f"gossamer check-rdb: {name}: {failure.strerror}")
-            status = 1
-    return status
+            print_error(f"gossamer check-rdb: {failure.filename or path}: {failure.strerror}")
+    return 0 if valid == len(paths) else 1

@@ -158,11 +158,10 @@ def version_like(source: Source) -> int:
     """The version of a snapshot, but at least the oldest one that we can write."""
     with source.open() as stream:
         head = b""
-        while len(head) < 9:
-            data = stream.read(9 - len(head))
-            if not data:
-                raise ToolError(f"{source.name}: not an RDB file")
+        while len(head) < 9 and (data := stream.read(9 - len(head))):
             head += data
+    if len(head) < 9:
+        raise ToolError(f"{source.name}: not an RDB file")
     if head.startswith(MAGIC_COMPRESSED):
         return VERSION_VALKEY_LAST_READ  # no older release compresses a file
     digits = head[-3:] if head.startswith(b"VALKEY") else head[-4:]

@@ -5,7 +5,6 @@ findings are shown. `rdb/reader.py` reads the file, so a file is valid here exac
 exception: keys that occur twice in a database are not found, since that would need memory for each key.
 """
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
@@ -99,22 +98,17 @@ class RdbFindings(Visitor):
         self.complete = True
 
 
-def counted(file: BinaryIO, progress: Progress) -> Callable[[int], bytes]:
-    """The file's `read` function, extended to report the progress."""
+def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: Progress) -> RdbFindings:
+    """Read an unbuffered file from the beginning to the end of the snapshot or the damage. Raises OSError."""
 
     def read(size: int) -> bytes:
         data = file.read(size)
         progress.advance(len(data))
         return data
 
-    return read
-
-
-def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: Progress) -> RdbFindings:
-    """Read an unbuffered file from the beginning to the end of the snapshot or the damage. Raises OSError."""
     findings = RdbFindings(name, size_bytes)
     findings.counts = KeyCounts(findings, now_ms, HEADER_BYTES)
-    source = Input(b"", counted(file, progress), size_bytes)
+    source = Input(b"", read, size_bytes)
     reader = Reader(source, findings.counts, Limits())
     try:
         reader.read_all()

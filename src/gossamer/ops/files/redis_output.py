@@ -33,7 +33,7 @@ QUOTE: Final = '"'
 def check_rdb(paths: list[str], show_progress: bool | None) -> int:
     """Check RDB files as redis-check-rdb does. Returns 0 if all are valid, 1 otherwise."""
     progress = Progress(sys.stderr, show_progress)
-    status = 0
+    valid = 0
     for path in paths:
         try:
             file, size_bytes = open_file(path)
@@ -41,11 +41,9 @@ def check_rdb(paths: list[str], show_progress: bool | None) -> int:
                 findings = scan_rdb(file, path, size_bytes, now_ms(), progress)
         except (CheckError, OSError) as error:
             print_line(f"Fatal error: {error}")
-            status = 1
-            continue
-        if not print_snapshot(findings, size_bytes - findings.read_bytes):
-            status = 1
-    return status
+        else:
+            valid += print_snapshot(findings, size_bytes - findings.read_bytes)
+    return 0 if valid == len(paths) else 1
 
 
 def print_snapshot(findings: RdbFindings, trailing_bytes: int) -> bool:
