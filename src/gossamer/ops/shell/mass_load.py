@@ -104,8 +104,7 @@ def load(connection: Connection, timeout_s: float) -> int:
         try:
             data = sock.recv(READ_BYTES)
             if not data:
-                print("Error reading from the server: Server closed the connection", file=sys.stderr)
-                return 1
+                raise OSError("Server closed the connection")
             counter.feed(data)
             last_reply_s = time.monotonic()
         except OSError as error:

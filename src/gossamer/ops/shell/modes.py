@@ -6,6 +6,7 @@ Texts and exit codes are redis-cli's.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import sys
 import time
 from collections.abc import Sequence
@@ -98,8 +99,9 @@ def human(size: int) -> str:
 def roll_statistics(connection: Connection, interval_s: float, repeat: int) -> int:
     """Print a line of statistics at each interval, `repeat` times; -1: without end."""
     before = 0
-    line = 0
-    while line != repeat:
+    for line in itertools.count() if repeat < 0 else range(repeat):
+        if line:
+            time.sleep(interval_s or 1.0)
         fields = info_fields(text_of(connection.call("INFO")))
         keys = key_count(fields)
         if line % STAT_HEADER_EVERY == 0:
@@ -119,9 +121,6 @@ def roll_statistics(connection: Connection, interval_s: float, repeat: int) -> i
             f"{fields.get('total_connections_received', ''):<12}{'+'.join(children)}",
             flush=True,
         )
-        line += 1
-        if line != repeat:
-            time.sleep(interval_s or 1.0)
     return 0
 
 

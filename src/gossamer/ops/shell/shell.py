@@ -9,6 +9,7 @@ Texts and exit codes are redis-cli's, since scripts compare them.
 
 from __future__ import annotations
 
+import itertools
 import re
 import sys
 import time
@@ -174,9 +175,7 @@ class Shell:
 
     def run(self, words: Sequence[bytes], repeat: int = 1) -> int:
         """Send a request `repeat` times, and print the replies. Returns the exit status."""
-        done = 0
-        while repeat < 0 or done < repeat:
-            done += 1
+        for _ in itertools.count() if repeat < 0 else range(repeat):
             try:
                 status = self.run_once(words)
             except DryRunStop as stop:
@@ -225,12 +224,10 @@ class Shell:
 
     def next_reply(self) -> KindReply:
         """The reply to the last request. Push messages before it are printed or skipped."""
-        while True:
-            reply = self.receive()
-            if reply.kind != PUSH or is_subscription(reply):
-                return reply
+        while (reply := self.receive()).kind == PUSH and not is_subscription(reply):
             if self.options.shows_pushes:
                 self.show(reply, ())
+        return reply
 
     def redirected(self, reply: KindReply) -> bool:
         """Whether the request belongs to another node. If so, the next request connects to that node."""
@@ -347,7 +344,9 @@ class Shell:
         elif name == b"clear" and len(words) == 1:
             self.write(b"\x1b[H\x1b[2J")
         elif name in (b"help", b"?"):
-            self.write(help_for(words[1:]))
+            from gossamer.ops.shell.command_help import help_text
+
+            self.write(help_text([topic.decode("utf-8", "replace") for topic in words[1:]]).encode())
         else:
             start = time.monotonic()
             self.run(words, repeat)
@@ -366,12 +365,6 @@ class Shell:
             self.connect()
         except Failed as failure:
             print_error(str(failure))
-
-
-def help_for(topics: Sequence[bytes]) -> bytes:
-    from gossamer.ops.shell.command_help import help_text
-
-    return help_text([topic.decode("utf-8", "replace") for topic in topics]).encode()
 
 
 def is_subscription(reply: KindReply) -> bool:

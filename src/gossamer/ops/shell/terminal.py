@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -113,17 +114,10 @@ class LineHistory(History):
     def store_string(self, string: str) -> None:
         if any(secret in string.lower() for secret in SECRETS):
             return
-        try:
-            with open(
-                os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "a", encoding="utf-8"
-            ) as file:
+        with suppress(OSError):  # the shell also works without a history
+            descriptor = os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+            with open(descriptor, "a", encoding="utf-8") as file:
                 file.write(string + "\n")
-        except OSError:
-            return  # the shell also works without a history
-
-
-def history_file() -> Path:
-    return Path(os.environ.get("REDISCLI_HISTFILE") or Path.home() / ".gossamer_history")
 
 
 def help_line(text: str) -> str:
@@ -138,10 +132,11 @@ def help_line(text: str) -> str:
 
 def line_reader(look: Look) -> Callable[[str], str]:
     """A function that prompts for the next line. It raises KeyboardInterrupt for Ctrl-C and EOFError for Ctrl-D."""
+    history = Path(os.environ.get("REDISCLI_HISTFILE") or Path.home() / ".gossamer_history")
     session: PromptSession[str] = PromptSession(
         completer=CommandCompleter(look),
         lexer=CommandLexer(),
-        history=LineHistory(history_file()),
+        history=LineHistory(history),
         complete_in_thread=True,
         enable_history_search=True,
         bottom_toolbar=lambda: help_line(session.default_buffer.document.text_before_cursor),
