@@ -26,7 +26,7 @@ from gossamer.ops.cluster.steps import (
 from gossamer.ops.cluster.view import Member, ranges_of
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address
 
 ROUNDS = 400
@@ -269,7 +269,9 @@ def test_a_scale_down_empties_the_highest_pods_and_spreads_the_rest(seed: int) -
 
 
 def holding(keys, history="", offset=0):
-    return status_in({"db0": f"keys={keys}", "master_replid": history, "slave_repl_offset": str(offset)})
+    return ReplicationStatus(
+        {"db0": f"keys={keys}", "master_replid": history, "slave_repl_offset": str(offset)}
+    )
 
 
 def pods_after_lost_volumes(lost: Sequence[int], away: Sequence[int] = ()) -> State:

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.quorum import QuorumStatus
 from support.data_path import at, fails, succeeds, tool
 from support.quorum import AOF, QUORUM, Writer, await_group, await_log
 from support.servers import PACKAGE_ROOT, free_port, wait_until
@@ -114,7 +114,7 @@ def test_rolling_keeps_a_majority_up(nodes, tmp_path):
             wait_until(lambda: list(tmp_path.glob("restart-*")), 120, "a restart command")
             request = next(tmp_path.glob("restart-*"))
             node = next(each for each in members if request.name == f"restart-{each.port}")
-            group = quorum_in(serving(members).info())
+            group = QuorumStatus(serving(members).info())
             online = {each.address for each in group.members if each not in group.offline()}
             others_online.append(len(online - {at(node)}))
             node.crash()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossamer.ops.common.replication import best_replica, status_in
+from gossamer.ops.common.replication import ReplicationStatus, best_replica
 
 
 def replica(keys=100, history="a", offset=500, **fields):
@@ -30,5 +30,5 @@ MEMBER = {"quorum_is_member": 1}
     ],
 )
 def test_the_better_replica_is_chosen_in_either_order(better, worse, is_handover):
-    assert best_replica([better, worse], status_in, is_handover) is better
-    assert best_replica([worse, better], status_in, is_handover) is better
+    assert best_replica([better, worse], ReplicationStatus, is_handover) is better
+    assert best_replica([worse, better], ReplicationStatus, is_handover) is better

@@ -2,7 +2,7 @@
 
 import itertools
 
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.kubernetes.decisions import WAITING, Peer, first_primary, may_replace_primary
 from gossamer.ops.kubernetes.peers import with_status
 
@@ -16,7 +16,7 @@ def pod(history, offset, keys, role="slave"):
         "master_repl_offset": str(offset),
         "db0": f"keys={keys}",
     }
-    return with_status(Peer(history), status_in(fields))
+    return with_status(Peer(history), ReplicationStatus(fields))
 
 
 def test_a_higher_offset_in_another_history_does_not_promote_an_emptied_pod():

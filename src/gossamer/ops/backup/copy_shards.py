@@ -21,8 +21,8 @@ from gossamer.ops.backup.primaries import ShardNodes
 from gossamer.ops.backup.source_guard import ShardPosition, SourceGuard, ranges_of, record_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Shard, covered_slots
-from gossamer.ops.common.quorum import quorum_in
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.data.dataset import DataError, KeyTally, Part
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
@@ -57,7 +57,7 @@ def slots_of(shard: Shard) -> set[int] | None:
 def confirmed_info(primary: RouterLink) -> dict[str, str]:
     """A primary's INFO. Raises Unreachable if it has no quorum, because it may still lack the last writes."""
     fields = info_of(primary)
-    if (status := quorum_in(fields)).is_unavailable:
+    if (status := QuorumStatus(fields)).is_unavailable:
         raise Unreachable(primary.address, f"no quorum: {status.problem}")
     return fields
 
@@ -245,7 +245,9 @@ class SourceShards:
         if refreshes:
             self.reading.refresh()
         infos = self.reading.on_primaries(confirmed_info)
-        while any(status_in(each).is_loading for each in infos.values()):  # its history is not known yet
+        while any(
+            ReplicationStatus(each).is_loading for each in infos.values()
+        ):  # its history is not known yet
             if self.job.stop.wait(ITERATION_S):
                 raise DataError(f"stopped while {self.reading.target} was loading its data")
             infos = self.reading.on_primaries(confirmed_info)

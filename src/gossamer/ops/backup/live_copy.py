@@ -21,7 +21,7 @@ from gossamer.ops.backup.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, Sou
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.source_guard import SourceGuard, recorded
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.quorum import quorum_in
+from gossamer.ops.common.quorum import QuorumStatus
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, loss_lines
@@ -214,7 +214,7 @@ class LiveCopy(CopyJob):
         This comes last, because a paused replica no longer passes on the replication stream.
         """
         if not self.reading.failover_check.sentinels or any(
-            quorum_in(fields).state for fields in source.nodes.values()
+            QuorumStatus(fields).state for fields in source.nodes.values()
         ):
             return
         for node in self.reading.system.shards[0].replicas:

@@ -16,7 +16,7 @@ from gossamer.base.info import info_fields
 from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
-from gossamer.ops.common.replication import status_in, stream_status
+from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.server_info import info_of
 from gossamer.ops.data.shards import candidates, with_nodes
@@ -137,7 +137,7 @@ class Primaries:
                     raise
                 problem = problem or error
                 continue
-            if (status := status_in(fields)).quorum.is_unavailable:  # it may lack acknowledged writes
+            if (status := ReplicationStatus(fields)).quorum.is_unavailable:  # it may lack acknowledged writes
                 raise Unreachable(node.address, f"no quorum: {status.quorum.problem}")
             is_in_sync = node.role == "replica" and status.is_linked
             if status.copy.replication_id and (is_in_sync or status.is_primary):

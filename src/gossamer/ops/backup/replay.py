@@ -20,7 +20,7 @@ from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import remedy_for, unknown_among
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.data.dataset import TIME_MAX_MS, Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
@@ -222,7 +222,7 @@ class ReplayedSnapshot:
         while True:
             with suppress(TimeoutError):
                 self.receive()
-            status = status_in(self.server.info("replication"))
+            status = ReplicationStatus(self.server.info("replication"))
             if status.is_linked and status.offset == self.offset:
                 break
         self.peer.settimeout(ANSWER_S)

@@ -16,7 +16,7 @@ from gossamer.ops.browse.jobs import Job
 from gossamer.ops.browse.source import SourceRouter, info_if_allowed
 from gossamer.ops.browse.text import BrowseError, Document
 from gossamer.ops.common.client import Connection, Refused, Unreachable, unless_denied
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.scanning import SlotsKeepMoving, passes
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError
@@ -153,7 +153,7 @@ class KeyWalk:
 
     def identify(self, shard: ShardCursor, connection: Connection) -> None:
         """After connecting: continue if it is the same process and still a primary, otherwise start again."""
-        if status_in(info_if_allowed(connection, "replication")).is_replica:
+        if ReplicationStatus(info_if_allowed(connection, "replication")).is_replica:
             raise Unreachable(shard.address, "it is no longer a primary")
         run_id = info_if_allowed(connection, "server").get("run_id", "")
         if not run_id or run_id != shard.run_id:

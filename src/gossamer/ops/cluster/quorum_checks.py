@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common.client import Refused
-from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumStatus, quorum_in
+from gossamer.ops.common.quorum import MEMBERS_MIN, QuorumStatus
 from gossamer.ops.common.replication import ServerInfo
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import wait_for
@@ -21,7 +21,7 @@ Condition = Callable[[QuorumStatus], bool]
 
 
 def quorum_of(server: ServerInfo) -> QuorumStatus:
-    return quorum_in(info_of(server, "replication"))
+    return QuorumStatus(info_of(server, "replication"))
 
 
 def wait_for_status(session: Session, server: ServerInfo, condition: Condition) -> bool:

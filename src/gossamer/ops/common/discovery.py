@@ -22,8 +22,8 @@ from typing import Final
 from gossamer.base.info import info_fields
 from gossamer.base.peers import restricts_hellos
 from gossamer.ops.common.client import Connection, Refused, Unreachable, address_in, mode_in, pairs, text_of
-from gossamer.ops.common.quorum import QuorumStatus, number, quorum_in
-from gossamer.ops.common.replication import NO_HISTORY, ReplicationStatus, status_in, status_of
+from gossamer.ops.common.quorum import QuorumStatus, number
+from gossamer.ops.common.replication import NO_HISTORY, ReplicationStatus, status_of
 from gossamer.ops.common.targets import Access, Address, Target
 
 SLOTS: Final = 16384
@@ -287,7 +287,7 @@ def status_at(address: Address, access: Access, connect: Connect) -> Replication
     """The status of the server at an address; an empty one if it does not answer."""
     with suppress(Unreachable, Refused), connect(address, access) as connection:
         return status_of(connection, "replication")
-    return status_in({})
+    return ReplicationStatus({})
 
 
 def replication_fields(connection: Connection) -> dict[str, str]:
@@ -357,7 +357,7 @@ def trusts_hellos(connection: Connection) -> bool:
         return True
     try:
         fields = info_fields(text_of(connection.call("INFO")))
-        if fields.get("role") != "master" and not quorum_in(fields).state:
+        if fields.get("role") != "master" and not QuorumStatus(fields).state:
             return False  # a replica relays the messages of any primary
         if restricts_hellos(fields.get("gossamer_version", "")):
             return True

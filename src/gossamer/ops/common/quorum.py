@@ -101,7 +101,3 @@ class QuorumStatus:
 
 def number(text: str) -> int:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
-
-
-def quorum_in(fields: Mapping[str, str]) -> QuorumStatus:
-    return QuorumStatus(fields)

@@ -87,17 +87,13 @@ class ReplicationStatus:
         self.rejected_writes = 0 if is_gossamer else number_in(fields, "unexpected_error_replies")
 
 
-def status_in(fields: dict[str, str]) -> ReplicationStatus:
-    return ReplicationStatus(fields)
-
-
 def stream_status(fields: dict[str, str], address: Address) -> ReplicationStatus:
     """For a tool that waits until it has reached a server's offset, which therefore must not default to 0."""
     if not fields.get("master_repl_offset", "").isdecimal():
         raise Refused(
             address, ErrorReply(b"its INFO has no master_repl_offset, which following writes needs")
         )
-    return status_in(fields)
+    return ReplicationStatus(fields)
 
 
 def status_of(server: ServerInfo, *sections: str) -> ReplicationStatus:

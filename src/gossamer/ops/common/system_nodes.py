@@ -33,7 +33,7 @@ from gossamer.ops.common.discovery import (
     is_unrelated,
     read_cluster,
 )
-from gossamer.ops.common.replication import status_in, status_of
+from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address, Target
 
@@ -140,7 +140,7 @@ def open_system(
 ) -> Iterator[OpenSystem]:
     """Connect to all servers except Sentinels. Raises Unreachable if no seed answers, and Stop."""
     opened = OpenSystem(find_system(target, connect))
-    primary = status_in({})  # outside a cluster there is one primary, the first node
+    primary = ReplicationStatus({})  # outside a cluster there is one primary, the first node
     try:
         for node in opened.system.nodes():
             if only_primaries and node.role != "primary":

@@ -15,7 +15,7 @@ from typing import Final
 from gossamer.base.info import number_in
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys
 from gossamer.ops.data.dataset import DataError, KeyTally, Scope, key_text, label, library_name, loss_lines
@@ -58,7 +58,7 @@ class InfoSnapshot:
         return {
             fields.get("run_id", str(address)): fields
             for address, fields in self.nodes.items()
-            if not status_in(fields).is_replica
+            if not ReplicationStatus(fields).is_replica
         }
 
     def has_failed_over_since(self, before: InfoSnapshot) -> bool:

@@ -32,7 +32,7 @@ from gossamer.ops.common.discovery import (
     read_sentinel,
     replication_fields,
 )
-from gossamer.ops.common.replication import status_in
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
@@ -56,7 +56,8 @@ class FailoverInProgress(DataError):
 def is_replaced(before: Mapping[T, dict[str, str]], after: Mapping[T, dict[str, str]]) -> bool:
     """Whether a primary is no longer one, or was a replica in between. The values are the primaries' INFO."""
     return any(
-        name not in after or status_in(after[name]).promoted_from not in ("", status_in(fields).promoted_from)
+        name not in after
+        or ReplicationStatus(after[name]).promoted_from not in ("", ReplicationStatus(fields).promoted_from)
         for name, fields in before.items()
     )
 
@@ -170,7 +171,7 @@ class FailoverCheck:
                 return f"{address} no longer answers"
             if fields and has_restarted(fields, after[address]):
                 return f"{address} has restarted"
-            if fields and status_in(after[address]).role != status_in(fields).role:
+            if fields and ReplicationStatus(after[address]).role != ReplicationStatus(fields).role:
                 return f"{address} has changed its role"
         return ""
 
@@ -179,7 +180,7 @@ class FailoverCheck:
         fields: dict[str, str] = {}
         with suppress(Unreachable, Refused), self.connect(primary, self.target.access) as connection:
             fields = info_or_hello(connection)
-            if not self.sentinels and self.awaits_sentinel and status_in(fields).has_lost_replicas:
+            if not self.sentinels and self.awaits_sentinel and ReplicationStatus(fields).has_lost_replicas:
                 self.awaits_sentinel = False
                 time.sleep(RESUBSCRIBE_S)
                 fields = info_of(connection)
@@ -200,7 +201,7 @@ class FailoverCheck:
 
     def failover_of(self, primary: DiscoveredNode, fields: dict[str, str]) -> str:
         """What is replacing the primary that has this INFO; empty if nothing is."""
-        ours = status_in(fields)
+        ours = ReplicationStatus(fields)
         if primary.role == "primary" and ours.is_replica:
             return f"{primary.address} has become a replica"
         if views := self.sentinel_views():
@@ -208,7 +209,7 @@ class FailoverCheck:
         if not ours.copy.replication_id or ours.quorum.is_serving:
             return ""
         for address in sorted({*self.replicas, *self.target.seeds} - {primary.address}):
-            theirs = status_in(self.ask(address, replication_fields) or {})
+            theirs = ReplicationStatus(self.ask(address, replication_fields) or {})
             if theirs.is_primary and theirs.promoted_from == ours.copy.replication_id:
                 return f"the replica {address} was promoted, and {primary.address} still accepts writes"
         return ""

@@ -14,7 +14,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.refusals import lacks_quorum
-from gossamer.ops.common.replication import ReplicationStatus, status_in, would_lose
+from gossamer.ops.common.replication import ReplicationStatus, would_lose
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope
 from gossamer.ops.data.replica_snapshot import (
@@ -56,7 +56,7 @@ def is_without_quorum(error: Exception) -> bool:
 
 
 def identifiers_in(fields: dict[str, str]) -> frozenset[str]:
-    found = {"process": fields.get("run_id"), "replication": status_in(fields).copy.replication_id}
+    found = {"process": fields.get("run_id"), "replication": ReplicationStatus(fields).copy.replication_id}
     return frozenset(f"{kind} {identifier}" for kind, identifier in found.items() if identifier)
 
 
@@ -146,7 +146,7 @@ class LiveSource:
             return False
         if (theirs := self.describe(primary)) is None or (ours := self.describe(node)) is None:
             return True
-        return not status_in(ours[0]).is_writable and not ours[1].lead_ms(theirs[1])
+        return not ReplicationStatus(ours[0]).is_writable and not ours[1].lead_ms(theirs[1])
 
     def describe(self, node: DiscoveredNode) -> tuple[dict[str, str], ServerClock] | None:
         """A node's INFO and clock; None if it does not give them. Reading the node then reports why."""
@@ -176,7 +176,7 @@ class LiveSource:
         seeds = self.layout.target.seeds
         if len(seeds) == 1 or self.layout.system.kind not in ("single", "replication"):
             return
-        primary = status_in(self.info)
+        primary = ReplicationStatus(self.info)
         for seed in seeds if primary.is_primary else ():
             replica = status_if_reachable(DiscoveredNode(seed), self.access)
             if replica.is_link_down and (reason := loss_in(primary, replica)):
@@ -239,7 +239,7 @@ class LiveSource:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(Connection(node.address, self.access))
             self.info = info_of(connection)
-            if status_in(self.info).quorum.state:
+            if ReplicationStatus(self.info).quorum.state:
                 refuse_unconfirmed(connection, self.scans)
             snapshot: Readable
             if self.scans:

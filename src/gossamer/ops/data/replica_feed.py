@@ -25,7 +25,7 @@ from typing import Final
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, replication_fields
-from gossamer.ops.common.replication import status_in, stream_status
+from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused, next_line, send_options
 from gossamer.ops.data.server_info import info_of, may_mix_databases
@@ -209,7 +209,7 @@ class ReplicaFeed:
             except (Unreachable, Refused):
                 connection.close()
                 continue
-            words, status = line.decode("latin-1").split(), status_in(info)
+            words, status = line.decode("latin-1").split(), ReplicationStatus(info)
             if words[:1] == ["+CONTINUE"]:
                 self.node, self.connection, self.rest = node, connection, rest
                 self.replication_id = (

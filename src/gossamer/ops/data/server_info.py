@@ -8,7 +8,7 @@ from __future__ import annotations
 from gossamer.base.info import databases_in, info_fields, key_count, number_in, subfields
 from gossamer.ops.common.client import Refused, pairs, text_of
 from gossamer.ops.common.discovery import as_list
-from gossamer.ops.common.replication import ServerInfo, status_in
+from gossamer.ops.common.replication import ReplicationStatus, ServerInfo
 from gossamer.ops.data.dataset import DataError
 
 
@@ -37,7 +37,7 @@ def may_mix_databases(fields: dict[str, str]) -> bool:
     Valkey 9.1 passes the SELECT commands of an atomic slot import on to its replicas, and does not select its
     own database again afterwards.
     """
-    is_cluster_replica = status_in(fields).is_replica and fields.get("cluster_enabled") == "1"
+    is_cluster_replica = ReplicationStatus(fields).is_replica and fields.get("cluster_enabled") == "1"
     return is_cluster_replica and "valkey_version" in fields and any(databases_in(fields))
 
 

@@ -20,8 +20,8 @@ from gossamer.ops.common.discovery import (
     is_other_cluster,
     read_cluster,
 )
-from gossamer.ops.common.quorum import quorum_in
-from gossamer.ops.common.replication import ReplicationStatus, copy_rank, status_in, status_of
+from gossamer.ops.common.quorum import QuorumStatus
+from gossamer.ops.common.replication import ReplicationStatus, copy_rank, status_of
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
@@ -69,7 +69,7 @@ def info_if_reachable(node: DiscoveredNode, access: Access, *section: str) -> di
 
 
 def status_if_reachable(node: DiscoveredNode, access: Access) -> ReplicationStatus:
-    return status_in(info_if_reachable(node, access))
+    return ReplicationStatus(info_if_reachable(node, access))
 
 
 def best_first(nodes: Sequence[DiscoveredNode], access: Access) -> list[DiscoveredNode]:
@@ -89,7 +89,7 @@ def refuse_unconfirmed(connection: Connection, scans: bool = False) -> None:
     The node would withhold its snapshot until those writes are committed. A replica's keys can include uncommitted
     writes at any time, so with `scans` a replica is always refused.
     """
-    first = status = quorum_in(info_of(connection, "replication"))
+    first = status = QuorumStatus(info_of(connection, "replication"))
     if scans and status.is_follower:
         raise SnapshotRefused(f"{connection.address} is a quorum replica, so only its primary can be scanned")
     for elapsed_s in attempts(COMMIT_WAIT_S):
@@ -132,7 +132,7 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access) ->
     with Connection(node.address, access) as connection:
         for _ in attempts(CATCH_UP_S):
             fields = info_of(connection)
-            found = status_in(fields)
+            found = ReplicationStatus(fields)
             if found.divergence or not wanted.has_answered:
                 return not found.divergence
             if has_other_history(found, wanted) or found.is_link_down or may_mix_databases(fields):

@@ -16,7 +16,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System, parse_nodes, shards_of
-from gossamer.ops.common.replication import ReplicationStatus, status_in
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, SystemSample
 
@@ -112,7 +112,7 @@ class FollowedSystem:
                 self.aliases[address] = by_run_id[run_id]
                 del nodes[address]
                 continue
-            status = status_in(fields)
+            status = ReplicationStatus(fields)
             for other in [address] * bool(fields) + related(status):
                 role = PRIMARY if other == status.primary else REPLICA
                 other = self.aliases.get(other, other)

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from gossamer.ops.common.replication import ReplicationStatus, status_in
+from gossamer.ops.common.replication import ReplicationStatus
 
 PRIMARY = "primary"
 REPLICA = "replica"
@@ -44,7 +44,7 @@ class NodeSample:
 
     @cached_property
     def status(self) -> ReplicationStatus:
-        return status_in(self.fields)
+        return ReplicationStatus(self.fields)
 
     def number(self, name: str) -> float:
         """A field as a number; 0 if there is no such field."""
