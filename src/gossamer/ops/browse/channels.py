@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from typing import Final
 
 from gossamer.ops.browse.connections import ClippingConnection
 from gossamer.ops.browse.source import DataSource, SourceRouter
 from gossamer.ops.browse.text import Document, cell, escape, literal_of
-from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
+from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, unless_denied
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, now_ms
 from gossamer.ops.data.router import is_transient
@@ -51,13 +51,10 @@ def watch(source: DataSource, pattern: bytes) -> Generator[Document]:
                 connections = []
                 for address, request in subscriptions(router, pattern):
                     connection = stack.enter_context(ClippingConnection(address, source.target.access))
-                    try:
+                    # Redis has no SSUBSCRIBE before version 7.
+                    with unless_denied() if request[0] == "SSUBSCRIBE" else nullcontext():
                         connection.call(*request)
-                    except Refused as error:
-                        if request[0] == "SSUBSCRIBE" and error.is_denial():
-                            continue  # before Redis 7
-                        raise
-                    connections.append(connection)
+                        connections.append(connection)
                 yield from receive(connections)
         except (Unreachable, DataError, Refused) as error:
             if isinstance(error, Refused) and not (is_transient(error.error) or error.code() == "MOVED"):

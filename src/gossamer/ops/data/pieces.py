@@ -15,7 +15,7 @@ from typing import Final
 from gossamer.base.crc16 import key_slot
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
-from gossamer.ops.common.client import Refused, Reply
+from gossamer.ops.common.client import Reply, unless_denied
 from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, PARTIAL_PREFIX, DataError, key_text
 from gossamer.ops.data.digest import visit
 from gossamer.ops.data.router import Interrupted, Request, Router
@@ -89,14 +89,12 @@ class PieceWriter(ElementVisitor):
 
     def send_optional(self) -> None:
         for name, commands in itertools.groupby(self.optional, lambda command: command[0]):
-            try:
+            with unless_denied():
                 for command in commands:
                     self.add_command(command)
                 self.flush()
-            except Refused as error:
-                if not error.is_denial():
-                    raise
-                self.lost.add(LOST_WITHOUT[name])
+                continue
+            self.lost.add(LOST_WITHOUT[name])
 
     def make_room(self, words: Sequence[bytes]) -> None:
         size = sum(map(len, words)) + WORD_OVERHEAD_BYTES * len(words)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.info import info_fields
-from gossamer.ops.common.client import Refused, Reply, text_of
+from gossamer.ops.common.client import Reply, text_of, unless_denied
 from gossamer.ops.common.progress import duration_text
 
 CLOCK_TOLERANCE_MS: Final = 1000
@@ -61,19 +61,14 @@ def read_clock(call: Callable[..., Reply]) -> ServerClock:
 def reported_ms(call: Callable[..., Reply]) -> int:
     """A server's time, or 0. INFO comes first, because the tools' ACL users may lack TIME."""
     for words in (["INFO", "server"], ["TIME"]):
-        try:
-            reply = call(*words)
-        except Refused as error:
-            if not error.is_denial():
-                raise
-            continue
-        match reply:
-            case [seconds, microseconds]:
-                text = text_of(seconds) + text_of(microseconds).zfill(6)
-            case _:
-                text = info_fields(text_of(reply)).get("server_time_usec", "")
-        if text.isascii() and text.isdigit() and len(text) <= DIGITS_MAX:
-            return int(text) // 1000
+        with unless_denied():
+            match reply := call(*words):
+                case [seconds, microseconds]:
+                    text = text_of(seconds) + text_of(microseconds).zfill(6)
+                case _:
+                    text = info_fields(text_of(reply)).get("server_time_usec", "")
+            if text.isascii() and text.isdigit() and len(text) <= DIGITS_MAX:
+                return int(text) // 1000
     return 0
 
 

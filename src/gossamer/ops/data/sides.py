@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 
-from gossamer.ops.common.client import Connection, Refused
+from gossamer.ops.common.client import Connection, unless_denied
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import MARKER, DataError, Part, PrintLine, Scope
-from gossamer.ops.data.live_source import LiveSource, is_forbidden
+from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_info import libraries_of, search_data_of
 from gossamer.ops.data.shards import discover_source
@@ -87,15 +87,12 @@ def live_side(
         router = Router(target.seeds[0], target.access) if is_pinned else SystemRouter(target)
     with router:
         can_dump = False
-        try:
+        with unless_denied():
             router.call(0, MARKER, "DUMP", MARKER)
             can_dump = True
             router.call(0, MARKER, "SCAN", 0, "COUNT", 1)
             router.on_primaries(libraries_of)
             source.scans = scans and not any(router.on_primaries(search_data_of).values())
-        except Refused as error:
-            if not is_forbidden(error):
-                raise
         if not can_dump:
             print_line(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
         yield Side(source.parts(), router if can_dump else None)
