@@ -43,15 +43,13 @@ class ShardNodes:
         if not self.target.sentinel_name:
             seeds += sorted(self.known - set(seeds))
         for seed in seeds:
-            try:
-                system = discover(replace(self.target, seeds=(seed,)))
-            except (Unreachable, Refused):
-                continue
-            for shard in system.shards:
-                if self.known & {node.address for node in shard.nodes()}:
-                    self.known |= {node.address for node in shard.nodes()}
-                    self.nodes = candidates(shard)
-                    return self.nodes
+            with suppress(Unreachable, Refused):
+                for shard in discover(replace(self.target, seeds=(seed,))).shards:
+                    addresses = {node.address for node in shard.nodes()}
+                    if self.known & addresses:
+                        self.known |= addresses
+                        self.nodes = candidates(shard)
+                        return self.nodes
         return self.nodes
 
 
@@ -82,10 +80,8 @@ class Primaries:
     def positions(self) -> Positions:
         """Query every primary for its offset and key count. Raises Unreachable, Refused or BackupError."""
         if time.monotonic() < self.rediscover_s:
-            try:
+            with suppress(Unreachable, Refused, BackupError):  # the topology may have changed
                 return self.ask_all()
-            except (Unreachable, Refused, BackupError):
-                pass  # the topology may have changed
         self.close()
         self.system = self.rediscover()
         self.rediscover_s = time.monotonic() + REDISCOVER_S

@@ -460,13 +460,11 @@ def source_version(parts: Sequence[Part]) -> list[list[int]] | None:
 
 def marked(marker: bytes) -> dict[str, Any]:
     """What an earlier run recorded in the marker; empty if the value is not from a restore."""
-    try:
+    with suppress(ValueError):
         marker_state = json.loads(marker)
-    except ValueError:
-        return {}
-    return (
-        marker_state if isinstance(marker_state, dict) and isinstance(marker_state.get("done"), int) else {}
-    )
+        if isinstance(marker_state, dict) and isinstance(marker_state.get("done"), int):
+            return marker_state
+    return {}
 
 
 def holds_data(destination: Target | str, options: BackupRestoreOptions) -> bool:

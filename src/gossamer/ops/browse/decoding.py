@@ -59,10 +59,8 @@ def decode(data: bytes, is_whole: bool) -> Document | None:
 
 def parse(data: bytes, notes: list[str]) -> tuple[str, object] | None:
     if data.lstrip()[:1] in (b"{", b"["):
-        try:
+        with suppress(ValueError):
             return "JSON", parse_json(data)
-        except ValueError:
-            pass
     if (structure := pickle_structure(data.removeprefix(b"!"))) is not None:  # cachelib adds the prefix
         notes.append("The pickle was not loaded: this is what its opcodes describe.")
         return "pickle", structure[0]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pickletools
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
@@ -53,13 +54,11 @@ def pickle_structure(data: bytes) -> tuple[object] | None:
     if not data.endswith(b".") or data[0] not in b"\x80(]}c":
         return None
     machine = StackMachine()
-    try:
+    with suppress(ValueError, LookupError, TypeError, OverflowError, DeprecationWarning):
         for opcode, argument, position in islice(pickletools.genops(data), OPCODES_MAX):
             if opcode.name == "STOP":
                 return (machine.stack[0],) if position == len(data) - 1 and len(machine.stack) == 1 else None
             machine.step(opcode.name, argument)
-    except (ValueError, LookupError, TypeError, OverflowError, DeprecationWarning):
-        pass
     return None
 
 

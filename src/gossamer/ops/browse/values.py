@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -287,12 +288,10 @@ def json_page(key: Key, size: Size, request: PageRequest) -> Document:
         memory_bytes = sum(key.call("JSON.DEBUG MEMORY", path))
     if memory_bytes <= BLOCKING_BYTES or kinds[0] not in ("object", "array"):
         text = key.call("JSON.GET", path)
-        try:
+        with suppress(TooLarge, ValueError):
             if not isinstance(text, Clipped):
                 tree = TreeBuilder().node(parse_json(text), -1)[1][0]
                 return {"path": path, "decoded": {"formats": ["JSON"], "notes": [], "tree": tree}}
-        except (TooLarge, ValueError):
-            pass
         if kinds[0] not in ("object", "array"):
             return {
                 "path": path,

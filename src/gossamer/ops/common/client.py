@@ -13,7 +13,7 @@ import select
 import shlex
 import socket
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import TYPE_CHECKING, Final
 
 from gossamer.base.errors import ProtocolError
@@ -114,7 +114,7 @@ def embedded_hint(address: Address) -> str:
     return "; it is a directory, not a socket" if os.path.isdir(address.path) else ""
 
 
-class Connection:
+class Connection(AbstractContextManager["Connection"]):
     """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused."""
 
     def __init__(self, address: Address, access: Access | None = None, timeout_s: float = TIMEOUT_S) -> None:
@@ -435,9 +435,6 @@ class Connection:
         self.socket.close()
         if self.tunnel is not None:
             self.tunnel.close()
-
-    def __enter__(self) -> Connection:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.close()

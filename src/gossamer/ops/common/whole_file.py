@@ -10,7 +10,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-from contextlib import suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -19,7 +19,7 @@ from gossamer.ops.common.guard import check_change
 INCOMPLETE: Final = ".incomplete"
 
 
-class WholeFile:
+class WholeFile(AbstractContextManager["WholeFile"]):
     """A file that is renamed into place by `finish()`, or removed by `abandon()`. Opening it may raise OSError."""
 
     def __init__(self, path: str | Path, mode: int = 0o666) -> None:
@@ -55,9 +55,6 @@ class WholeFile:
         with suppress(OSError):  # the rest of the buffer cannot be written either
             self.file.close()
 
-    def __enter__(self) -> WholeFile:
-        return self
-
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is None:
             self.finish()
@@ -68,21 +65,18 @@ class WholeFile:
 def open_alone(path: str, mode: int) -> BinaryIO:
     """Open an empty file, and lock it against other runs."""
     while True:
-        file = open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, mode), "wb")
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if os.path.samestat(os.fstat(file.fileno()), os.stat(path)):
-                file.truncate(0)
-                return file
-        except BlockingIOError:
-            file.close()
-            raise OSError(errno.EBUSY, "another run is writing it", path) from None
-        except FileNotFoundError:
-            pass
-        except BaseException:
-            file.close()
-            raise
-        file.close()  # another run has just finished and renamed this file: try again
+        with ExitStack() as on_failure:
+            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, mode)
+            file = on_failure.enter_context(open(descriptor, "wb"))
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise OSError(errno.EBUSY, "another run is writing it", path) from None
+            with suppress(FileNotFoundError):  # try again if another run has just finished and renamed it
+                if os.path.samestat(os.fstat(descriptor), os.stat(path)):
+                    file.truncate(0)
+                    on_failure.pop_all()
+                    return file
 
 
 def sync_directory(path: str) -> None:

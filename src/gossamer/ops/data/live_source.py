@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final, TypeVar
 
@@ -150,11 +150,9 @@ class LiveSource:
 
     def describe(self, node: DiscoveredNode) -> tuple[dict[str, str], ServerClock] | None:
         """A node's INFO and clock; None if it does not give them. Reading the node then reports why."""
-        try:
-            with Connection(node.address, self.access) as connection:
-                return info_of(connection), read_clock(connection.call)
-        except (Unreachable, Refused):
-            return None
+        with suppress(Unreachable, Refused), Connection(node.address, self.access) as connection:
+            return info_of(connection), read_clock(connection.call)
+        return None
 
     def explain_choice(self, shard: Shard, node: DiscoveredNode) -> None:
         """Say why the node that was read is not the one that was named."""

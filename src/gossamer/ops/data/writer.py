@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
@@ -351,11 +351,9 @@ class KeyWriter:
         """Send one large request. Returns False if the server closes the connection, which means it is too large."""
         for _ in range(2):  # the first connection may have been closed because it was idle
             request.drops = 0
-            try:
+            with suppress(Interrupted):
                 self.router.run([request], is_repeatable=False)
-            except Interrupted:
-                continue
-            return True
+                return True
         return False
 
     def record_outcome(self, encoded: Encoded, request: Request) -> bool:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -111,7 +111,7 @@ class Backend(Protocol):
     def delete(self, names: list[str]) -> None: ...
 
 
-class GuardedUpload:
+class GuardedUpload(AbstractContextManager["GuardedUpload"]):
     """An upload whose failures are StoreErrors. A `with` block that fails abandons it."""
 
     def __init__(self, location: str, upload: Upload) -> None:
@@ -119,9 +119,6 @@ class GuardedUpload:
         self.write = guarded(upload.write)
         self.finish = guarded(upload.finish)
         self.abandon = guarded(upload.abandon)
-
-    def __enter__(self) -> GuardedUpload:
-        return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is not None:
