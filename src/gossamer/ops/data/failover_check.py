@@ -18,15 +18,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.base.info import number_in
-from gossamer.ops.common.client import (
-    Connection,
-    LoginRefused,
-    Refused,
-    Unreachable,
-    pairs,
-    text_of,
-    unless_denied,
-)
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import (
     HELLO_CHANNEL,
@@ -72,8 +64,11 @@ def is_replaced(before: Mapping[T, dict[str, str]], after: Mapping[T, dict[str, 
 
 def info_or_hello(connection: Connection) -> dict[str, str]:
     """A server's INFO. If that is denied, its role and this client's ID from HELLO, which no ACL can deny."""
-    with unless_denied():
+    try:
         return info_of(connection)
+    except Refused as error:
+        if not error.is_denial():
+            raise
     hello = pairs(
         as_list(connection.call_each([["HELLO", 2]])[0])
     )  # even an error shows that the server is up
