@@ -144,7 +144,7 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
                 evidence.passwordless.append(str(address))
         for system in monitor.systems:
             evidence.stale_logins += stale_logins(
-                system.kind, system.shards, evidence.settings, system.access(), connect
+                system.kind, system.shards, evidence.settings, system.target.access, connect
             )
         return evidence
 

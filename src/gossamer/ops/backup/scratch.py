@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.base.compat import compat_for
-from gossamer.base.info import info_fields
-from gossamer.ops.common.client import Connection, Unreachable, text_of
+from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
@@ -39,7 +39,7 @@ class ScratchError(DataError):
     """The temporary server failed; the text contains its own message."""
 
 
-class ScratchServer(AbstractContextManager["ScratchServer"]):
+class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
     """A server that runs until `close`, or until a signal ends this process. It holds decrypted data."""
 
     def __init__(
@@ -100,9 +100,6 @@ class ScratchServer(AbstractContextManager["ScratchServer"]):
     def failure(self, what: str) -> ScratchError:
         lines = self.log.read_text("utf-8", "replace").strip().splitlines() if self.log.exists() else []
         return ScratchError(f"the temporary server {what}: {' '.join(lines[-2:]) or 'its log is empty'}")
-
-    def info(self, section: str) -> dict[str, str]:
-        return info_fields(text_of(self.connection.call("INFO", section)))
 
     def snapshot(self) -> ReplicaSnapshot:
         return ReplicaSnapshot(Connection(self.address, SCRATCH, ANSWER_S))

@@ -233,8 +233,7 @@ class Deletion(Job):
                     self.done += len(rows)
                     self.deleted += sum(request.replies[0] == 1 for request in requests)
                     for request in requests:
-                        if error := request.error():
-                            raise Refused(router.owner_of(request.key), error)
+                        checked(router.owner_of(request.key), request.replies)
                     self.pause(source.scan_delay_s(4 * len(rows)))
         finally:
             self.on_end()

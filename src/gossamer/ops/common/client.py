@@ -393,10 +393,7 @@ class Connection(AbstractContextManager["Connection"]):
         self.reader.feed(self.receive_bytes())
         while unread_bytes(self.socket):
             self.reader.feed(self.receive_bytes())
-        replies = []
-        while (reply := self.next_reply()) is not NOTHING:
-            replies.append(reply)
-        return replies
+        return list(iter(self.next_reply, NOTHING))
 
     def receive_bytes(self, limit: int = READ_BYTES) -> bytes:
         """The next raw bytes, for data that is not a reply (a snapshot, the replication stream)."""

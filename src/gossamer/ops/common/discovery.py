@@ -111,14 +111,12 @@ def unowned_slots(nodes: Iterable[DiscoveredNode]) -> list[int]:
 
 def discover(target: Target, connect: Connect = Connection) -> System:
     """Discover a target's system. Raises Refused, or the last seed's Unreachable if no seed answers."""
-    problem: Unreachable | None = None
     for seed in target.seeds:
         try:
             with connect(seed, target.access) as connection:
                 return system_behind(connection, target, connect)
         except Unreachable as error:
             problem = error
-    assert problem is not None
     raise problem
 
 
@@ -230,11 +228,10 @@ def shards_of(nodes: Iterable[DiscoveredNode]) -> list[Shard]:
     shards = {node.node_id: Shard(node) for node in listed if node.role == "primary"}
     for node in listed:
         if node.role == "replica":
-            shard = shards.get(node.primary)
-            if shard is None:
-                shards[node.node_id] = Shard(node)
+            if node.primary in shards:
+                shards[node.primary].replicas.append(node)
             else:
-                shard.replicas.append(node)
+                shards[node.node_id] = Shard(node)
     for shard in shards.values():
         shard.replicas.sort(key=lambda node: node.address)
     return sorted(shards.values(), key=lambda s: (s.primary.slots[:1] or [(SLOTS, 0)], s.primary.address))

@@ -111,10 +111,7 @@ class Session:
 
     def agreed(self, question: str) -> bool:
         """Whether the user answers `yes`, or gave --yes."""
-        if self.options.yes:
-            return True
-        answer = self.ask(question)
-        return answer is not None and answer.lower() == "yes"
+        return self.options.yes or (self.ask(question) or "").lower() == "yes"
 
     def accepts(self, question: str) -> bool:
         """`agreed`, with the usual hint after the question."""

@@ -26,9 +26,7 @@ def is_series(entry: Entry) -> bool:
 def linked_keys(entry: Entry) -> set[Name]:
     """The keys that compaction rules link to a series, including the series itself; empty if it has no rules."""
     value = decoded_module(entry.value) if is_series(entry) else None
-    if value is None:
-        return set()
-    keys = value.linked_keys()
+    keys = [] if value is None else value.linked_keys()
     return {(entry.db_index, key) for key in (entry.key, *keys)} if keys else set()
 
 

@@ -17,7 +17,7 @@ from typing import Final
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System, parse_nodes, shards_of
 from gossamer.ops.common.replication import ReplicationStatus
-from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, SystemSample
 
 FORGET_S: Final = 600.0  # a server is forgotten once no server has reported it for this long
@@ -76,9 +76,6 @@ class FollowedSystem:
 
     def addresses(self) -> list[Address]:
         return [*(node.address for node in self.nodes()), *self.sentinels]
-
-    def access(self) -> Access:
-        return self.target.access
 
     # -- following ----------------------------------------------------------------------------------------
 

@@ -225,7 +225,7 @@ class Monitor:
 
     def renew_links(self) -> None:
         """Close connections to servers that left, open missing ones, and wait a moment for the new ones."""
-        wanted = {address: system.access() for system in self.systems for address in system.addresses()}
+        wanted = {address: each.target.access for each in self.systems for address in each.addresses()}
         for address in [address for address in self.links if address not in wanted]:
             self.links.pop(address).close()
         now = time.monotonic()
