@@ -8,7 +8,6 @@ parts, each one snapshot to read.
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -275,7 +274,7 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
         offset = manifest.shards[index].offset
         frames = frames_of(store, window.segments[index], offset, to_ms, choice.key)
         stream = with_counts(frames, offset, window.counts[index])
-        progress = parts[index].progress or Progress(sys.stderr, False)
+        progress = parts[index].progress or Progress()
         end = max((each.end for each in window.segments[index] if each.first_ms <= to_ms), default=offset)
         size_bytes = snapshots[index].size_bytes + max(end - offset, 0)
         with progress.showing(f"replaying {parts[index].name}", size_bytes):

@@ -6,7 +6,6 @@ copy. A difference proves a loss only if no command that the server has executed
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from contextlib import closing
 from typing import Final
@@ -71,7 +70,7 @@ def changes_across(
             "latin-1"
         )
         proofs |= dict.fromkeys(covered_slots(end.backup.shards[index].slots) or range(SLOTS), proof)
-    changed, is_lost, progress = Losses(), False, Progress(sys.stderr, False)
+    changed, is_lost, progress = Losses(), False, Progress()
     with closing(Comparison(Side(before), Side(after), Scope(), "keep", progress)) as comparison:
         comparison.scan()
         for name, what in comparison.differing_keys():

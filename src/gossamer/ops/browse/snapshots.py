@@ -6,7 +6,6 @@ memory is limited to a share of what the machine has available.
 
 from __future__ import annotations
 
-import io
 import math
 import os
 import re
@@ -102,7 +101,7 @@ class SnapshotSource(DataSource):
 
     def load_parts(self, parts: Sequence[Part], scope: Scope) -> ScratchServer:
         tally = KeyTally()
-        progress = Progress(io.StringIO(), False)
+        progress = Progress()
         reader = DataReader(parts, scope, tally, progress)
         with closing(reader.batches()) as batches:
             first = list(islice(batches, 1))  # a file's time is known once its header is read

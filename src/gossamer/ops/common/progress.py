@@ -5,6 +5,7 @@ requested it. On a terminal, the bar disappears when the work is done; elsewhere
 for each tenth of the work.
 """
 
+import io
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -33,27 +34,24 @@ def duration_text(seconds: float) -> str:
 
 
 class Progress:
-    """Shows the progress. `show`: True or False if the user chose, None to show it only on a terminal."""
+    """Shows the progress. `show`: True or False if the user chose, None to show it only on a terminal.
+
+    Without a stream, it only counts.
+    """
 
     def __init__(
         self,
-        stream: TextIO,
+        stream: TextIO | None = None,
         show: bool | None = None,
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.stream = stream
-        self.terminal = stream.isatty()
+        self.stream = stream or io.StringIO()
+        self.terminal = self.stream.isatty()
         self.enabled = self.terminal if show is None else show
         self.eager = show is True
         self.now_s = now_s
-        self.title = ""
-        self.unit = ""
-        self.total_bytes = 0
-        self.done_bytes = 0
-        self.started_s = 0.0
-        self.drawn_s = 0.0
-        self.drawn_tenth = -1
         self.drawn_characters = 0
+        self.begin("", 0)
 
     def begin(self, title: str, total_bytes: int, unit: str = "") -> None:
         """Begin a new piece of work. `total_bytes` is -1 if the size is unknown.

@@ -11,7 +11,6 @@ from it, and is estimated from the keys that expire on both sides.
 
 from __future__ import annotations
 
-import io
 import statistics
 import threading
 import time
@@ -120,7 +119,7 @@ class SideReader(threading.Thread):
 
     def run(self) -> None:
         try:
-            self.reader.progress = Progress(io.StringIO(), False)
+            self.reader.progress = Progress()
             self.read()
         except BaseException as error:
             self.error = error

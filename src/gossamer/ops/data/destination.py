@@ -6,7 +6,6 @@ key is kept, and looked up again unless the target's own counts already agree.
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -137,7 +136,7 @@ class Destination:
         allows_loss: bool = False,
         progress: Progress | None = None,
     ) -> None:
-        self.progress = progress or Progress(sys.stderr, False)
+        self.progress = progress or Progress()
         self.router = router
         self.tally = tally
         self.allows_loss = allows_loss
