@@ -8,6 +8,7 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import ExitStack
+from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.restore import BackupRestoreOptions
@@ -24,26 +25,20 @@ from gossamer.ops.data.sides import Side, live_side
 RETRY_S: Final = 1.0
 
 
+@dataclass(eq=False, repr=False)
 class CopyJob:
     """`LiveCopy` opens the routers `reading` (source) and `writing` (target). They belong to its thread."""
 
-    reading: SystemRouter
-    writing: SystemRouter
-    stop: threading.Event
+    source: Target
+    target: Target
+    progress: Progress
+    print_line: PrintLine
+    options: BackupRestoreOptions = field(default_factory=BackupRestoreOptions)
+    reading: SystemRouter = field(init=False)
+    writing: SystemRouter = field(init=False)
+    stop: threading.Event = field(init=False)
 
-    def __init__(
-        self,
-        source: Target,
-        target: Target,
-        progress: Progress,
-        print_line: PrintLine,
-        options: BackupRestoreOptions | None = None,
-    ) -> None:
-        self.source = source
-        self.target = target
-        self.progress = progress
-        self.print_line = print_line
-        self.options = options or BackupRestoreOptions()
+    def __post_init__(self) -> None:
         self.scope = self.options.scope()
         self.reported: set[str] = set()
 

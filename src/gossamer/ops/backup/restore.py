@@ -163,37 +163,34 @@ def restore_to_file(
     return tally
 
 
+@dataclass(eq=False)
 class ServerRestore:
     """One restore into a live system."""
 
-    def __init__(
-        self,
-        parts: Sequence[Part],
-        router: SystemRouter,
-        options: BackupRestoreOptions,
-        progress: Progress,
-        print_line: PrintLine,
-    ) -> None:
-        self.parts = parts
-        self.router = router
-        self.target = router.target
-        self.options = options
-        self.progress = progress
-        self.print_line = print_line
-        self.scope = options.scope()
-        self.replaces = options.replaces
-        self.done = 0  # parts that an earlier run has written
+    parts: Sequence[Part]
+    router: SystemRouter
+    options: BackupRestoreOptions
+    progress: Progress
+    print_line: PrintLine
+
+    def __post_init__(self) -> None:
+        self.target = self.router.target
+        self.scope = self.options.scope()
+        self.replaces = self.options.replaces
+        self.done = 0  # self.parts that an earlier run has written
         self.is_resumed = False
         self.was_empty = False  # before the first run, in the databases that are written
-        self.version = source_version(parts)  # as the first run found it
+        self.version = source_version(self.parts)  # as the first run found it
         self.may_have_leftovers = False  # an earlier run may have written keys that the source no longer has
         self.earlier: list[KeyLog] = []  # the keys that the earlier passes of this run have written
-        self.marks = not options.dry_run
+        self.marks = not self.options.dry_run
         self.marker_db = max(self.scope.in_target().db, 0)
         self.plan: dict[str, object] = {
-            "parts": [part.name for part in parts],
-            "taken_ms": [part.taken_ms for part in parts],
-            "scope": None if self.scope.is_whole() else repr((options.keys, options.db, options.into_db)),
+            "parts": [part.name for part in self.parts],
+            "taken_ms": [part.taken_ms for part in self.parts],
+            "scope": None
+            if self.scope.is_whole()
+            else repr((self.options.keys, self.options.db, self.options.into_db)),
         }
 
     def on_marker(self, command: str, *words: Word) -> Reply:

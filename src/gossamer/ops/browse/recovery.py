@@ -10,6 +10,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from gossamer.base.info import databases_in
@@ -239,6 +240,7 @@ def expiry_of(key: Key, now_ms: int) -> int:
     return -1 if ttl_ms < 0 else min(now_ms + ttl_ms, TIME_MAX_MS)
 
 
+@dataclass(eq=False)
 class Restore(Job):
     """Copies keys from the backup, with their remaining TTL at backup time, and checks that they arrived.
 
@@ -248,20 +250,15 @@ class Restore(Job):
 
     pauses_unwatched = False  # it continues when no browser page polls it
 
-    def __init__(
-        self,
-        backup: DataSource,
-        live: DataSource,
-        batches: Iterable[tuple[list[Name], str]],
-        total: int,
-        on_end: Callable[[], None],
-    ) -> None:
+    backup: DataSource
+    live: DataSource
+    batches: Iterable[tuple[list[Name], str]]
+    total: int
+    on_end: Callable[[], None]
+
+    def __post_init__(self) -> None:
         super().__init__()
-        live.check_writable()
-        self.backup, self.live = backup, live
-        self.batches = batches
-        self.total = total
-        self.on_end = on_end
+        self.live.check_writable()
         self.done = 0
         self.tally = KeyTally()
         self.problems: list[str] = []

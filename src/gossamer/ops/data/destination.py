@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -125,26 +126,22 @@ def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
     return ""
 
 
+@dataclass(eq=False)
 class Destination:
     """One pass of writing: add entries to `writer`, then `reconcile`. Eviction stops it unless `allows_loss`."""
 
-    def __init__(
-        self,
-        router: SystemRouter,
-        tally: KeyTally,
-        replaces: bool,
-        allows_loss: bool = False,
-        progress: Progress | None = None,
-    ) -> None:
-        self.progress = progress or Progress()
-        self.router = router
-        self.tally = tally
-        self.allows_loss = allows_loss
-        self.before = InfoSnapshot(router)
+    router: SystemRouter
+    tally: KeyTally
+    replaces: bool
+    allows_loss: bool = False
+    progress: Progress = field(default_factory=Progress)
+
+    def __post_init__(self) -> None:
+        self.before = InfoSnapshot(self.router)
         self.stored = KeyLog()
         self.expected = self.before.databases()
-        self.writer = KeyWriter(router, tally, replaces, self.expect)
-        if not allows_loss and any(map(may_evict, self.before.nodes.values())):
+        self.writer = KeyWriter(self.router, self.tally, self.replaces, self.expect)
+        if not self.allows_loss and any(map(may_evict, self.before.nodes.values())):
             self.writer.before_batch = self.check_memory
         self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
@@ -156,27 +157,25 @@ class Sent(NamedTuple):
     lost: dict[Entry, str]  # for each entry that loses something on this node, what it loses
 
 
+@dataclass(eq=False)
 class KeyWriter:
     """Writes entries: `add` or `add_all` them, then `flush`, which completes the counts.
 
     `on_stored` is called with the entries that the target now holds, one database at a time.
     """
 
-    def __init__(
-        self,
-        router: Router,
-        tally: KeyTally,
-        replaces: bool,
-        on_stored: Callable[[list[Entry]], object] | None = None,
-    ) -> None:
-        self.router = router
-        self.tally = tally
-        self.replaces = replaces
-        self.on_stored = on_stored
+    router: Router
+    tally: KeyTally
+    replaces: bool
+    on_stored: Callable[[list[Entry]], object] | None = None
+
+    def __post_init__(self) -> None:
         self.before_batch: Callable[[list[Entry]], None] | None = None
         self.pending: list[Entry] = []
         self.pending_bytes = 0
-        self.encoders: defaultdict[Address, RequestEncoder] = defaultdict(lambda: RequestEncoder(replaces))
+        self.encoders: defaultdict[Address, RequestEncoder] = defaultdict(
+            lambda: RequestEncoder(self.replaces)
+        )
         self.in_flight: list[Sent] = []
         self.conflicts: list[Encoded] = []
         self.may_have_written = False
