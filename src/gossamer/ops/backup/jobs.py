@@ -73,9 +73,8 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
     manifest.system = options.system
     catalog = read_catalog(store)
-    backups = catalog.backups
-    identify(manifest, backups, source, system)
-    manifest.order_ms = max((backup.position_ms() + 1 for backup in backups), default=0)
+    identify(manifest, catalog.backups, source, system)
+    manifest.order_ms = max((backup.position_ms() + 1 for backup in catalog.backups), default=0)
     print_line(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
     earlier = [] if options.allows_shrink else states_of(store, catalog.of_system(manifest.system))
     infos = full_infos(shards_to_save(system), source)

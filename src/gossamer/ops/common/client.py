@@ -237,11 +237,10 @@ class Connection(AbstractContextManager["Connection"]):
             record_accepted(password)
 
     def log_in_to_sentinel(self) -> bool:
-        try:
+        with suppress(Refused, Unreachable):
             self.authenticate(self.access.sentinel_user, self.access.sentinel_password)
             return mode_in(info_fields(text_of(self.exchange(["INFO", "server"])))) == "sentinel"
-        except (Refused, Unreachable):
-            return False
+        return False
 
     def has_new_password(self) -> bool:
         password = self.login[1]

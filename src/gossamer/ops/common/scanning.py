@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import operator
 import time
 from collections.abc import Callable, Iterator
@@ -53,13 +54,11 @@ def scan(
     """
     match: list[Word] = ["MATCH", pattern] if pattern and pattern != b"*" else []
     cursor = b"0"
-    rounds = 0
-    while True:
+    for rounds in itertools.count(1):
         wanted = count() if callable(count) else count
         options: list[Word] = [*match, "COUNT", wanted] if wanted else match
         cursor, keys = connection.scan(cursor, *options)
         yield keys
-        rounds += 1
         if cursor == b"0":
             return
         if interval_s and rounds % pause_every == 0:

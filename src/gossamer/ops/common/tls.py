@@ -100,11 +100,10 @@ def may_be_plaintext(error: OSError) -> bool:
 
 
 def is_ip(host: str) -> bool:
-    try:
+    with contextlib.suppress(ValueError):
         ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
+        return True
+    return False
 
 
 def load_with_suites(suites: str) -> None:

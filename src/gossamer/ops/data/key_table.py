@@ -9,7 +9,8 @@ import marshal
 import sqlite3
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, Self
+from contextlib import AbstractContextManager
+from typing import Any, Final
 
 from gossamer.ops.data.dataset import Name, temporary_file_error
 
@@ -34,12 +35,6 @@ class TemporaryDatabase:
     def executemany(self, statement: str, rows: Sequence[Sequence[object]]) -> sqlite3.Cursor:
         return checked(self.connection.executemany, statement, rows)
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
 
 def checked(run: Callable[..., sqlite3.Cursor], *arguments: object) -> sqlite3.Cursor:
     try:
@@ -48,7 +43,7 @@ def checked(run: Callable[..., sqlite3.Cursor], *arguments: object) -> sqlite3.C
         raise temporary_file_error("write", error) from None
 
 
-class KeyTable(TemporaryDatabase):
+class KeyTable(TemporaryDatabase, AbstractContextManager["KeyTable"]):
     """Maps (database, key) to any value that `marshal` accepts."""
 
     def __init__(self) -> None:
@@ -78,3 +73,6 @@ class KeyTable(TemporaryDatabase):
         rows = self.execute("SELECT db, key, record FROM keys ORDER BY db, key")
         while batch := rows.fetchmany(size):
             yield {(db_index, key): marshal.loads(record) for db_index, key, record in batch}
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

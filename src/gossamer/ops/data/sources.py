@@ -73,7 +73,7 @@ def failures(name: str) -> Iterator[None]:
         yield
     except (SourceError, AssertionError, MemoryError):
         raise
-    except (Unreachable, Refused, SnapshotRefused, ExtraMissing, DataError) as error:
+    except (Unreachable, Refused, SnapshotRefused, ExtraMissing, DataError, TargetError) as error:
         raise SourceError(str(error)) from None
     except Exception as error:
         raise SourceError(f"{name}: {reason_line(error)}") from None
@@ -286,11 +286,8 @@ def objects(url: str) -> Iterator[Source]:
 
 def servers(word: str, access: Access | None) -> Iterator[Source]:
     """One snapshot for each shard of the system behind a target."""
-    try:
-        target = parse_target(word, access)
-    except TargetError as error:
-        raise SourceError(str(error)) from None
     with failures(word):
+        target = parse_target(word, access)
         parts = LiveSource(target, print_error).parts()
     database = target.database if target.names_database else -1
     for part in parts:

@@ -8,6 +8,7 @@ by running `readings()`; others wait for them with `after()`. Must not know the 
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections import deque
@@ -136,15 +137,14 @@ def replayed(path: Path, start: str, speed: float, stopped: threading.Event) -> 
     """
     former = 0.0
     begin: float | None = None
-    has_started = False  # then everything is shown, even if the clock was set back
     last_before: Sample | None = None
     for sample in read_recording(path):
         if begin is None:
             begin = moment(start, sample.at) if start else sample.at
-        if sample.at < begin and not has_started:
+        if sample.at < begin:
             last_before = sample  # needed to compute the first rates
             continue
-        has_started = True
+        begin = -math.inf  # everything that follows is shown, even if the clock was set back
         if last_before is not None:
             yield last_before
             last_before = None

@@ -277,13 +277,12 @@ class ObjectUpload:
 
     def keep(self, part: bytes) -> bool:
         """Add a part to the local copy; False if there is no room, which matters only if the upload fails."""
-        try:
+        with suppress(OSError):
             if not self.sent_bytes:
                 self.spool = tempfile.TemporaryFile(buffering=0)
             room = min(SPOOL_MAX_BYTES, shutil.disk_usage(tempfile.gettempdir()).free // 4) - self.sent_bytes
             return self.spool is not None and len(part) <= room and self.spool.write(part) == len(part)
-        except OSError:
-            return False
+        return False
 
     def drop_spool(self) -> None:
         if self.spool is not None:
