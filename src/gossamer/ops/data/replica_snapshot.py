@@ -107,7 +107,7 @@ class ReplicaSnapshot:
             if re.search("closed by the server|reset by peer|Broken pipe", lost.reason):
                 raise ClosedOnRequest(lost.address, lost.reason) from None
             raise
-        self.read_size()
+        self.size_bytes = self.read_size()
         self.read_s = time.monotonic()
         self.has_paused = False
 
@@ -123,15 +123,16 @@ class ReplicaSnapshot:
         reply = " ".join(words).lstrip("-")
         raise SnapshotRefused(f"{self.connection.address}: no snapshot: {reply}", reply.encode("latin-1"))
 
-    def read_size(self) -> None:
-        """Read the size of the snapshot or, if the server does not know it yet, the mark that ends it."""
+    def read_size(self) -> int:
+        """Read the size of the snapshot; -1 if the server does not know it yet."""
         line = self.read_line()
         if line.startswith(b"$EOF:") and len(line) == 5 + MARK_BYTES:
             self.mark = line[5:]
-        elif line.startswith(b"$") and line[1:].isdigit():
-            self.remaining = int(line[1:])
-        else:
+            return -1
+        if not line.startswith(b"$") or not line[1:].isdigit():
             raise self.connection.lost(f"no snapshot follows: {line.decode('latin-1')}")
+        self.remaining = int(line[1:])
+        return self.remaining
 
     def read(self, size: int) -> bytes:
         if self.is_complete or size <= 0:
