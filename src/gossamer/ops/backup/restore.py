@@ -175,9 +175,9 @@ class ServerRestore:
 
     def __post_init__(self) -> None:
         self.target = self.router.target
-        self.scope = self.options.scope()
+        scope = self.scope = self.options.scope()
         self.replaces = self.options.replaces
-        self.done = 0  # self.parts that an earlier run has written
+        self.done = 0  # parts that an earlier run has written
         self.is_resumed = False
         self.was_empty = False  # before the first run, in the databases that are written
         self.version = source_version(self.parts)  # as the first run found it
@@ -188,9 +188,7 @@ class ServerRestore:
         self.plan: dict[str, object] = {
             "parts": [part.name for part in self.parts],
             "taken_ms": [part.taken_ms for part in self.parts],
-            "scope": None
-            if self.scope.is_whole()
-            else repr((self.options.keys, self.options.db, self.options.into_db)),
+            "scope": None if scope.is_whole() else repr((scope.patterns, scope.db, scope.into_db)),
         }
 
     def on_marker(self, command: str, *words: Word) -> Reply:

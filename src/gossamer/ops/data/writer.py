@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
@@ -173,9 +174,7 @@ class KeyWriter:
         self.before_batch: Callable[[list[Entry]], None] | None = None
         self.pending: list[Entry] = []
         self.pending_bytes = 0
-        self.encoders: defaultdict[Address, RequestEncoder] = defaultdict(
-            lambda: RequestEncoder(self.replaces)
-        )
+        self.encoders = defaultdict[Address, RequestEncoder](partial(RequestEncoder, self.replaces))
         self.in_flight: list[Sent] = []
         self.conflicts: list[Encoded] = []
         self.may_have_written = False
