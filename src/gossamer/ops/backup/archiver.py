@@ -44,6 +44,7 @@ from gossamer.ops.backup.restarts import DIFFERING_KEYS, NO_KEYS, proof_of_loss
 from gossamer.ops.backup.states import State
 from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import SlotsMoved
@@ -74,11 +75,8 @@ class Receiver:
         self.index = index
         self.feed = ReplicaFeed(ShardNodes(backup.target, backup.shards[index]), backup.target.access)
         self.feed.stored_offset = 0
-        try:
+        with cleanup_on_error(self.feed.close):
             self.store_first_snapshot(store, stop)
-        except BaseException:
-            self.feed.close()
-            raise
         # Let the store fail at once: the archiver itself retries without a limit, and confirms moments meanwhile.
         store.retries.period_s = 0.0
         folder = stream_folder(backup.manifest.name, index)

@@ -16,11 +16,13 @@ import tempfile
 import threading
 from collections.abc import Iterable
 from contextlib import AbstractContextManager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from gossamer.base.compat import compat_for
 from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
@@ -49,6 +51,7 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         self.folder = Path(tempfile.mkdtemp(prefix="gossamer-"))
         self.address = Address("", 0, str(self.folder / "socket"))
         self.log = self.folder / "log"
+        self.remove_files = partial(shutil.rmtree, self.folder, ignore_errors=True)
         product, _, version = server.partition(" ")
         compat = compat_for(product, version if version[:1].isdigit() else "7.2").name
         module = (
@@ -63,29 +66,18 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         command += ["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"]
         command += ["--proto-max-bulk-len", "64gb", "--client-query-buffer-limit", "64gb"]
         environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-        try:
-            with self.log.open("wb") as log:
-                self.process = subprocess.Popen(
-                    [*command, *arguments],
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    env=environment,
-                )
-        except BaseException:
-            shutil.rmtree(self.folder, ignore_errors=True)
-            raise
+        with cleanup_on_error(self.remove_files), self.log.open("wb") as log:
+            self.process = subprocess.Popen(
+                [*command, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
+            )
         is_main = threading.current_thread() is threading.main_thread()
         self.signals = [
             each for each in ENDING_SIGNALS if is_main and signal.getsignal(each) == signal.SIG_DFL
         ]
         for number in self.signals:
             signal.signal(number, self.end_by_signal)
-        try:
+        with cleanup_on_error(self.close):
             self.connection = self.first_connection()
-        except BaseException:
-            self.close()
-            raise
 
     def first_connection(self) -> Connection:
         for _ in attempts(START_S, POLL_S):
@@ -110,14 +102,14 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         It does not wait for the server: the interrupted code may hold the lock of `Popen.wait`.
         """
         self.process.kill()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        self.remove_files()
         signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
 
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        self.remove_files()
         while self.signals:
             signal.signal(self.signals.pop(), signal.SIG_DFL)
 

@@ -23,7 +23,7 @@ from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted, renewed
 from gossamer.ops.common.read_commands import first_write
 from gossamer.ops.common.refusals import is_denial, is_login_error
-from gossamer.ops.common.suppress import SuppressIf
+from gossamer.ops.common.suppress import SuppressIf, cleanup_on_error
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, PORT_MAX, Access, Address, Tls
 from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
@@ -135,12 +135,9 @@ class Connection(AbstractContextManager["Connection"]):
         self.in_transaction = False
         self.timeout_s = timeout_s
         self.socket = self.connect(timeout_s)
-        try:
+        with cleanup_on_error(self.close):
             self.wait_for_tunnel(timeout_s)
             self.log_in()
-        except BaseException:
-            self.close()
-            raise
 
     def connect(self, timeout_s: float) -> socket.socket:
         tls = self.access.tls

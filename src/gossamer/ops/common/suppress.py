@@ -1,7 +1,7 @@
-"""`contextlib.suppress` with a condition."""
+"""Context managers for errors: `contextlib.suppress` with a condition, and a clean-up after a failure."""
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -17,3 +17,13 @@ class SuppressIf(AbstractContextManager[object], Generic[E]):
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
         return isinstance(error, self.kind) and self.applies(error)
+
+
+@contextmanager
+def cleanup_on_error(cleanup: Callable[[], object]) -> Iterator[None]:
+    """Call `cleanup` if the block fails or is interrupted. The exception is not suppressed."""
+    try:
+        yield
+    except BaseException:
+        cleanup()
+        raise

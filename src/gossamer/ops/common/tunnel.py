@@ -13,6 +13,7 @@ import socket
 import subprocess
 from typing import Final
 
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Address
 
 CONNECT_TIMEOUT_S: Final = 15
@@ -42,13 +43,8 @@ class Tunnel:
             command += ["-o", option]
         command += ["-W", str(address), "--", via]
         ends = theirs.fileno()
-        try:
+        with theirs, cleanup_on_error(self.socket.close):
             self.process = subprocess.Popen(command, stdin=ends, stdout=ends, stderr=subprocess.PIPE)
-        except BaseException:
-            self.socket.close()
-            raise
-        finally:
-            theirs.close()
 
     def close(self) -> None:
         """End the ssh process. It ends by itself with the connection, unless other connections share it."""

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.suppress import cleanup_on_error
 
 INCOMPLETE: Final = ".incomplete"
 
@@ -34,16 +35,13 @@ class WholeFile(AbstractContextManager["WholeFile"]):
 
     def finish(self) -> None:
         """Give the file its name, durably."""
-        try:
+        with cleanup_on_error(self.abandon):
             self.file.flush()
             if self.is_special:
                 self.file.close()
                 return
             os.fsync(self.file.fileno())
             os.replace(self.part, self.path)
-        except BaseException:
-            self.abandon()
-            raise
         self.file.close()  # closing it releases the lock, so another run may begin now
         sync_directory(self.path)
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from gossamer.ops.common.client import Connection, unless_denied
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import MARKER, DataError, Part, PrintLine, Scope
 from gossamer.ops.data.live_source import LiveSource
@@ -49,11 +50,10 @@ def common_shard(one: Target, other: Target) -> Shard | None:
 
 def connect_readonly(address: Address, access: Access) -> Connection:
     """Connect and send READONLY; without it, a cluster replica redirects reads to its primary."""
-    with ExitStack() as on_failure:
-        connection = on_failure.enter_context(Connection(address, access))
+    connection = Connection(address, access)
+    with cleanup_on_error(connection.close):
         connection.call("READONLY")
-        on_failure.pop_all()
-        return connection
+    return connection
 
 
 @contextmanager

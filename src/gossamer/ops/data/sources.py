@@ -32,6 +32,7 @@ from typing import Final
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.readable import Readable
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, LocationError, TargetError, parse_target, without_passwords
 from gossamer.ops.data.backup_files import store_hint, unread_data_by_path
 from gossamer.ops.data.dataset import DataError
@@ -163,11 +164,8 @@ class Source:
         """Begin to read the snapshot. Raises SourceError."""
         with failures(self.name):
             raw = self.opener()
-        try:
+        with cleanup_on_error(raw.close):
             return SourceStream(self.name, raw)
-        except BaseException:
-            raw.close()
-            raise
 
 
 def sources_of(words: Sequence[str], access: Access | None = None) -> list[Source]:

@@ -22,7 +22,7 @@ from typing import IO, Final, TypeVar
 
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import size_text
-from gossamer.ops.common.suppress import SuppressIf
+from gossamer.ops.common.suppress import SuppressIf, cleanup_on_error
 from gossamer.ops.common.whole_file import INCOMPLETE
 from gossamer.ops.stores.retries import Retries, TemporaryFailure
 
@@ -135,11 +135,8 @@ class Channel:
         assert process.stdin is not None and process.stdout is not None
         self.output, self.input = process.stdin.fileno(), process.stdout.fileno()
         os.set_blocking(self.output, False)
-        try:
+        with cleanup_on_error(self.close):
             self.start()
-        except BaseException:
-            self.close()
-            raise
 
     def start(self) -> None:
         """Begin the protocol. What ssh prints is shown once, not for each failed attempt."""
@@ -196,13 +193,10 @@ class Channel:
 
     def ask_each(self, kind: int, bodies: list[bytes]) -> list[Answer]:
         """Send requests together. Returns their unchecked answers in the same order."""
-        try:
+        with cleanup_on_error(self.close):  # answers may be outstanding
             for number, body in enumerate(bodies):
                 self.send(kind, number.to_bytes(4, "big") + body)
             return sorted([self.receive() for _ in bodies], key=Answer.number)
-        except BaseException:
-            self.close()  # answers may be outstanding
-            raise
 
     def ask(self, kind: int, body: bytes) -> Answer:
         return self.ask_each(kind, [body])[0].checked()
