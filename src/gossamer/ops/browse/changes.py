@@ -21,6 +21,7 @@ from gossamer.ops.browse.source import Key, SourceRouter, checked
 from gossamer.ops.browse.text import BrowseError, Document, escape
 from gossamer.ops.browse.values import JSON_TYPE, element_version, read_command
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.data.router import Request
 
 ATTEMPTS: Final = 20
@@ -38,12 +39,12 @@ def transact(key: Key, plan: Callable[[Connection], Commands]) -> list[Any]:
         link = key.router.link(key.router.owner_of(key.name))
         connection = link.select(key.db_index)
         try:
-            connection.call("WATCH", key.name)
-            commands = plan(connection)
-            connection.call("MULTI")
-            checked(link.address, connection.call_each(commands))
+            with cleanup_on_error(link.close):  # ends WATCH and MULTI
+                connection.call("WATCH", key.name)
+                commands = plan(connection)
+                connection.call("MULTI")
+                checked(link.address, connection.call_each(commands))
         except Refused as error:
-            link.close()
             if error.code() in ("ASK", "TRYAGAIN"):
                 raise BrowseError(
                     "The key's slot is being migrated, so nothing was written. Try again."
@@ -52,9 +53,6 @@ def transact(key: Key, plan: Callable[[Connection], Commands]) -> list[Any]:
                 raise
             key.router.refresh()
             continue
-        except BaseException:
-            link.close()  # ends WATCH and MULTI
-            raise
         try:
             replies = connection.call("EXEC")
         except Unreachable as error:
