@@ -19,7 +19,7 @@ DATA ?= data
 MODE ?= installed
 TESTS ?= tests
 # How many processes run the whole suite side by side: many of its tests wait for real servers.
-JOBS ?= $(if $(filter file,$(origin TESTS)),4,0)
+JOBS ?= $(if $(filter file,$(origin TESTS)),6,0)
 INPUTS ?= 1000000
 EXAMPLES ?= 1000
 STATES ?= 100000
@@ -104,7 +104,7 @@ down: ## stop what `make up` started
 
 test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/libraries,$(STAMPS)/installed) $(STAMPS)/test-tools ## run the suite; MODE=interpreted runs the sources, TESTS=... ARGS=... narrow it
 	@env GOSSAMER_TEST_MODE=$(MODE) $(if $(filter interpreted,$(MODE)),PYTHONPATH=$(CURDIR)/src) \
-		$(BIN)/python -m pytest -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
+		$(BIN)/python -m pytest -n $(JOBS) --dist loadfile --no-loadscope-reorder $(TESTS) $(ARGS)
 
 check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict types, layering, mypyc pitfalls, C warnings
 	$(BIN)/ruff check .
@@ -115,7 +115,7 @@ check: $(STAMPS)/libraries $(STAMPS)/test-tools ## lint, formatting, strict type
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-win32 --platform win32 --follow-imports silent \
 		src/gossamer/testing src/gossamer/fakeredis src/gossamer/server/process/file_lock.py
 	$(BIN)/python -m buildtools.check_c
-	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py
+	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py tests/check_narrowing.py
 
 format: $(STAMPS)/test-tools ## format the Python and the JavaScript, and apply safe lint fixes
 	$(BIN)/ruff format .
@@ -289,7 +289,7 @@ lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every depe
 	@$(BIN)/python tools/try_lower_bounds.py
 
 asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
-	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
+	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile --no-loadscope-reorder $(TESTS) $(ARGS)
 
 screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor and the data browser in docs/images; needs chromium, redis-server, valkey-server
 	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)

@@ -94,13 +94,22 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Files with a slow test start first, so that no process is left to run one alone at the end."""
+    slow = {item.path for item in items if item.get_closest_marker("slow")}
+    items.sort(key=lambda item: item.path not in slow)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    program = "" if call.excinfo is None or peers_required() else absent_program(call.excinfo.value)
+    if program:  # before the report is made, because formatting a failure is slow
+        with pytest.raises(pytest.skip.Exception) as call.excinfo:
+            pytest.skip()
     report = yield
-    if call.excinfo is not None and not peers_required() and (program := absent_program(call.excinfo.value)):
-        report.outcome = "skipped"
+    if program:
         report.longrepr = (str(item.path), item.location[1] or 0, f"{program} is not installed")
     skipped = report.skipped and not hasattr(report, "wasxfail")
     if skipped and peers_required() and item.get_closest_marker("peers"):

@@ -1,7 +1,7 @@
 """Traps of compiled code that types and interpreted tests do not show.
 
-mypyc believes what mypy has narrowed, and gives a name one type per function. Where either is wrong at run time the
-compiled code raises TypeError; the same lines run well interpreted.
+mypyc gives a name one type per function, and lets only compiled classes extend a compiled class. Where either is wrong
+at run time the compiled code raises TypeError; the same lines run well interpreted. See also check_narrowing.py.
 """
 
 import ast
@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from gossamer.base.build import COLD_MODULES, HOT_MODULES
-from support.narrowing import settled_in_package, settled_in_text
 
 pytestmark = pytest.mark.sources
 
@@ -84,69 +83,3 @@ def test_no_name_is_bound_to_exceptions_of_different_types() -> None:
 def test_a_shared_name_of_exceptions_is_seen() -> None:
     body = "try: ...\n  except KeyError as e: ...\n  except ValueError as e: ..."
     assert len(traps(f"def f(a):\n  {body}\n")) == 1
-
-
-def test_no_attribute_narrowing_is_assumed_across_a_call() -> None:
-    assert settled_in_package() == []
-
-
-PLANTED = """
-class Waiting:
-    def __init__(self) -> None:
-        self.command: bytes | None = None
-        self.closed: bool = False
-
-    def run(self) -> None: ...
-
-    def is_free(self) -> bool:
-        return self.command is None
-
-
-def after_a_return(a: Waiting) -> None:
-    if a.command is not None:
-        return
-    a.run()
-    print(a.command)  # trap
-
-
-def after_an_assignment(a: Waiting) -> None:
-    a.command = None
-    a.run()
-    if a.command is None:  # trap
-        a.run()
-
-
-def after_a_comparison(a: Waiting) -> None:
-    if a.command is not None:
-        a.run()
-        if a.command is not None:  # trap
-            a.run()
-
-
-def after_a_close(a: Waiting) -> None:
-    while not a.closed:
-        a.run()
-        if a.closed:
-            break  # trap
-
-
-def after_a_question(a: Waiting) -> None:
-    a.command = None
-    a.run()
-    if a.is_free():
-        a.run()
-
-
-def through_a_name(a: Waiting) -> None:
-    command = a.command
-    if command is None:
-        a.run()
-        command = a.command
-        if command is None:
-            a.run()
-"""
-
-
-def test_each_planted_trap_is_seen_and_nothing_else() -> None:
-    expected = [number for number, line in enumerate(PLANTED.splitlines(), 1) if line.endswith("# trap")]
-    assert sorted({int(found.split(":")[1]) for found in settled_in_text(PLANTED)}) == expected

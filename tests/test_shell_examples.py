@@ -50,6 +50,7 @@ def run_examples(script, directory):
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.slow
 def test_every_command_of_a_page_succeeds(page, tmp_path):
     script = "".join(BLOCK.findall(page.read_text(encoding="utf-8")))
     require(*re.findall(rf"^ *({OPTIONAL.replace('.*', '[a-z-]*')}) ", script, re.MULTILINE))

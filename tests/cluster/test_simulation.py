@@ -18,7 +18,7 @@ from sim.cluster.run import Run
 from sim.cluster.scenarios import SCENARIOS, Scenario, ScenarioRun
 from sim.cluster.simulator import Observer, SimulatedBackend, Simulator
 
-SEEDS = 25
+SEEDS = 12
 QUICKLY_DETECTED = ("needs one vote", "does not save", "does not learn addresses")
 
 

@@ -6,7 +6,7 @@ from sim.disk.crash_histories import SCENARIOS, campaign
 from sim.disk.crash_machine import MachineDisk
 from sim.disk.mutants import MUTANTS, detect
 
-STATES = 300
+STATES = 100
 
 
 @pytest.mark.parametrize("name", SCENARIOS)

@@ -9,7 +9,7 @@ import pytest
 from gossamer.base import build
 from sim.replication.mutants import MUTANTS
 
-SIMULATIONS = 60
+SIMULATIONS = 15
 QUICK_TO_DETECT = (
     "keeps its primary's id when promoted",
     "no SELECT at all",

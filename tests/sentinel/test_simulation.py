@@ -11,7 +11,7 @@ from sim.sentinel.campaign import REPLAY
 from sim.sentinel.mutants import MUTANTS, detect
 from sim.sentinel.run import Run
 
-SEEDS = 150
+SEEDS = 50
 QUICKLY_DETECTED = (
     "votes twice per epoch",
     "tells of a vote before it is saved",

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 from mypy.build import BuildResult, BuildSource, build
@@ -85,7 +86,10 @@ def nodes_of(module: MypyFile) -> Iterator[Node]:
         elif isinstance(node, Expression | Statement) and id(node) not in met:
             met.add(id(node))
             yield node
-            for kind in type(node).__mro__:
-                for name in kind.__dict__.get("__mypyc_attrs__", ()):
-                    if name not in ELSEWHERE:
-                        waiting.append(getattr(node, name, None))
+            waiting.extend([getattr(node, name, None) for name in attributes_of(type(node))])
+
+
+@cache
+def attributes_of(kind: type) -> list[str]:
+    names = {name for base in kind.__mro__ for name in base.__dict__.get("__mypyc_attrs__", ())}
+    return sorted(names - ELSEWHERE)

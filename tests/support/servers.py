@@ -90,11 +90,13 @@ def wait_until(
     pause_s: float = 0.01,
 ) -> T:
     """Poll until the result is true, and return it; AssertionError with `what` after the deadline."""
-    deadline = time.monotonic() + timeout_s
+    began = time.monotonic()
+    share = 0.05 if "PYTEST_CURRENT_TEST" in os.environ else 0  # a test backs off; a benchmark times the wait
     while not (result := condition()):
-        if time.monotonic() > deadline:
+        waited_s = time.monotonic() - began
+        if waited_s > timeout_s:
             raise AssertionError(f"timed out after {timeout_s} s waiting for {what}")
-        time.sleep(pause_s)
+        time.sleep(max(pause_s, min(share * waited_s, 0.1)))
     return result
 
 

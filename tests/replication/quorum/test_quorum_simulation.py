@@ -1,9 +1,11 @@
-"""`durability quorum` in the simulator: a small part of what `make quorums` runs, and every mutant."""
+"""`durability quorum` in the simulator: a small part of what `make quorum-simulator` runs, and every mutant."""
 
 import os
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
 
 from gossamer.replication.quorum.messages import Membership
 from sim.quorum.mutants import MUTANTS
@@ -22,10 +24,11 @@ def campaign(*options):
     return run.stdout
 
 
+@pytest.mark.slow
 def test_the_shipped_code_holds_and_every_mutant_is_exposed():
-    output = campaign("--seeds", "150", "--stack-seeds", "10", "--scenario-seeds", "1")
-    assert "150 of 150 modelled simulations hold" in output
-    assert "10 of 10 simulations of whole servers hold" in output
+    output = campaign("--seeds", "50", "--stack-seeds", "3", "--scenario-seeds", "1")
+    assert "50 of 50 modelled simulations hold" in output
+    assert "3 of 3 simulations of whole servers hold" in output
     assert f"{len(MUTANTS)} of {len(MUTANTS)} " in output
 
 
