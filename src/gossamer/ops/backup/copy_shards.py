@@ -245,9 +245,7 @@ class SourceShards:
         if refreshes:
             self.reading.refresh()
         infos = self.reading.on_primaries(confirmed_info)
-        while any(
-            ReplicationStatus(each).is_loading for each in infos.values()
-        ):  # its history is not known yet
+        while any(ReplicationStatus(each).is_loading for each in infos.values()):  # it has no history yet
             if self.job.stop.wait(ITERATION_S):
                 raise DataError(f"stopped while {self.reading.target} was loading its data")
             infos = self.reading.on_primaries(confirmed_info)

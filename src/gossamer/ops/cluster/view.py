@@ -19,6 +19,7 @@ from gossamer.base.info import info_fields, number_in
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import OTHER_SERVER, DiscoveredNode, parse_nodes, unowned_slots
 from gossamer.ops.common.session import Session, Stop, stop_on
+from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Address
 from gossamer.ops.common.waiting import wait_for
@@ -198,15 +199,12 @@ def replicas_of(node_id: str, members: Iterable[Member]) -> list[Member]:
 def join_member(session: Session, address: Address) -> Member:
     """Connect to a node. Raises Unreachable, Refused, and NoCluster."""
     connection = session.connect(address, session.options.access)
-    try:
+    with cleanup_on_error(connection.close):
         connection.set_timeout(REPLY_TIMEOUT_S)
         member = Member(address, connection, DiscoveredNode(address))
         if member.info("cluster").get("cluster_enabled") != "1":
             raise NoCluster(f"[ERR] Node {member} is not configured as a cluster node.")
         member.read()
-    except BaseException:
-        connection.close()
-        raise
     return member
 
 

@@ -111,12 +111,14 @@ def unowned_slots(nodes: Iterable[DiscoveredNode]) -> list[int]:
 
 def discover(target: Target, connect: Connect = Connection) -> System:
     """Discover a target's system. Raises Refused, or the last seed's Unreachable if no seed answers."""
+    problem: Unreachable | None = None
     for seed in target.seeds:
         try:
             with connect(seed, target.access) as connection:
                 return system_behind(connection, target, connect)
         except Unreachable as error:
             problem = error
+    assert problem is not None
     raise problem
 
 
@@ -285,10 +287,6 @@ def status_at(address: Address, access: Access, connect: Connect) -> Replication
     with suppress(Unreachable, Refused), connect(address, access) as connection:
         return status_of(connection, "replication")
     return ReplicationStatus({})
-
-
-def replication_fields(connection: Connection) -> dict[str, str]:
-    return info_fields(text_of(connection.call("INFO", "replication")))
 
 
 def is_unrelated(replica: ReplicationStatus, primary: ReplicationStatus) -> bool:

@@ -95,9 +95,7 @@ class SideReader(threading.Thread):
         self.is_live = side.parts[0].is_live
         self.reader = DataReader(side.parts, scope, KeyTally(), progress)
         self.table = DigestTable()
-        self.leads_ms = [0] * len(
-            side.parts
-        )  # how far each part's key times are ahead of the reference clock
+        self.leads_ms = [0] * len(side.parts)  # how far each part's times are ahead of the reference clock
         self.is_shift_unknown = False  # a restore may have given its keys their TTLs again at any time
         self.is_read = False
         self.is_stopped = False

@@ -30,7 +30,6 @@ from gossamer.ops.common.discovery import (
     discover,
     next_hello,
     read_sentinel,
-    replication_fields,
 )
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.targets import Address, Target
@@ -209,7 +208,7 @@ class FailoverCheck:
         if not ours.copy.replication_id or ours.quorum.is_serving:
             return ""
         for address in sorted({*self.replicas, *self.target.seeds} - {primary.address}):
-            theirs = ReplicationStatus(self.ask(address, replication_fields) or {})
+            theirs = ReplicationStatus(self.ask(address, lambda node: info_of(node, "replication")) or {})
             if theirs.is_primary and theirs.promoted_from == ours.copy.replication_id:
                 return f"the replica {address} was promoted, and {primary.address} still accepts writes"
         return ""

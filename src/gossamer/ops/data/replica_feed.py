@@ -24,7 +24,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
 from gossamer.ops.common.console import print_error
-from gossamer.ops.common.discovery import Connect, DiscoveredNode, replication_fields
+from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused, next_line, send_options
@@ -167,12 +167,12 @@ class ReplicaFeed:
         assert self.node is not None
         try:
             with self.connect(self.node.address, self.access) as connection:
-                status = stream_status(replication_fields(connection), self.node.address)
+                status = stream_status(info_of(connection, "replication"), self.node.address)
                 # A tool has no port, so we recognise ourselves by the offset that we have acknowledged.
                 if not self.has_started and self.acknowledged in status.reader_offsets:
                     self.has_started = True
                     self.acknowledge(True)
-                    status = stream_status(replication_fields(connection), self.node.address)
+                    status = stream_status(info_of(connection, "replication"), self.node.address)
         except Refused as error:
             raise Unreachable(self.node.address, str(error)) from None
         if self.has_started:
