@@ -25,7 +25,7 @@ from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.data.dataset import DataError, KeyTally
 from gossamer.ops.data.destination import Destination
 from gossamer.ops.data.writer import KeyWriter
-from gossamer.ops.stores.stores import Store, StoreError, open_location
+from gossamer.ops.stores.stores import GuardedUpload, Store, StoreError, open_location
 from support.clusters import ClusterOfProcesses
 from support.data_set import content, fill
 from support.object_store import s3_server
@@ -267,7 +267,7 @@ class FailingStore(Store):
         if self.left == 0:
             raise StoreError("the store is out of order")
         upload = super().begin(name)
-        return FailingUpload(self, upload)
+        return GuardedUpload(self.location, FailingUpload(self, upload))
 
 
 class FailingUpload:
