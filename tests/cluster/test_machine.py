@@ -7,6 +7,7 @@ import pytest
 from gossamer.base.compat import REDIS_70
 from gossamer.cluster import gossip, membership, roles
 from gossamer.cluster.replies import shards_of
+from gossamer.cluster.wire import PONG
 from sim.cluster.run import Run
 from sim.cluster.simulator import BUS_PORT, PORT, SLOTS, Observer, Process, Simulator
 
@@ -180,3 +181,16 @@ def test_a_new_node_that_gets_slots_has_no_rejoin_delay() -> None:
     node.state.assign_slots(node.state.myself, list(range(SLOTS)), b"")
     simulator.run_until(simulator.now + 1800)
     assert node.serves(0)
+
+
+@pytest.mark.parametrize("receiver", [0, 1], ids=["at the former primary", "at another shard"])
+def test_a_heartbeat_from_before_a_promotion_takes_no_slots_away(simulator: Simulator, receiver: int) -> None:
+    """Two nodes have two links, so a PONG on one can be read after a later packet on the other."""
+    successor, process = simulator.processes[3], simulator.processes[receiver]
+    delayed = successor.machine.core.new_message(PONG)
+    successor.take_over(forced=False)
+    simulator.run_until(simulator.now + 1000)
+    node = simulator.node_of(successor, process)
+    assert node is not None and node.link is not None and process.state.owners[0] is node
+    process.on_packet(node.link, delayed)
+    assert process.state.owners[0] is node and node.is_primary() and process.state.is_ok

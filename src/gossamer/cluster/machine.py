@@ -375,7 +375,7 @@ class Cluster:
                     # Without an address it is never pinged or suspected, so its shard would not fail over.
                     failure.mark_failed(core, node)
                 return
-        if sender is not None:
+        if sender is not None and not roles.predates_promotion(core, message, sender):
             self.on_member(link, message, sender)
         if kind == PONG and not link.is_inbound and node is not None:
             node.pong_received_ms = core.now_ms

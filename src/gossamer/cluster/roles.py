@@ -12,6 +12,16 @@ from gossamer.cluster.nodes import Node
 from gossamer.cluster.wire import MIGRATE_TO, NO_ID, PRIMARY, REPLICA, Message, slots_of
 
 
+def predates_promotion(core: Core, message: Message, sender: Node) -> bool:
+    """Whether a heartbeat is from before the failover that its sender has won. Two nodes' links can reorder packets."""
+    if message.primary == NO_ID or sender.slot_count == 0 or message.config_epoch >= sender.config_epoch:
+        return False
+    replaced = core.state.nodes.get(message.primary)
+    if replaced is None or replaced.slot_count > 0:
+        return False
+    return message.current_epoch <= sender.config_epoch and message.slots == sender.slots
+
+
 def read_role(core: Core, message: Message, sender: Node) -> None:
     """Apply the role in a heartbeat: primary, or replica of which node."""
     state = core.state
